@@ -1,16 +1,18 @@
 //! The task that every broker runs for a mirror with `mirror.failover.after.ms`. It counts the
-//! source's silence. On the mirror's coordinator, it also collects evidence, polls the brokers,
+//! source's silence. On the mirror's coordinator, it also observes the mirror, polls the brokers,
 //! and requests the failover. The rule is in [`mirror::automatic_failover`].
 
 mod probes;
+mod source_profile;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures_util::future::join_all;
-use mirror::automatic_failover::{Decision, Monitor, Report, State, Status, Tick};
+use futures_util::future::{join, join_all};
+use mirror::automatic_failover::observation::Observation;
+use mirror::automatic_failover::{Decision, Monitor, Report, State, Status, Tick, Trigger};
 use mirror::problem::Problem;
 use net::Client;
 use protocol::ids::NodeId;
@@ -20,6 +22,7 @@ use protocol::messages::{
 use raft::MetadataImage;
 use tokio::time::{Instant, sleep};
 
+use self::source_profile::SourceProfile;
 use super::check::source_check::SourceChecker;
 use super::check::watch;
 use super::shared::MirrorShared;
@@ -40,8 +43,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 const OBSERVATION_PAUSE_MIN: Duration = Duration::from_secs(2);
 const OBSERVATION_PAUSE_MAX: Duration = Duration::from_secs(10);
 
-/// Timeout for the query of the source's groups.
-const MEMBERS_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for the queries of the source's groups and settings.
+const SOURCE_TIMEOUT: Duration = Duration::from_secs(5);
 
 struct Runner {
     host: Arc<Host>,
@@ -64,7 +67,7 @@ pub(super) async fn run(
             () = runner.wait_until_suspended_is(true) => {}
             () = runner.count_silence() => {}
             () = Box::pin(probes::run(&runner.shared, &client)) => {}
-            () = Box::pin(runner.collect_evidence(client.with_own_connections())) => {}
+            () = Box::pin(runner.keep_observing(client.with_own_connections())) => {}
             () = Box::pin(runner.coordinate()) => {}
         }
     }
@@ -99,28 +102,54 @@ impl Runner {
         }
     }
 
-    async fn collect_evidence(&self, client: Client) {
+    async fn keep_observing(&self, client: Client) {
         let Runner { host, shared, .. } = self;
+        let mut profile = SourceProfile::default();
         loop {
             let began = Instant::now();
-            if self.is_coordinator()
-                && let Some(protection) = watch::protection(host, &shared.name).await
-            {
-                let until = Instant::now() + MEMBERS_TIMEOUT;
-                let uncopied = UncopiedOffsets::default();
-                let client = client.clone();
-                let checker = SourceChecker { host, shared, client, until, uncopied };
-                let members = Box::pin(checker.members()).await;
-                shared.failover.lock().evidence.observe(&protection, &members);
-            }
-            sleep((began.elapsed() * 4).clamp(OBSERVATION_PAUSE_MIN, OBSERVATION_PAUSE_MAX)).await;
+            let trigger = Box::pin(self.observe(&client, &mut profile)).await;
+            shared.failover.lock().on_observation(trigger, host.clock.now());
+            // A failing source makes observations slow, and that must not delay the failover.
+            let pause =
+                if profile.has_blocked_writes() { Duration::ZERO } else { began.elapsed() * 4 };
+            sleep(pause.clamp(OBSERVATION_PAUSE_MIN, OBSERVATION_PAUSE_MAX)).await;
         }
     }
 
+    /// Updates the evidence, and returns the trigger that holds now, apart from silence.
+    async fn observe(&self, client: &Client, profile: &mut SourceProfile) -> Option<Trigger> {
+        let Runner { host, shared, .. } = self;
+        if !self.is_coordinator() {
+            return None;
+        }
+        let checker = SourceChecker {
+            host,
+            shared,
+            client: client.clone(),
+            until: Instant::now() + SOURCE_TIMEOUT,
+            uncopied: UncopiedOffsets::default(),
+        };
+        let (members, ()) = join(checker.members(), profile.refresh(&checker)).await;
+        let mut topics = watch::description(host, &shared.name).await?.topics;
+        let image = host.image();
+        topics.retain(|topic| {
+            image.topics.by_name(&topic.topic_name).is_some_and(|it| it.is_active_in(&shared.name))
+        });
+        let rows = topics
+            .iter()
+            .flat_map(|topic| topic.partitions.iter().map(|row| (topic.topic_name.as_str(), row)));
+        let observation = Observation::new(rows, profile.is_replaced());
+        shared.failover.lock().evidence.observe(&observation, &members);
+        profile.judge(&observation)
+    }
+
+    /// A broker that has just started gets the evidence at once, because a rolling restart may
+    /// soon make it the coordinator.
     async fn coordinate(&self) {
         loop {
+            let brokers = unfenced(&self.host.image());
             let pause = if self.is_coordinator() { self.poll().await } else { POLL_PAUSE };
-            sleep(pause).await;
+            self.host.wait_for_image(pause, |image| unfenced(image) != brokers).await;
         }
     }
 
@@ -143,8 +172,7 @@ impl Runner {
             image.failover_obstacle(&shared.name).or_else(|| self.missing_coordinator(&image));
         let decision = shared.failover.lock().decide(&reports, obstacle, *after_ms);
         shared.failover.lock().set_status(decision.status.clone(), host.clock.now());
-        // This process may have been frozen since the brokers reported.
-        if decision.fails_over() && shared.silent_ms() >= *after_ms {
+        if decision.fails_over() && self.confirmed_ms(decision.status.trigger) >= *after_ms {
             self.fail_over(&image, &decision).await;
             return TICK;
         }
@@ -152,8 +180,17 @@ impl Runner {
             self.log(&before, &decision.status);
             return TICK;
         }
-        let left_ms = u64::try_from(after_ms - decision.silent_ms);
+        let left_ms = u64::try_from(after_ms - decision.duration_ms);
         left_ms.map_or(POLL_PAUSE, Duration::from_millis).clamp(TICK, POLL_PAUSE)
+    }
+
+    /// For how long a trigger is known to have lasted until now. This process may have been frozen
+    /// since the brokers reported.
+    fn confirmed_ms(&self, trigger: Option<Trigger>) -> i64 {
+        match trigger == Some(Trigger::Silence) {
+            true => self.shared.silent_ms(),
+            false => self.shared.failover.lock().blocked_ms(self.host.clock.now()),
+        }
     }
 
     /// A stop would wait for that coordinator, and hold all writes even if the source returned.
@@ -164,22 +201,20 @@ impl Runner {
 
     async fn ask(&self, broker: NodeId, request: PollSourceSilenceRequest) -> Option<Report> {
         let call = leader_client::call(&self.host, broker, request.into(), CALL_TIMEOUT, |_| true);
-        let PollSourceSilenceResponse {
-            error_code,
-            silent_ms,
-            has_direct_writers,
-            is_catching_up,
-        } = call.await.ok()?.try_into().ok()?;
-        (error_code == 0).then_some(Report { silent_ms, has_direct_writers, is_catching_up })
+        let PollSourceSilenceResponse { error_code, silent_ms, has_direct_writers } =
+            call.await.ok()?.try_into().ok()?;
+        (error_code == 0).then_some(Report { silent_ms, has_direct_writers })
     }
 
     /// A request that fails is not repeated without another poll.
     async fn fail_over(&self, polled: &MetadataImage, decision: &Decision) {
         let mirror = &self.shared.name;
+        let trigger = decision.status.trigger.map(tracing::field::debug);
+        tracing::warn!(%mirror, trigger, "the source has failed: requesting a failover");
         let request = FailOverMirrorRequest {
             mirror: mirror.to_string(),
             brokers: unfenced(polled).into_iter().map(|broker| broker.0).collect(),
-            silent_ms: decision.silent_ms,
+            duration_ms: decision.duration_ms,
             last_stop_ms: polled.last_stop_ms(mirror),
         };
         // The stop can end this task before the response arrives. That must not cancel the call,
@@ -201,8 +236,8 @@ impl Runner {
         if after.state == State::Refused {
             tracing::warn!(
                 %mirror, reason,
-                "the source is silent, but failing over is not known to be safe. If the source is \
-                 lost, run 'heliograph standby failover'"
+                "the source has failed, but failing over is not known to be safe. If the source \
+                 is lost, run 'heliograph standby failover'"
             );
         } else {
             let (old, new) = (before.state.name(), after.state.name());

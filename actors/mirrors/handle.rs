@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mirror::describe::Lag;
-use mirror::problem::Problem;
+use mirror::problem::{List, Problem};
 use mirror::truncation::CommonPrefix;
 use mirror::{SourceError, SourceFacts};
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs, TopicIdPartition, TopicName};
+use protocol::messages::describe_mirror_details_response::SourceOutage;
 use ractor::{ActorRef, RpcReplyPort};
 use raft::MetadataImage;
 use storage::ReadView;
@@ -224,17 +225,35 @@ impl MirrorHandle {
         Some(Problem::LeaderUnreachable { message: error.to_string() })
     }
 
+    /// Why and since when a partition that is led here cannot take writes at the source.
+    pub(crate) fn outage(&self, partition: TopicIdPartition) -> Option<SourceOutage> {
+        let MirrorShared { availability, offsets, clock, .. } = &*self.shared;
+        let outage = availability.lock().outage(partition)?;
+        (!outage.is_over(offsets.last_contact(partition))).then(|| SourceOutage {
+            cause: Some(outage.fault.problem().encode()),
+            since_ms: clock.wall_time().0 - clock.now().0 + outage.since.0,
+            duration_ms: outage.duration_ms,
+        })
+    }
+
     /// Problems of the mirror as a whole.
     pub fn problems(&self, image: &MetadataImage) -> Vec<Problem> {
         let mut problems = Vec::new();
         if let Some(since) = self.shared.unreachable_since() {
             let seconds = (self.shared.clock.now().0 - since.0).max(0) / 1_000;
             problems.push(Problem::SourceDown { seconds });
+        } else if let Some(since) = self.shared.availability.lock().controllers_silent_since {
+            let seconds = (self.shared.clock.now().0 - since.0).max(0) / 1_000;
+            problems.push(Problem::SourceControllersSilent { seconds });
         }
         if let Some(reason) = self.shared.refusal.load().as_ref() {
             let cause = Problem::NotAuthenticated { message: reason.to_string() }.into();
             problems.push(Problem::SourceUnusable { cause });
         }
+        let mut written = self.shared.written_topics.lock().clone();
+        written.retain(|name| image.topics.by_name(name).is_some_and(|it| !it.is_read_only()));
+        let written = List::abbreviated(written).non_empty();
+        problems.extend(written.map(|topics| Problem::SourceTopicsInUse { topics }));
         if let Some(inventory) = self.shared.inventory.load().as_ref() {
             problems.extend(unmirrored::problems(inventory, image, &self.shared.name));
         }

@@ -1,12 +1,13 @@
 //! The state that a mirror's actor, fetchers and sync share, and that outlives their restarts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwapOption;
 use config::MirrorFetchConfig;
 use mirror::automatic_failover::Monitor;
+use mirror::availability::Availability;
 use parking_lot::Mutex;
 use protocol::ids::TimestampMs;
 use raft::MirrorName;
@@ -50,6 +51,10 @@ pub struct MirrorShared {
     pub(super) refusal: ArcSwapOption<String>,
     /// Whether the source has responded on any connection since the last tick of `failover`.
     pub(super) has_response: Arc<AtomicBool>,
+    /// The outages of the source, as far as they concern this broker.
+    pub(crate) availability: Mutex<Availability>,
+    /// The topics that have recently grown at the source, although they have failed over.
+    pub(super) written_topics: Mutex<BTreeSet<String>>,
     /// What this broker knows for an automatic failover.
     pub(crate) failover: Mutex<Monitor>,
 }
@@ -71,6 +76,8 @@ impl MirrorShared {
             changed: Notify::new(),
             refusal: ArcSwapOption::empty(),
             has_response: Arc::default(),
+            availability: Mutex::default(),
+            written_topics: Mutex::default(),
             failover: Mutex::default(),
             coordinators: Mutex::default(),
         }

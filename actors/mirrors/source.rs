@@ -69,7 +69,7 @@ impl CallError {
 impl From<net::Error> for CallError {
     fn from(error: net::Error) -> CallError {
         match error {
-            net::Error::NotAuthenticated { peer, reason } => {
+            net::Error::NotAuthenticated { peer, reason, .. } => {
                 let reason = format!("authentication failed at {peer}: {reason}");
                 CallError::Source(SourceError::NotAuthenticated { reason })
             }
@@ -148,8 +148,12 @@ fn secret_access(host: &Host) -> SecretAccess {
 /// # Errors
 /// What is wrong with them.
 pub async fn check_stores(host: &Host, tls: &config::TlsConfig) -> std::io::Result<()> {
-    let connector = TlsConnector::new(TcpConnector::shared(), tls.clone());
-    connector.with_secrets(secret_access(host)).check_stores().await
+    tls_connector(host, tls.clone()).check_stores().await
+}
+
+/// A connector that reads the stores in a mirror's settings as the mirror's connections do.
+pub fn tls_connector(host: &Host, tls: config::TlsConfig) -> TlsConnector {
+    TlsConnector::new(TcpConnector::shared(), tls).with_secrets(secret_access(host))
 }
 
 /// Checks that this node can read the files that a mirror's login names.
@@ -351,7 +355,7 @@ fn sample_request(partition: &SourcePartition, from: Offset) -> FetchRequest {
         max_bytes: SAMPLE_BYTES,
         topics: vec![FetchTopic {
             topic: partition.topic.to_string(),
-            topic_id: partition.topic_id.0,
+            topic_id: partition.source_id.0,
             partitions: vec![FetchPartition {
                 partition: partition.partition.0,
                 fetch_offset: from.0,

@@ -50,7 +50,8 @@ impl ForwardingRunner {
 
 impl PartitionState {
     /// Starts, updates or ends forwarding according to the image, while this replica leads.
-    pub(super) fn configure_forwarding(&mut self, image: &MetadataImage) {
+    /// `is_handover` says that it has just taken over from an earlier leader.
+    pub(super) fn configure_forwarding(&mut self, image: &MetadataImage, is_handover: bool) {
         let topic = image.topics.visible_by_id(self.shared.topic_id);
         let mirror = topic.and_then(|topic| Some(&topic.mirror.as_ref()?.mirror));
         let settings = |mirror: &str| image.configs.settings(ResourceKind::Mirror, mirror);
@@ -64,6 +65,9 @@ impl PartitionState {
         });
         runner.mirror = mirror.clone();
         runner.machine.configure(mirror, image.forwards_writes(self.shared.topic_id), now);
+        if is_handover {
+            runner.machine.on_handover(now);
+        }
     }
 
     /// Fails all pending writes, because the leadership has ended or `mirror.writes` has changed.

@@ -84,6 +84,7 @@ impl PartitionState {
             .mirror_of(id.topic_id, id.partition)
             .unwrap_or(MirrorRole::Ordinary { last_stop: None });
         let min_isr = MinIsr::of(&self.host, image, id);
+        let mut is_handover = false;
         match &mut self.role {
             Role::Leader(leader) if leader.epoch() == registration.leader_epoch => {
                 if registration.partition_epoch > leader.partition_epoch() {
@@ -117,6 +118,7 @@ impl PartitionState {
                     leader.adopt_request(isr);
                 }
                 self.role = Role::Leader(Box::new(leader));
+                is_handover = self.is_successor || epoch > LeaderEpoch(0);
                 self.enter_epoch(epoch, mirror_role.is_read_only());
             }
         }
@@ -130,7 +132,7 @@ impl PartitionState {
             self.accept_loss();
         }
         let incarnation = image.mirror_incarnation(id.topic_id);
-        self.configure_forwarding(image);
+        self.configure_forwarding(image, is_handover);
         self.on_mirror_lead(&mirror_role, incarnation, registration.leader_epoch);
         self.check_leadership(&mirror_role);
         self.maybe_advance_high_watermark();

@@ -112,9 +112,10 @@ pub(crate) const MIRROR: &[Key] = &[
         FAILOVER_AFTER,
         Int,
         Some("0"),
-        "The standby fails over automatically once the source has not responded to any broker \
-         for this long. It does not do so if a client is known to use the source directly. Use \
-         at least 2000, or 0 for never. Requires mirror.writes=forward.",
+        "The standby fails over automatically once the source has been silent, has refused most \
+         writes, or has blocked writes by losing records, for this long. It does not do so if a \
+         client is known to use the source directly. Use at least 2000, or 0 for never. \
+         Requires mirror.writes=forward.",
     )
     .at_least(0),
     Key::new(

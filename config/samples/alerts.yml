@@ -18,6 +18,36 @@ groups:
           summary: "Mirror {{ $labels.mirror }} is NOT READY for a failover"
           description: "Run 'heliograph standby status', which explains each problem."
 
+      # The verdict has already waited for an ordinary election to end.
+      - alert: MirrorKafkaUnavailable
+        expr: max by (job, mirror) (heliograph_mirror_state{state="kafka-unavailable"})
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} reports KAFKA UNAVAILABLE"
+          description: >-
+            Kafka cannot take writes in some or all partitions. Run 'heliograph standby status' to
+            see why, and whether a failover would work.
+
+      - alert: MirrorKafkaLostData
+        expr: max by (job, mirror) (heliograph_mirror_state{state="kafka-lost-data"})
+        labels: {severity: critical}
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} reports KAFKA LOST DATA"
+          description: >-
+            The standby has topics or records that Kafka has lost. Run 'heliograph standby status'
+            to see how to restore them, or to fail over.
+
+      - alert: MirrorKafkaControllersDown
+        expr: max by (job, mirror) (heliograph_mirror_source_controllers_down) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} gets no response from Kafka's controllers"
+          description: >-
+            Kafka cannot replace a broker that fails. Restart Kafka's controllers. If they are lost,
+            run 'heliograph guide kafka-is-down'.
+
       - alert: MirrorFailedOverAutomatically
         expr: max by (job, mirror) (heliograph_mirror_automatic_failover{state="failed-over"})
         labels: {severity: critical}
@@ -34,7 +64,7 @@ groups:
         annotations:
           summary: "Mirror {{ $labels.mirror }} has lost Kafka, and needs your decision"
           description: >-
-            Kafka is silent, and the standby will not fail over by itself. Applications cannot
+            Kafka has failed, and the standby will not fail over by itself. Applications cannot
             write. Run 'heliograph guide kafka-is-down' to see what to do.
 
       - alert: MirrorAutomaticFailoverNotArmed
@@ -82,8 +112,18 @@ groups:
             Only some of Kafka's brokers respond. Check that the standby can reach the address that
             each broker advertises. If those brokers are lost, run 'heliograph guide kafka-is-down'.
 
+      - alert: MirrorTopicDeleted
+        expr: max by (job, mirror, topic) (heliograph_mirror_topic_deleted)
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.topic }} was deleted on Kafka"
+          description: >-
+            The standby keeps its copy. To restore or drop it, run 'heliograph standby status'.
+
       - alert: MirrorPartitionsFailed
-        expr: count by (job, mirror, topic) (heliograph_mirror_partition_state{state="FAILED"})
+        expr: >-
+          count by (job, mirror, topic) (heliograph_mirror_partition_state{state="FAILED"})
+          unless on (job, mirror, topic) heliograph_mirror_topic_deleted
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -103,7 +143,9 @@ groups:
             Run 'heliograph kafka-mirrors --describe' to see what the partition is waiting for.
 
       - alert: MirrorLagging
-        expr: max by (job, mirror, topic) (heliograph_mirror_lag_seconds) > 300
+        expr: >-
+          max by (job, mirror, topic) (heliograph_mirror_lag_seconds) > 300
+          unless on (job, mirror, topic) heliograph_mirror_topic_deleted
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -114,7 +156,9 @@ groups:
 
       # The lag is missing while the source is silent, so MirrorLagging would not fire.
       - alert: MirrorLagUnknown
-        expr: max by (job, mirror, topic) (heliograph_mirror_source_offset_age_seconds) > 60
+        expr: >-
+          max by (job, mirror, topic) (heliograph_mirror_source_offset_age_seconds) > 60
+          unless on (job, mirror, topic) heliograph_mirror_topic_deleted
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -277,3 +321,12 @@ groups:
           description: >-
             The node needs a healthy replica to repair the damage. Start the brokers that are down.
             If that does not help, run 'heliograph guide recovery'.
+
+  - name: heliograph-certificates
+    rules:
+      - alert: CertificateExpiring
+        expr: heliograph_certificate_needs_renewal > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The {{ $labels.store }} on {{ $labels.instance }} expires soon, or has expired"
+          description: "Replace its files. The node needs no restart."

@@ -70,7 +70,7 @@ standby:
   # true lets applications write through the standby, also in transactions, and false ends that.
   # Without a value, the standby stays as it is. See `heliograph guide lose-nothing`.
   forward: null
-  # With `forward`, the standby fails over by itself once Kafka has been silent for this long, such
+  # With `forward`, the standby fails over by itself once most of Kafka is down for this long, such
   # as 30s. "off", in quotes, ends that. Without a value, the standby stays as it is.
   failoverAfter: ""
   # More settings of the mirror or its connection, such as `mirror.start.position: 24h`. A setting

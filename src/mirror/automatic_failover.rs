@@ -1,20 +1,24 @@
 //! Decides whether a mirror fails over without a person (`mirror.failover.after.ms`).
 //!
-//! It does so when the source has been silent towards every broker for that long, and there is
-//! [`Evidence`] that no application is left behind. Each broker keeps a [`Monitor`], and counts
-//! its own silence. The mirror's coordinator also collects the evidence, passes it to the others
-//! while it polls them, and calls [`Monitor::decide`].
+//! It does so when a [`Trigger`] has lasted for that long, and there is [`Evidence`] that no
+//! application is left behind. The verdict plays no part: most of its blockers do not make a
+//! failover unsafe. Each broker keeps a [`Monitor`], and counts its own silence. The mirror's
+//! coordinator also makes an [`Observation`] for the other triggers and for the evidence. It
+//! passes the evidence to the other brokers while it polls them, and calls [`Monitor::decide`].
 //!
 //! All of this is only in memory. So it outlasts the loss of a coordinator or a controller, but a
 //! cluster that has restarted as a whole must see its source working before it can fail over.
+
+pub mod observation;
+pub mod tolerance;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::ids::{NodeId, TimestampMs};
 use serde::{Deserialize, Serialize};
 
-use crate::problem::Problem;
-use crate::protection::{Protection, Verdict};
+use self::observation::Observation;
+use crate::problem::{List, Problem};
 use crate::recovery_point::RECENT_MS;
 
 /// How long before the source began to fail a failover must have been seen to be safe.
@@ -33,11 +37,24 @@ const STALL_MS: i64 = 1_000;
 /// After an interruption, the source gets at least this long to respond again.
 const GRACE_MS: i64 = 2_000;
 
-/// How long all leaders must have watched before direct writers count as absent.
-const WRITERS_WATCHED_MIN_MS: i64 = 5_000;
+/// A failover needs an observation that is at most this old, because the source may have
+/// recovered.
+const OBSERVATION_VALID_MS: i64 = 2_500;
 
 /// How long the status from a coordinator is shown.
 const STATUS_VALID_MS: i64 = 10_000;
+
+/// A failure of the source that causes a failover if it lasts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Trigger {
+    /// No broker of the source responds to any broker here.
+    Silence,
+    /// More than half of the partitions are unavailable, and forwarded writes to them have failed.
+    Unavailable,
+    /// Forwarded writes are blocked, because the source has lost records.
+    LostRecords,
+}
 
 /// Whether a mirror would fail over by itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,7 +65,7 @@ pub enum State {
     NotArmed,
     /// An operator has set `mirror.failover.disarmed`.
     Disarmed,
-    /// The source has been silent for long enough, but a person must decide.
+    /// A trigger has lasted long enough, but a person must decide.
     Refused,
     /// The topics were stopped automatically, and have not been started again.
     FailedOver,
@@ -75,17 +92,19 @@ pub struct Status {
     pub state: State,
     /// `mirror.failover.after.ms`.
     pub after_ms: i64,
-    /// Why it is not armed, was refused, or is armed only by an earlier check. It names no topic
-    /// or group, because not every caller may see those.
+    /// Why it is not armed, was refused, or is armed only by an earlier check.
     pub reason: Option<Problem>,
+    /// The trigger that holds now. Silence is shown only once it has lasted long enough.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub trigger: Option<Trigger>,
 }
 
 /// What a query of the source's groups has found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Members {
     Absent,
-    /// A mirrored group has members at the source.
-    Present,
+    /// These mirrored groups have members at the source.
+    Present(BTreeSet<String>),
     /// None were found, but brokers or partitions of the source are down.
     SourceFailing,
     /// The source works, but it is not clear what the members of some group read.
@@ -94,7 +113,7 @@ pub enum Members {
     Hidden,
 }
 
-/// What is known about the last time when a failover was safe: the verdict was READY, and no
+/// What is known about the last time when a failover was safe: the copy was current, and no
 /// client used the source directly. It has ages instead of times, so that clocks need not agree.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Evidence {
@@ -111,25 +130,31 @@ pub struct Evidence {
 
 impl Evidence {
     /// Adds an observation of the mirror and of the source's groups.
-    pub fn observe(&mut self, protection: &Protection, members: &Members) {
-        self.is_source_failing = *members == Members::SourceFailing;
-        if let Some(seen) = &protection.forwarding {
-            if seen.direct_writer_count > 0 {
-                return self.on_direct_writer();
-            }
-            // Only leaders that have watched ever since know that the writer has moved here.
-            self.writer_seen_ms
-                .take_if(|ago_ms| *ago_ms <= seen.observed_ms || *ago_ms >= RECENT_MS);
+    pub fn observe(&mut self, observation: &Observation<'_>, members: &Members) {
+        self.is_source_failing =
+            *members == Members::SourceFailing || observation.is_source_failing();
+        if observation.has_direct_writers() {
+            return self.on_direct_writer();
         }
+        // Only leaders that have watched ever since know that the writer has moved here.
+        self.writer_seen_ms
+            .take_if(|ago_ms| *ago_ms <= observation.observed_ms() || *ago_ms >= RECENT_MS);
         if self.writer_seen_ms.is_some() {
             return;
         }
+        let is_armed = self.age_ms.is_some() && self.doubt_ms <= LOOK_BACK_MS;
         let doubt = match members {
-            Members::Present => return self.revoke(Problem::MembersAtSource),
+            Members::Present(groups) => {
+                let groups = List::abbreviated(groups.iter().cloned());
+                return self.revoke(Problem::MembersAtSource { groups });
+            }
             Members::SourceFailing => return,
+            Members::Hidden | Members::Unknown | Members::Absent if self.is_source_failing => {
+                return;
+            }
             Members::Hidden => Some(Problem::MembersHidden),
-            Members::Unknown => doubt_of(protection).or(Some(Problem::MembersUnknown)),
-            Members::Absent => doubt_of(protection),
+            Members::Unknown => observation.doubt(is_armed).or(Some(Problem::MembersUnknown)),
+            Members::Absent => observation.doubt(is_armed),
         };
         match doubt {
             Some(doubt) => self.problem = Some(doubt),
@@ -161,18 +186,6 @@ impl Evidence {
     }
 }
 
-/// Why a mirror without known direct writers is still not known to be safe.
-fn doubt_of(protection: &Protection) -> Option<Problem> {
-    let current = protection.forwarding.as_ref().filter(|seen| seen.zero_recovery_point);
-    match current {
-        _ if protection.state != Verdict::Ready => Some(Problem::WasNotReady),
-        None => Some(Problem::WritersHiddenByLag),
-        Some(seen) => {
-            (seen.observed_ms < WRITERS_WATCHED_MIN_MS).then_some(Problem::WritersNotWatchedYet)
-        }
-    }
-}
-
 /// What a broker has noticed since its previous tick.
 #[derive(Clone, Debug)]
 pub struct Tick {
@@ -191,23 +204,35 @@ pub struct Report {
     /// Whether its partitions have copied records of direct writers. These may have arrived after
     /// the coordinator's last observation.
     pub has_direct_writers: bool,
-    /// Whether a first copy is incomplete. Its topic may be newer than the evidence.
-    pub is_catching_up: bool,
 }
 
 /// The outcome of a poll.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decision {
     pub status: Status,
-    /// For how long none of the brokers that reported has had a response.
-    pub silent_ms: i64,
+    /// For how long the trigger has lasted, or else the silence.
+    pub duration_ms: i64,
 }
 
 impl Decision {
     /// Whether the mirror's topics are to be stopped now.
     #[must_use]
     pub fn fails_over(&self) -> bool {
-        self.status.state == State::Armed && self.silent_ms >= self.status.after_ms
+        self.status.state == State::Armed && self.duration_ms >= self.status.after_ms
+    }
+}
+
+/// An unbroken series of observations that have found the same trigger.
+#[derive(Clone, Copy, Debug)]
+struct Blockage {
+    trigger: Trigger,
+    first_seen_at: TimestampMs,
+    last_seen_at: TimestampMs,
+}
+
+impl Blockage {
+    fn duration_ms(self) -> i64 {
+        self.last_seen_at.0 - self.first_seen_at.0
     }
 }
 
@@ -219,6 +244,7 @@ pub struct Monitor {
     outage_ms: i64,
     /// The part of that time which counts towards a failover.
     silent_ms: i64,
+    blockage: Option<Blockage>,
     brokers: BTreeSet<NodeId>,
     ticked_at: Option<TimestampMs>,
     status: Option<(Status, TimestampMs)>,
@@ -245,15 +271,38 @@ impl Monitor {
         } else {
             self.silent_ms.min(tick.after_ms - GRACE_MS).max(0)
         };
+        if !tick.has_quorum || elapsed_ms > STALL_MS {
+            self.blockage = None;
+        }
         self.brokers = tick.brokers;
         debug_assert!(self.silent_ms <= self.outage_ms);
+    }
+
+    /// Notes the result of [`Observation::trigger`]. An observation that has failed counts as
+    /// `None`.
+    pub fn on_observation(&mut self, trigger: Option<Trigger>, now: TimestampMs) {
+        let earlier = self.blockage.filter(|blockage| Some(blockage.trigger) == trigger);
+        let first_seen_at = earlier.map_or(now, |blockage| blockage.first_seen_at);
+        self.blockage =
+            trigger.map(|trigger| Blockage { trigger, first_seen_at, last_seen_at: now });
+    }
+
+    /// For how long a trigger other than silence has lasted, if a recent observation has confirmed
+    /// it.
+    #[must_use]
+    pub fn blocked_ms(&self, now: TimestampMs) -> i64 {
+        let recent = self.blockage.filter(|it| now.0 - it.last_seen_at.0 <= OBSERVATION_VALID_MS);
+        recent.filter(|_| self.is_ticking(now)).map_or(0, Blockage::duration_ms)
+    }
+
+    fn is_ticking(&self, now: TimestampMs) -> bool {
+        self.ticked_at.is_some_and(|at| now.0 - at.0 <= STALL_MS)
     }
 
     /// For how long the source has been silent, as far as that counts towards a failover.
     #[must_use]
     pub fn silent_ms(&self, now: TimestampMs) -> i64 {
-        let is_current = self.ticked_at.is_some_and(|at| now.0 - at.0 <= STALL_MS);
-        if is_current { self.silent_ms } else { 0 }
+        if self.is_ticking(now) { self.silent_ms } else { 0 }
     }
 
     /// Whether all brokers of the source should be probed.
@@ -275,8 +324,11 @@ impl Monitor {
         }
         let silent_ms = reports.values().flatten().map(|report| report.silent_ms).min();
         let silent_ms = silent_ms.unwrap_or(0);
-        let is_catching_up = reports.values().flatten().any(|report| report.is_catching_up);
-        let obstacle = obstacle.or(is_catching_up.then_some(Problem::FirstCopyIncomplete));
+        let (trigger, duration_ms) = match self.blockage {
+            _ if silent_ms >= after_ms => (Some(Trigger::Silence), silent_ms),
+            Some(blockage) => (Some(blockage.trigger), blockage.duration_ms().max(silent_ms)),
+            None => (None, silent_ms),
+        };
         let missing = reports
             .iter()
             .find(|(_, report)| report.is_none())
@@ -287,13 +339,13 @@ impl Monitor {
                 (State::Armed, Some(Problem::SourceFailing))
             }
             None => (State::Armed, self.evidence.problem.clone()),
-            Some(reason) if silent_ms >= after_ms => (State::Refused, Some(reason)),
+            Some(reason) if duration_ms >= after_ms => (State::Refused, Some(reason)),
             Some(reason) if self.evidence.is_source_failing => {
                 (State::NotArmed, Some(Problem::SourceAlsoFailing { cause: reason.into() }))
             }
             Some(reason) => (State::NotArmed, Some(reason)),
         };
-        Decision { status: Status { state, after_ms, reason }, silent_ms }
+        Decision { status: Status { state, after_ms, reason, trigger }, duration_ms }
     }
 
     /// Keeps the status that the coordinator has sent.
@@ -311,7 +363,7 @@ impl Monitor {
             Some(_) => Problem::PollsMissing,
             None => Problem::FirstPollPending,
         };
-        Status { state: State::NotArmed, after_ms, reason: Some(reason) }
+        Status { state: State::NotArmed, after_ms, reason: Some(reason), trigger: None }
     }
 }
 

@@ -70,7 +70,12 @@ pub struct Forwarding<R> {
     committed: Offset,
     overdue: Option<OverdueCopy>,
     last_write_number: u64,
+    /// When a client last sent a write, whatever became of it.
+    last_write_at: Option<TimestampMs>,
     problem: Option<LastFailure>,
+    /// The `acks` of a write that had to be retried, until such a write succeeds. A source below
+    /// its minimum ISR still accepts acks=1.
+    failed_acks: Option<Acks>,
     direct_writes: DirectWrites,
     /// The effects that the leader has yet to take. They are kept here to reuse the allocation.
     effects: VecDeque<Effect<R>>,
@@ -129,7 +134,9 @@ impl<R> Forwarding<R> {
             committed: Offset::ZERO,
             overdue: None,
             last_write_number: seed,
+            last_write_at: None,
             problem: None,
+            failed_acks: None,
             direct_writes: DirectWrites::new(now),
             effects: VecDeque::new(),
         }
@@ -140,10 +147,16 @@ impl<R> Forwarding<R> {
     pub fn configure(&mut self, mirror: &str, is_active: bool, now: TimestampMs) {
         if !self.is_active {
             self.direct_writes = DirectWrites::new(now);
+            self.failed_acks = None;
             self.problem = None;
         }
         mirror.clone_into(&mut self.mirror);
         self.is_active = is_active;
+    }
+
+    /// Notes that this leader has taken over from another, whose writes may still be under way.
+    pub fn on_handover(&mut self, now: TimestampMs) {
+        self.direct_writes.on_handover(now);
     }
 
     /// Whether a batch is an ordinary write, which needs no [`Event::Write`]: the partition is
@@ -193,7 +206,7 @@ impl<R> Forwarding<R> {
                 // A write that the source has lost will never be copied.
                 self.overdue.take_if(|overdue| overdue.last_offset >= end);
                 let without_producer = self.queues.get(&ProducerId::NONE).into_iter().flatten();
-                let sent = without_producer.filter(|pending| pending.is_sent());
+                let sent = without_producer.filter(|pending| matches!(pending.stage, Stage::Sent));
                 let records = sent.map(|pending| i64::from(pending.header().record_count));
                 self.direct_writes.on_source_end(end, now, || records.sum());
             }
@@ -239,6 +252,8 @@ impl<R> Forwarding<R> {
             self.problem.as_ref().filter(|problem| now.0 - problem.at.0 < PROBLEM_SHOWN_FOR_MS);
         self.is_active.then(|| ForwardingStatus {
             is_enabled: true,
+            has_failed_write: self.failed_acks.is_some(),
+            last_write_age_ms: self.last_write_at.map_or(-1, |at| now.0 - at.0),
             pending_writes: i32::try_from(sent.count()).unwrap_or(i32::MAX),
             problem: recent
                 .map(|last| Problem::WriteFailed { cause: last.reason.problem().into() }.encode()),
@@ -295,6 +310,7 @@ impl<R> Forwarding<R> {
     }
 
     fn on_write(&mut self, write: Write<R>, context: &mut Context<'_>) {
+        self.last_write_at = Some(context.now);
         let header = &write.batch.header;
         let producer = producer_of(header);
         let logged = (context.log)(header);
@@ -382,6 +398,7 @@ impl<R> Forwarding<R> {
 
     fn finish(&mut self, pending: PendingWrite<R>, verdict: Verdict, context: &mut Context<'_>) {
         pending.check_verdict(&verdict, &context.facts);
+        self.update_failed_acks(pending.write.acks, &verdict);
         match verdict {
             Verdict::Acknowledge(_) | Verdict::CompareRecords(_) => self.problem = None,
             Verdict::AppendLocally => {}
@@ -391,6 +408,17 @@ impl<R> Forwarding<R> {
             }
         }
         self.effects.push_back(pending.into_effect(verdict));
+    }
+
+    fn update_failed_acks(&mut self, acks: Acks, verdict: &Verdict) {
+        if acks == Acks::Leader && self.failed_acks == Some(Acks::All) {
+            return;
+        }
+        match verdict {
+            Verdict::Acknowledge(_) | Verdict::CompareRecords(_) => self.failed_acks = None,
+            Verdict::Fail(Failure::Retry { .. }) => self.failed_acks = Some(acks),
+            Verdict::Fail(_) | Verdict::AppendLocally => {}
+        }
     }
 
     /// Decides how a write ends; `None` while it has to wait. The first matching rule applies.

@@ -2,9 +2,11 @@
 //! were destroyed. Only the records of *direct writers* are at risk: those are producers that
 //! bypass this cluster and write to the source.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use protocol::messages::describe_mirror_details_response::DescribedMirrorPartition;
+use protocol::messages::describe_mirror_details_response::{
+    DescribedMirrorPartition, DirectProducer,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::problem::Item;
@@ -13,7 +15,7 @@ use crate::problem::Item;
 pub(crate) const RECENT_MS: i64 = 600_000;
 
 /// A direct write is noticed only when it is copied, so a copy this far behind may hide some.
-const BEHIND_MAX_MS: i64 = 5_000;
+pub(crate) const BEHIND_MAX_MS: i64 = 5_000;
 
 /// How many direct writers are listed. The rest are only counted.
 const WRITERS_MAX: usize = 20;
@@ -31,6 +33,8 @@ pub struct Forwarding {
     pub direct_writer_count: usize,
     /// The number of records from all direct writers.
     pub direct_records: i64,
+    /// The topics that they have written to.
+    pub direct_topics: Vec<String>,
 }
 
 /// A producer that has recently written to the source directly.
@@ -51,11 +55,12 @@ impl Forwarding {
         self.observed_ms < RECENT_MS
     }
 
-    /// Combines the observations of the partitions in `rows`, none of which may be stopped.
+    /// Combines the observations of the partitions in `rows`, each with its topic's name. None of
+    /// them may be stopped.
     #[must_use]
-    pub fn of(rows: &[&DescribedMirrorPartition], is_protected: bool) -> Forwarding {
+    pub fn of(rows: &[(&str, &DescribedMirrorPartition)], is_protected: bool) -> Forwarding {
         let mut writers = BTreeMap::new();
-        for producer in rows.iter().flat_map(|row| &row.forwarding.direct_producers) {
+        for producer in rows.iter().flat_map(|(_, row)| direct_producers(row)) {
             let producer_id = producer.producer_id;
             let age_ms = producer.age_ms;
             let new_writer = DirectWriter { producer_id, records: 0, age_ms };
@@ -67,8 +72,10 @@ impl Forwarding {
             writers.into_values().filter(|writer| writer.age_ms < RECENT_MS).collect();
         writers.sort_by_key(|writer| writer.age_ms / 1_000);
         let is_current =
-            rows.iter().all(|row| row.forwarding.is_enabled && row.lag_ms < BEHIND_MAX_MS);
-        let observed_ms = rows.iter().map(|row| row.forwarding.observed_ms).min();
+            rows.iter().all(|(_, row)| row.forwarding.is_enabled && row.lag_ms < BEHIND_MAX_MS);
+        let observed_ms = rows.iter().map(|(_, row)| observed_ms(row)).min();
+        let written = rows.iter().filter(|(_, row)| has_direct_writers(row));
+        let topics = BTreeSet::from_iter(written.map(|(topic, _)| *topic));
         let record_counts = writers.iter().map(|writer| writer.records);
         let direct_records = record_counts.fold(0, i64::saturating_add);
         Forwarding {
@@ -76,9 +83,26 @@ impl Forwarding {
             observed_ms: observed_ms.unwrap_or(0).min(RECENT_MS),
             direct_writer_count: writers.len(),
             direct_records,
+            direct_topics: topics.into_iter().map(str::to_owned).collect(),
             direct_writers: writers.into_iter().take(WRITERS_MAX).collect(),
         }
     }
+}
+
+/// Whether a partition has recently been written to at the source.
+#[must_use]
+pub fn has_direct_writers(row: &DescribedMirrorPartition) -> bool {
+    direct_producers(row).any(|producer| producer.age_ms < RECENT_MS)
+}
+
+/// For how long a partition's leader has been able to tell direct writes from forwarded ones.
+pub(crate) fn observed_ms(row: &DescribedMirrorPartition) -> i64 {
+    row.forwarding.observed_ms.saturating_sub(row.forwarding.handover_ms).max(0)
+}
+
+/// Leaves out the producers whose records an earlier leader may have forwarded.
+fn direct_producers(row: &DescribedMirrorPartition) -> impl Iterator<Item = &DirectProducer> {
+    row.forwarding.direct_producers.iter().filter(|producer| producer.records > 0)
 }
 
 impl DirectWriter {
@@ -93,7 +117,7 @@ impl DirectWriter {
 
 #[cfg(test)]
 mod tests {
-    use protocol::messages::describe_mirror_details_response::{DirectProducer, ForwardingStatus};
+    use protocol::messages::describe_mirror_details_response::ForwardingStatus;
 
     use super::*;
 
@@ -108,17 +132,20 @@ mod tests {
 
     #[test]
     fn recovery_point_is_zero_only_if_a_current_copy_shows_no_recent_direct_write() {
-        let is_zero = |other| Forwarding::of(&[&row(&[]), &other], true).zero_recovery_point;
+        let is_zero =
+            |other| Forwarding::of(&[("a", &row(&[])), ("b", &other)], true).zero_recovery_point;
         assert!(is_zero(row(&[(7, RECENT_MS)])));
         assert!(!is_zero(row(&[(7, RECENT_MS - 1)])));
         assert!(!is_zero(DescribedMirrorPartition { lag_ms: BEHIND_MAX_MS, ..row(&[]) }));
         assert!(!is_zero(DescribedMirrorPartition::default()), "its leader does not forward yet");
-        assert!(!Forwarding::of(&[&row(&[])], false).zero_recovery_point);
+        assert!(!Forwarding::of(&[("a", &row(&[]))], false).zero_recovery_point);
     }
 
     #[test]
     fn direct_writers_are_added_up_across_partitions_with_the_latest_first() {
-        let found = Forwarding::of(&[&row(&[(-1, 5_000), (7, 9_000)]), &row(&[(7, 0)])], true);
+        let rows = [row(&[(-1, 5_000), (7, 9_000)]), row(&[]), row(&[(7, 0)])];
+        let found = Forwarding::of(&Vec::from_iter(["a", "b", "c"].into_iter().zip(&rows)), true);
+        assert_eq!(found.direct_topics, ["a", "c"]);
         let expected = [
             "producer id 7 (4 records, the last 0 s ago)",
             "producers without an id (2 records, the last 5 s ago)",

@@ -1,14 +1,18 @@
 //! Decides whether applications could fail over now. [`decide`] is the one function that does so:
-//! descriptions, checks, metrics and automatic failover all use its result.
+//! descriptions, checks and metrics all use its result.
 //!
 //! Brokers collect the [`facts`]. `copy` finds out whether the partitions are being copied,
-//! `rules` which other problems there are, and `rating` how much each of them matters.
+//! `outage` whether the source can take writes, `rules` which other problems there are, and
+//! `rating` how much each of them matters.
 
 pub mod comparison;
 mod copy;
+mod curable;
 pub mod differences;
 pub mod facts;
 pub mod finding;
+mod loss;
+mod outage;
 mod rating;
 pub mod remedy;
 mod rules;
@@ -17,13 +21,13 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use self::copy::Phase;
+use self::copy::{CopyState, Phase};
 use self::facts::Facts;
 use self::finding::{Finding, Permission};
 pub use self::rating::Severity;
 pub use self::rules::direct_writers;
 use crate::problem::{Problem, Subject};
-use crate::protection::{Protection, Verdict};
+use crate::protection::{Cause, Protection, Verdict};
 
 /// The verdict, with the findings that it follows from.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,11 +65,23 @@ impl Readiness {
         })
     }
 
+    /// Differences that are no fault, and that commands therefore do not repeat.
+    pub fn notes(&self) -> impl Iterator<Item = &Finding> {
+        self.findings.iter().filter(|finding| finding.subject == Subject::Note)
+    }
+
     /// Whether a backfill has begun, even if other topics are being copied.
     #[must_use]
     pub fn is_failing_back(&self) -> bool {
         self.verdict == Verdict::FailingBack
             || self.findings.iter().any(|finding| finding.problem == Problem::FailbackInProgress)
+    }
+
+    /// Whether the source's controllers are down. Its brokers may still take writes.
+    #[must_use]
+    pub fn lacks_source_controllers(&self) -> bool {
+        let mut problems = self.findings.iter().map(|finding| &finding.problem);
+        problems.any(|problem| matches!(problem, Problem::SourceControllersSilent { .. }))
     }
 
     /// Hides all names that a caller may not see.
@@ -86,17 +102,13 @@ impl Readiness {
 #[must_use]
 pub fn decide(facts: &Facts<'_>) -> Readiness {
     let copy = copy::assess(facts);
-    let findings = ranked(rules::findings(facts, &copy));
-    let blocker = findings.iter().find(|finding| finding.severity == Severity::Blocker);
-    debug_assert!(copy.phase == Phase::Copying || blocker.is_some());
-    let (verdict, reason) = match (copy.phase, blocker) {
-        (Phase::FailedOver, _) => (Verdict::FailedOver, copy.reason),
-        (Phase::FailingBack, _) => (Verdict::FailingBack, copy.reason),
-        (Phase::Interrupted, _) => (Verdict::NotReady, copy.reason),
-        // The blocker's items stay out of the reason, because not every caller may see them.
-        (Phase::Copying, Some(blocker)) => (Verdict::NotReady, Some(blocker.problem.clone())),
-        (Phase::Copying, None) => (Verdict::Ready, None),
-    };
+    let outage = outage::assess(facts);
+    let mut findings = rules::findings(facts, &copy);
+    if let Some(outage) = &outage {
+        outage.explain(&mut findings);
+    }
+    let findings = ranked(findings);
+    let (verdict, reason) = situation(facts, &copy, &findings);
     let comparison = facts.comparison.as_ref();
     Readiness {
         verdict,
@@ -104,7 +116,7 @@ pub fn decide(facts: &Facts<'_>) -> Readiness {
             state: verdict,
             cause: copy.cause,
             reason,
-            since_ms: copy.since_ms,
+            since_ms: copy.since_ms.or(outage.map(|outage| outage.since_ms)),
             behind_ms: copy.behind_ms,
             lag: copy.lag,
             topics: BTreeSet::from_iter(facts.partitions.iter().map(|it| it.topic)).len(),
@@ -116,6 +128,38 @@ pub fn decide(facts: &Facts<'_>) -> Readiness {
         source_error: facts.comparison_error.clone(),
         source_can_mirror: comparison.map(|comparison| comparison.source_can_mirror),
         findings,
+    }
+}
+
+/// The verdict with its reason. Of several situations, it names the one to deal with first. The
+/// items of a finding stay out of the reason, because not every caller may see them.
+fn situation(
+    facts: &Facts<'_>,
+    copy: &CopyState,
+    findings: &[Finding],
+) -> (Verdict, Option<Problem>) {
+    let blockers = findings.iter().filter(|finding| finding.severity == Severity::Blocker);
+    let find = |is_wanted: fn(&Problem) -> bool| {
+        blockers.clone().map(|finding| &finding.problem).find(|it| is_wanted(it)).cloned()
+    };
+    let first = find(|_| true);
+    debug_assert!(copy.phase == Phase::Copying || first.is_some());
+    let lost_quorum = rules::lost_quorum(facts).cloned();
+    let down = find(|problem| matches!(problem, Problem::SourceDown { .. }));
+    let unavailable = find(|problem| matches!(problem, Problem::PartitionsUnavailable { .. }));
+    let disaster = loss::disaster(facts);
+    let reason = copy.reason.clone();
+    match (copy.phase, copy.cause) {
+        (Phase::FailedOver, _) => (Verdict::FailedOver, reason),
+        (Phase::FailingBack, _) => (Verdict::FailingBack, reason),
+        _ if lost_quorum.is_some() => (Verdict::NotReady, lost_quorum),
+        (_, Some(Cause::Stopping)) => (Verdict::NotReady, reason),
+        _ if down.is_some() => (Verdict::KafkaUnavailable, down),
+        _ if disaster.is_some() => (Verdict::KafkaLostData, disaster),
+        _ if unavailable.is_some() => (Verdict::KafkaUnavailable, unavailable),
+        (Phase::Interrupted, _) => (Verdict::NotReady, reason),
+        (Phase::Copying, _) if first.is_some() => (Verdict::NotReady, first),
+        (Phase::Copying, _) => (Verdict::Ready, None),
     }
 }
 

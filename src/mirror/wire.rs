@@ -6,7 +6,7 @@ use protocol::messages::describe_mirror_details_response::{
 };
 use protocol::messages::poll_source_silence_request::FailoverEvidence;
 
-use crate::automatic_failover::{Evidence, State, Status};
+use crate::automatic_failover::{Evidence, State, Status, Trigger};
 use crate::problem::Problem;
 use crate::protection::{Cause, Protection, Verdict};
 use crate::recovery_point::{DirectWriter, Forwarding};
@@ -38,6 +38,8 @@ codes!(Verdict {
     Ready = 1,
     FailedOver = 2,
     FailingBack = 3,
+    KafkaUnavailable = 4,
+    KafkaLostData = 5,
 });
 
 codes!(State {
@@ -46,6 +48,12 @@ codes!(State {
     Disarmed = 2,
     Refused = 3,
     FailedOver = 4,
+});
+
+codes!(Trigger {
+    Silence = 0,
+    Unavailable = 1,
+    LostRecords = 2,
 });
 
 codes!(Cause {
@@ -103,6 +111,7 @@ impl Status {
     pub fn into_wire(self) -> AutomaticFailover {
         AutomaticFailover {
             state: self.state.code(),
+            trigger: self.trigger.map_or(-1, Trigger::code),
             after_ms: self.after_ms,
             reason: self.reason.as_ref().map(Problem::encode),
         }
@@ -111,9 +120,10 @@ impl Status {
     /// `None` if this version does not know the state.
     #[must_use]
     pub fn from_wire(wire: AutomaticFailover) -> Option<Status> {
-        let AutomaticFailover { state, after_ms, reason } = wire;
+        let AutomaticFailover { state, trigger, after_ms, reason } = wire;
         Some(Status {
             state: State::from_code(state)?,
+            trigger: Trigger::from_code(trigger),
             after_ms,
             reason: reason.map(Problem::decode),
         })
@@ -162,6 +172,7 @@ impl Forwarding {
             direct_writers: self.direct_writers.into_iter().map(convert).collect(),
             direct_writer_count: self.direct_writer_count.try_into().unwrap_or(i32::MAX),
             direct_records: self.direct_records,
+            direct_topics: self.direct_topics,
         }
     }
 
@@ -177,6 +188,7 @@ impl Forwarding {
             direct_writers: wire.direct_writers.into_iter().map(convert).collect(),
             direct_writer_count: wire.direct_writer_count.try_into().unwrap_or(0),
             direct_records: wire.direct_records,
+            direct_topics: wire.direct_topics,
         }
     }
 }
@@ -237,6 +249,7 @@ mod tests {
             direct_writers: vec![DirectWriter { producer_id: -1, records: 2, age_ms: 3 }],
             direct_writer_count: 4,
             direct_records: 5,
+            direct_topics: vec!["t".to_owned()],
         };
         let protection = Protection {
             state: Verdict::NotReady,
@@ -250,6 +263,7 @@ mod tests {
             automatic_failover: Some(Status {
                 state: State::Refused,
                 after_ms: 9,
+                trigger: Some(Trigger::LostRecords),
                 reason: Some(Problem::BrokerNotPolled { broker: 1 }),
             }),
         };

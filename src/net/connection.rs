@@ -414,21 +414,26 @@ async fn shake_hands<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
 ) -> Result<PeerVersions, Error> {
     let request = Request::ApiVersions(crate::versions::request());
     let invalid = |source| Error::Protocol { peer: peer.to_owned(), source };
+    let closed = || {
+        let reason = "the peer closed it during the handshake, so the port may need TLS or a \
+                      login, or have no broker behind it";
+        Error::Disconnected { peer: peer.to_owned(), reason: reason.to_owned() }
+    };
     let mut version = *ApiKey::ApiVersions.versions().end();
     loop {
         let frame = request_frame(&request, version, 0, Some(client_id)).map_err(invalid)?;
         write_chunks(writing, &mut vec![frame]).await.map_err(Error::Io)?;
         let frame = match reader.next().await {
             Ok(Some(frame)) => frame,
-            Ok(None) => {
-                let reason = "the peer closed it during the handshake".to_owned();
-                return Err(Error::Disconnected { peer: peer.to_owned(), reason });
+            Ok(None) => return Err(closed()),
+            Err(Error::Io(error)) if error.kind() == std::io::ErrorKind::ConnectionReset => {
+                return Err(closed());
             }
             // The alert with which a TLS listener responds reads as an impossible length.
             Err(Error::Frame(_)) => {
                 let reason = "the listener may require TLS: check the port and security.protocol";
                 let (peer, reason) = (peer.to_owned(), reason.to_owned());
-                return Err(Error::NotAuthenticated { peer, reason });
+                return Err(Error::NotAuthenticated { peer, reason, is_peer_unverified: true });
             }
             Err(error) => return Err(error),
         };
@@ -466,7 +471,7 @@ async fn open_link(connection: &Connection, node: NodeId, timeout: Duration) -> 
         Ok(ErrorCode::ClusterAuthorizationFailed) => {
             let advice = "add the principal that its log names to 'super.users'";
             let reason = format!("node {node} denies this node CLUSTER_ACTION: {advice}");
-            return Err(Error::NotAuthenticated { peer, reason });
+            return Err(Error::NotAuthenticated { peer, reason, is_peer_unverified: false });
         }
         Ok(_) => format!("the node that listens there is not node {node}"),
         Err(Error::Disconnected { .. }) => {

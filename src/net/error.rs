@@ -76,6 +76,8 @@ pub enum Error {
         peer: String,
         /// What is wrong. Never holds a secret.
         reason: String,
+        /// Whether the peer has failed to prove that it is a broker, so that it could be anybody.
+        is_peer_unverified: bool,
     },
     /// The connection was lost before the response arrived; the request may have taken effect.
     #[error("The connection to {peer} was lost: {reason}.")]

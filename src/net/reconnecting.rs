@@ -21,7 +21,7 @@ use crate::jitter::Jitter;
 use crate::span::rounded;
 use crate::stream::Connector;
 use crate::tcp_link::AddressBook;
-use crate::tls::authentication_fault;
+use crate::tls::{authentication_fault, is_peer_unverified};
 
 /// The pause after a failed authentication. More attempts would not help, and could lock the
 /// account.
@@ -82,7 +82,7 @@ enum ConnectStep {
 #[derive(Clone)]
 enum ConnectFailure {
     Unreachable(String),
-    NotAuthenticated(String),
+    NotAuthenticated { reason: String, is_peer_unverified: bool },
 }
 
 impl Reconnecting {
@@ -207,7 +207,7 @@ impl Shared {
         let now = Instant::now();
         let waits_until = match state.failure {
             ConnectFailure::Unreachable(_) => until,
-            ConnectFailure::NotAuthenticated(_) => now,
+            ConnectFailure::NotAuthenticated { .. } => now,
         };
         if state.not_before > waits_until {
             return Err(state.failure.clone());
@@ -253,7 +253,9 @@ impl Shared {
                 Ok(())
             }
             // A node that has just started may not know our user yet, so a link retries soon.
-            Err(ConnectFailure::NotAuthenticated(reason)) if self.options.link_to.is_some() => {
+            Err(ConnectFailure::NotAuthenticated { reason, .. })
+                if self.options.link_to.is_some() =>
+            {
                 let reason = format!("authentication failed: {reason}");
                 if state.failures % WARNING_EVERY == WARNING_AFTER {
                     tracing::warn!(peer = address, "cannot connect to another node: {reason}");
@@ -284,8 +286,8 @@ impl Shared {
         };
         match Connection::open(stream, address, &self.options).await {
             Ok(connection) => Ok(connection),
-            Err(Error::NotAuthenticated { reason, .. }) => {
-                Err(ConnectFailure::NotAuthenticated(reason))
+            Err(Error::NotAuthenticated { reason, is_peer_unverified, .. }) => {
+                Err(ConnectFailure::NotAuthenticated { reason, is_peer_unverified })
             }
             Err(Error::Unreachable { reason, .. }) => Err(unreachable(reason)),
             // With TLS 1.3, a server refuses a client's certificate after the handshake.
@@ -300,7 +302,9 @@ impl Shared {
         let peer = (self.address)().unwrap_or_else(|| "The peer".to_owned());
         match failure {
             ConnectFailure::Unreachable(reason) => Error::Unreachable { peer, reason },
-            ConnectFailure::NotAuthenticated(reason) => Error::NotAuthenticated { peer, reason },
+            ConnectFailure::NotAuthenticated { reason, is_peer_unverified } => {
+                Error::NotAuthenticated { peer, reason, is_peer_unverified }
+            }
         }
     }
 }
@@ -311,7 +315,9 @@ fn unreachable(reason: impl Into<String>) -> ConnectFailure {
 
 impl ConnectFailure {
     fn of_stream(error: &io::Error, otherwise: String) -> ConnectFailure {
-        let fault = authentication_fault(error).map(ConnectFailure::NotAuthenticated);
+        let is_peer_unverified = is_peer_unverified(error);
+        let fault = authentication_fault(error)
+            .map(|reason| ConnectFailure::NotAuthenticated { reason, is_peer_unverified });
         fault.unwrap_or(ConnectFailure::Unreachable(otherwise))
     }
 }
@@ -330,7 +336,7 @@ impl State {
     fn failed(&mut self, backoff: Backoff, failure: ConnectFailure) {
         let backoff = match &failure {
             ConnectFailure::Unreachable(_) => backoff,
-            ConnectFailure::NotAuthenticated(_) => AUTHENTICATION_BACKOFF,
+            ConnectFailure::NotAuthenticated { .. } => AUTHENTICATION_BACKOFF,
         };
         self.failures = self.failures.saturating_add(1);
         self.not_before = Instant::now() + backoff.delay(self.failures, self.jitter.next_u64());

@@ -85,9 +85,12 @@ impl Sasl {
 
     /// The identity that the files with the secrets describe now.
     async fn identity(&self, peer: &str) -> Result<Arc<Identity>, Error> {
-        let config = self.access.resolve(&self.config).await.map_err(|error| {
-            Error::NotAuthenticated { peer: peer.to_owned(), reason: error.to_string() }
-        })?;
+        let config =
+            self.access.resolve(&self.config).await.map_err(|error| Error::NotAuthenticated {
+                peer: peer.to_owned(),
+                reason: error.to_string(),
+                is_peer_unverified: false,
+            })?;
         let mut latest = self.latest.lock();
         if latest.take_if(|identity| identity.config != config).is_some() {
             tracing::info!(peer, "loaded new secrets for the login");
@@ -352,7 +355,11 @@ impl<'a> Exchange<'a> {
 
     fn fault(&self, reason: impl fmt::Display) -> Error {
         let reason = format!("{}: {reason}", self.identity);
-        Error::NotAuthenticated { peer: self.connection.peer().to_owned(), reason }
+        Error::NotAuthenticated {
+            peer: self.connection.peer().to_owned(),
+            reason,
+            is_peer_unverified: false,
+        }
     }
 
     fn invalid(&self, source: protocol::Error) -> Error {

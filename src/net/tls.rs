@@ -14,6 +14,7 @@ mod stores;
 mod stream;
 mod subject;
 mod trust;
+pub(crate) mod validity;
 mod verifier;
 
 use std::io;
@@ -32,6 +33,7 @@ use crate::stream::{BoxedStream, Connector};
 use stores::StoreError;
 use stream::{TlsStream, buffered};
 use trust::Trust;
+use validity::Validity;
 use verifier::Verifier;
 
 /// Opens TLS connections over those of another connector.
@@ -73,6 +75,20 @@ impl TlsConnector {
         checked.map_err(io::Error::other)
     }
 
+    /// Until when the keystore and the truststore are valid, as far as the settings name them.
+    ///
+    /// # Errors
+    /// The keystore cannot be read.
+    pub async fn validities(&self) -> io::Result<Vec<Validity>> {
+        let TlsConfig { keystore, truststore, .. } = self.current_config().await?;
+        let read = move || {
+            let own = keystore.as_ref().map(stores::identity).transpose();
+            let chain = own.map_err(io::Error::other)?.map(|(chain, _)| chain);
+            Ok(Validity::of_stores(&chain.unwrap_or_default(), truststore.as_ref()))
+        };
+        spawn_blocking(read).await?
+    }
+
     async fn current_config(&self) -> io::Result<TlsConfig> {
         match &self.secrets {
             Some(access) => access.resolve(&self.config).await.map_err(io::Error::other),
@@ -112,6 +128,23 @@ pub(crate) fn authentication_fault(error: &io::Error) -> Option<String> {
         return Some(inner.to_string());
     }
     inner.downcast_ref::<rustls::Error>().map(explain)
+}
+
+/// Whether an [`authentication_fault`] lies with the peer, and not with our own certificate.
+pub(crate) fn is_peer_unverified(error: &io::Error) -> bool {
+    // A server may mean our certificate with these too.
+    let ambiguous = [
+        AlertDescription::AccessDenied,
+        AlertDescription::CertificateExpired,
+        AlertDescription::CertificateRevoked,
+        AlertDescription::UnsupportedCertificate,
+        AlertDescription::HandshakeFailure,
+    ];
+    let fault = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
+    fault.is_some_and(|fault| {
+        let rustls::Error::AlertReceived(alert) = fault else { return true };
+        !REFUSED_CERTIFICATE.contains(alert) && !ambiguous.contains(alert)
+    })
 }
 
 fn explain(error: &rustls::Error) -> String {

@@ -9,6 +9,7 @@ pub mod automatic_failover;
 pub mod bootstrap;
 pub mod check;
 pub mod difference;
+pub mod direct_clients;
 pub mod drain;
 pub mod failback;
 pub mod failover;

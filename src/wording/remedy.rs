@@ -4,9 +4,9 @@
 //! words, and a name that a tool would understand as something else is left out.
 
 use client::mirrors::check::Finding;
-use client::standby::settings::exact_pattern;
+use client::standby::settings::{EXCLUDE, GROUPS_EXCLUDE, INTERNAL_TOPICS, exact_pattern};
 use mirror::patterns::is_literal;
-use mirror::problem::{Item, escape};
+use mirror::problem::{Item, Problem, escape};
 use mirror::verdict::remedy::Remedy;
 
 /// If each name needs its own command, the next check shows the remaining ones.
@@ -87,9 +87,15 @@ pub fn commands(mirror: &str, finding: &Finding) -> Vec<Command> {
         Remedy::ResumeTopics => on_affected_topics("--resume"),
         Remedy::RecoverTopics => on_affected_topics("--recover"),
         Remedy::StartTopics => on_topics("--start"),
-        Remedy::ExcludeTopics => {
-            Vec::from_iter(exclusion(argument, &topics).map(|setting| set(&setting)))
+        Remedy::FailBack => vec![Command::new(Side::Standby, "standby failback")],
+        Remedy::ExcludeTopics => exclude(mirror, EXCLUDE, argument, &topics),
+        Remedy::ExcludeGroups => exclude(mirror, GROUPS_EXCLUDE, argument, &names),
+        Remedy::ExcludeRunningTopics => exclude_running_topics(argument, &topics),
+        // Without a list, a restore takes all that the source has lost.
+        Remedy::RestoreTopics if finding.problem == Problem::SourceLostTopics => {
+            vec![Command::new(Side::Standby, "standby restore")]
         }
+        Remedy::RestoreTopics => Vec::from_iter(on_lost_topics("standby restore", finding)),
         Remedy::AlterTopics => one_for_each(finding, alter_topic),
         Remedy::CreateUsers => one_for_each(finding, create_user),
         Remedy::CopyAcls => vec![set("mirror.acl.include=*")],
@@ -120,6 +126,23 @@ pub fn commands(mirror: &str, finding: &Finding) -> Vec<Command> {
     }
 }
 
+/// The command that gives up what the [`commands`] would restore. It is not offered for a whole
+/// cluster's topics, which nobody should be able to delete by pasting the wrong line.
+pub fn drop_command(finding: &Finding) -> Option<Command> {
+    let is_offered = match finding.problem {
+        Problem::SourceLostTopics => finding.count == 1,
+        Problem::SourceLostRecords | Problem::TopicsDeleted | Problem::TopicsRecreated => true,
+        _ => false,
+    };
+    on_lost_topics("standby drop", finding).filter(|_| is_offered)
+}
+
+fn on_lost_topics(start: &str, finding: &Finding) -> Option<Command> {
+    let names = usable_items(finding).filter_map(Item::name).filter(|name| is_literal(name));
+    let topics = Vec::from_iter(names).join(",");
+    (!topics.is_empty()).then(|| Command::new(Side::Standby, start).with("--topics", &topics))
+}
+
 /// Other partitions may still get their records back by waiting.
 fn elect_uncleanly(item: &Item) -> Option<Command> {
     let Item::Partition { topic, partition } = item else { return None };
@@ -136,12 +159,16 @@ pub fn coverage(finding: &Finding) -> usize {
     let Some(remedy) = finding.remedy else { return 0 };
     let names = usable_items(finding).count();
     match remedy {
+        Remedy::RestoreTopics if finding.problem == Problem::SourceLostTopics => finding.count,
         Remedy::AlterTopics | Remedy::CreateUsers => names.min(COMMANDS_MAX),
         Remedy::StartTopics
         | Remedy::ExcludeTopics
+        | Remedy::ExcludeRunningTopics
+        | Remedy::ExcludeGroups
         | Remedy::AllowReading
         | Remedy::AllowReadingAndRecover
         | Remedy::ElectCoordinators
+        | Remedy::RestoreTopics
         | Remedy::AllowWriting
         | Remedy::AllowAddingPartitions
         | Remedy::AllowDeletingRecords
@@ -149,6 +176,7 @@ pub fn coverage(finding: &Finding) -> usize {
         | Remedy::AllowGroupSettings => names,
         Remedy::ResumeTopics
         | Remedy::RecoverTopics
+        | Remedy::FailBack
         | Remedy::CopyAcls
         | Remedy::CopyQuotas
         | Remedy::AllowAllGroups
@@ -211,14 +239,25 @@ pub fn grant(principal: Option<&str>, operations: &[&str]) -> Command {
     operations.iter().fold(command, |command, operation| command.with("--operation", operation))
 }
 
-/// The setting that excludes `topics` in addition to what is `excluded` already.
-fn exclusion(excluded: Option<&str>, topics: &[&str]) -> Option<String> {
-    let excluded = excluded.filter(|list| !topics.is_empty() && escape(list) == *list)?;
-    let list = format!(
-        "{excluded},{}",
-        Vec::from_iter(topics.iter().map(|name| exact_pattern(name))).join(",")
-    );
-    Some(format!("mirror.topics.exclude=[{}]", list.trim_start_matches(',')))
+/// The patterns that exclude `names` in addition to what is `excluded` already.
+fn exclusions(excluded: Option<&str>, names: &[&str]) -> Option<String> {
+    let excluded = excluded.filter(|list| !names.is_empty() && escape(list) == *list)?;
+    let added = Vec::from_iter(names.iter().map(|name| exact_pattern(name))).join(",");
+    Some(format!("{excluded},{added}").trim_start_matches(',').to_owned())
+}
+
+/// The command that adds names to the mirror's setting `key`, whose value is `excluded` so far.
+pub fn exclude(mirror: &str, key: &str, excluded: Option<&str>, names: &[&str]) -> Vec<Command> {
+    let setting = exclusions(excluded, names).map(|list| format!("{key}=[{list}]"));
+    Vec::from_iter(setting.map(|setting| alter("mirrors", mirror, &setting)))
+}
+
+/// The command that takes topics out of a mirror, and keeps what is `excluded` already.
+pub fn exclude_running_topics(excluded: Option<&str>, topics: &[&str]) -> Vec<Command> {
+    let Some(list) = exclusions(excluded, topics) else { return Vec::new() };
+    // The command adds this pattern by itself.
+    let list = list.strip_prefix(&format!("{INTERNAL_TOPICS},")).unwrap_or(&list);
+    vec![Command::new(Side::Standby, "standby create").with("--exclude", list)]
 }
 
 fn create_user(item: &Item) -> Option<Command> {
@@ -242,7 +281,7 @@ fn alter_topic(item: &Item) -> Option<Command> {
 
 #[cfg(test)]
 mod tests {
-    use mirror::problem::{List, Problem};
+    use mirror::problem::List;
 
     use super::*;
 
@@ -306,6 +345,8 @@ mod tests {
     #[test]
     fn settings_are_made_from_the_items() {
         for (remedy, item, settings) in [
+            (Remedy::ExcludeRunningTopics, Item::topic("c.d"), r"create --exclude 'c\.d'"),
+            (Remedy::ExcludeGroups, Item::group("a,.*"), r"groups.exclude=[__.*,a\x2c\.\x2a]'"),
             (Remedy::ExcludeTopics, Item::topic("c.d"), r"'mirror.topics.exclude=[__.*,c\.d]'"),
             (
                 Remedy::CreateUsers,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use mirror::automatic_failover::{Evidence, Status};
-use mirror::recovery_point::Forwarding;
+use mirror::recovery_point::has_direct_writers;
 use protocol::api::Response;
 use protocol::error_code::ErrorCode;
 use protocol::ids::NodeId;
@@ -56,18 +56,14 @@ pub async fn poll(
     }
     if is_due {
         let rows = describe::led_here(broker, &image, &[mirror]).await;
-        let seen = Forwarding::of(&Vec::from_iter(rows.values()), false);
-        response.has_direct_writers = seen.direct_writer_count > 0;
-        response.is_catching_up = rows
-            .values()
-            .any(|row| row.copy_incomplete && row.source_offset > row.destination_offset);
+        response.has_direct_writers = rows.values().any(has_direct_writers);
     }
     response
 }
 
 /// Handles a FailOverMirror request. The audit log shows it as the stop that it makes.
 pub async fn fail_over(context: &RequestContext, request: FailOverMirrorRequest) -> Response {
-    let (mirror, silent_ms) = (request.mirror.clone(), request.silent_ms);
+    let (mirror, duration_ms) = (request.mirror.clone(), request.duration_ms);
     let stop = context.broker.host.image().failover_stop(&mirror).into();
     let mut line = audit::line_of(PRINCIPAL, context, &stop);
     line.on_authorized();
@@ -76,9 +72,9 @@ pub async fn fail_over(context: &RequestContext, request: FailOverMirrorRequest)
     if response.error_code() == 0 {
         tracing::warn!(
             mirror,
-            silent_ms,
-            "failed over automatically, because the source is silent. Keep applications away from \
-             the source, and see 'heliograph standby status'"
+            duration_ms,
+            "failed over automatically. Keep applications away from the source, and see \
+             'heliograph standby status'"
         );
     }
     response

@@ -109,8 +109,12 @@ fn remedy_argument(
     match finding.remedy?.argument()? {
         Argument::Principal => security::source_principal(image, mirror)
             .filter(|_| access.allows_on_cluster(Operation::Describe)),
-        Argument::ExcludedTopics => {
-            let excluded = image.mirror_config(mirror).ok()?.topics_exclude.join(",");
+        argument @ (Argument::ExcludedTopics | Argument::ExcludedGroups) => {
+            let config = image.mirror_config(mirror).ok()?;
+            let excluded = match argument == Argument::ExcludedTopics {
+                true => config.topics_exclude.join(","),
+                false => config.groups_exclude.join(","),
+            };
             let kind = ResourceType::ClusterMirror;
             access.allows(Operation::DescribeConfigs, kind, mirror).then_some(excluded)
         }

@@ -54,7 +54,7 @@ async fn probe_all(shared: &MirrorShared, clients: [&Client; 2]) {
 
 /// Opens a new connection, because an old one may take long to recover from a break of the link.
 /// A broker lists its API versions before any login, so no account can get locked. A proxy that
-/// only accepts the connection does not count.
+/// only accepts the connection does not count, and neither does a peer that cannot be verified.
 async fn probe(shared: &MirrorShared, options: &ClientOptions, address: String) {
     let link = Reconnecting::new(
         Arc::clone(&options.connector),
@@ -63,7 +63,9 @@ async fn probe(shared: &MirrorShared, options: &ClientOptions, address: String) 
         options.backoff,
         options.seed,
     );
-    if let Err(net::Error::NotAuthenticated { .. }) = link.connection(TIMEOUT).await {
+    if let Err(net::Error::NotAuthenticated { is_peer_unverified: false, .. }) =
+        link.connection(TIMEOUT).await
+    {
         shared.has_response.store(true, Ordering::Relaxed);
     }
     link.disconnect();

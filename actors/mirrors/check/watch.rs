@@ -5,15 +5,17 @@
 //! Describing a mirror involves every partition. So it normally happens once per sync interval,
 //! and more often only after this broker has noticed a change.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use mirror::backfill::BackfillPhase;
-use mirror::protection::Protection;
+use mirror::patterns::PatternSet;
+use mirror::protection::{Cause, Protection};
 use mirror::verdict::Readiness;
 use protocol::api::{Request, Response};
 use protocol::messages::check_mirror_source_request::SourceCheck;
+use protocol::messages::describe_mirror_details_response::DescribedMirror;
 use protocol::messages::{
     CheckMirrorRequest, CheckMirrorSourceRequest, CheckMirrorSourceResponse,
     DescribeMirrorDetailsRequest, DescribeMirrorDetailsResponse, RecordMirrorStatusRequest,
@@ -146,10 +148,15 @@ impl Watcher {
         if protection.state.is_stopped() && self.is_source_usable() && !self.is_backfilling() {
             self.source_ends = self.query_ends().await.unwrap_or_default();
         }
-        let has_grown = self.count_backfill_updates() == earlier_backfill_updates
-            && ends.iter().any(|(partition, end)| {
-                self.source_ends.get(partition).is_some_and(|now| now.shows_writes_since(*end))
-            });
+        let written = match self.count_backfill_updates() == earlier_backfill_updates {
+            true => self.topics_written_since(&ends),
+            false => BTreeSet::new(),
+        };
+        let has_grown = !written.is_empty();
+        if protection.cause != Some(Cause::SourceInUse) {
+            self.shared.written_topics.lock().clear();
+        }
+        self.shared.written_topics.lock().extend(written);
         let before = self.host.image().mirrors.timeline(&self.shared.name);
         let after = before.after(&protection, has_grown, self.host.clock.wall_time().0);
         if after != before {
@@ -163,6 +170,17 @@ impl Watcher {
             record(&self.host, status).await;
         }
         Some(protection)
+    }
+
+    /// Excluded topics are meant to stay in use at the source.
+    fn topics_written_since(&self, ends: &BTreeMap<(String, i32), SourceEnd>) -> BTreeSet<String> {
+        let config = self.host.image().mirror_config(&self.shared.name).ok();
+        let excluded = config.and_then(|config| PatternSet::new(&config.topics_exclude).ok());
+        let counts = |topic: &String| excluded.as_ref().is_none_or(|it| !it.matches(topic));
+        let grown = ends.iter().filter(|(partition, end)| {
+            self.source_ends.get(*partition).is_some_and(|now| now.shows_writes_since(**end))
+        });
+        grown.map(|((topic, _), _)| topic.clone()).filter(counts).collect()
     }
 
     async fn check(&self) -> Option<Readiness> {
@@ -196,7 +214,7 @@ impl Watcher {
 }
 
 /// The state of a mirror as a tool would see it now.
-pub(in crate::mirrors) async fn protection(host: &Host, mirror: &str) -> Option<Protection> {
+async fn protection(host: &Host, mirror: &str) -> Option<Protection> {
     let request = DescribeMirrorDetailsRequest {
         mirror_names: vec![mirror.to_owned()],
         only_protection: true,
@@ -204,6 +222,14 @@ pub(in crate::mirrors) async fn protection(host: &Host, mirror: &str) -> Option<
     };
     let mut response: DescribeMirrorDetailsResponse = call(host, request.into()).await?;
     Protection::from_wire(response.mirrors.pop()?.protection?)
+}
+
+/// All partitions of a mirror as a tool would see them now.
+pub(in crate::mirrors) async fn description(host: &Host, mirror: &str) -> Option<DescribedMirror> {
+    let mirror_names = vec![mirror.to_owned()];
+    let request = DescribeMirrorDetailsRequest { mirror_names, ..Default::default() };
+    let mut response: DescribeMirrorDetailsResponse = call(host, request.into()).await?;
+    response.mirrors.pop().filter(|described| described.error_code == 0)
 }
 
 /// Sends this broker the request that a tool would.

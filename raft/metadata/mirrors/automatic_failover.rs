@@ -9,7 +9,7 @@ use protocol::messages::{FailOverMirrorRequest, FailOverMirrorResponse, StopMirr
 use super::patterns::Patterns;
 use crate::metadata::decision::Decision;
 use crate::metadata::error::Error;
-use crate::metadata::image::MetadataImage;
+use crate::metadata::image::{MetadataImage, TopicImage};
 use crate::metadata::records::{MetadataRecord, MirrorDesired, ResourceKind};
 
 impl MetadataImage {
@@ -23,7 +23,7 @@ impl MetadataImage {
     pub fn suspended_failover(&self, mirror: &str) -> Option<Status> {
         let after_ms = self.failover_after_ms(mirror)?;
         let settings = self.configs.settings(ResourceKind::Mirror, mirror);
-        let members = || self.mirror_topics(mirror).filter_map(|topic| topic.mirror.as_ref());
+        let members = || self.protected_topics(mirror).filter_map(|topic| topic.mirror.as_ref());
         let is_stopped = members().all(|member| member.desired == MirrorDesired::Stopped);
         let (state, reason) = if self.is_failing_back(mirror) {
             (State::NotArmed, Some(Problem::FailbackInProgress))
@@ -33,18 +33,24 @@ impl MetadataImage {
             (State::Disarmed, None)
         } else if is_stopped {
             (State::NotArmed, Some(Problem::NothingCopied))
-        } else if members().any(|member| member.desired == MirrorDesired::Paused) {
+        } else if self.idle_topics(mirror).any(is_paused) {
             (State::NotArmed, Some(Problem::TopicsPaused))
         } else if self.is_partly_stopped(mirror) {
             (State::NotArmed, Some(Problem::SomeTopicsStopped))
         } else {
             return None;
         };
-        Some(Status { state, after_ms, reason })
+        Some(Status { state, after_ms, reason, trigger: None })
+    }
+
+    /// The topics that an operator has paused or stopped. The restore of a topic does not count.
+    fn idle_topics<'a>(&'a self, mirror: &'a str) -> impl Iterator<Item = &'a TopicImage> {
+        let topics = self.protected_topics(mirror).map(|topic| &**topic);
+        topics.filter(|topic| !topic.is_active_in(mirror) && !topic.is_frozen())
     }
 
     fn is_failing_back(&self, mirror: &str) -> bool {
-        self.mirror_topics(mirror).filter(|topic| !topic.is_active_in(mirror)).any(|topic| {
+        self.idle_topics(mirror).any(|topic| {
             let roles = topic.partitions.values().map(|partition| topic.mirror_role(partition));
             roles.filter_map(|role| role.backfill_phase()).any(BackfillPhase::is_failing_back)
         })
@@ -52,7 +58,7 @@ impl MetadataImage {
 
     /// Whether a topic is not copied although the mirror does not exclude it.
     fn is_partly_stopped(&self, mirror: &str) -> bool {
-        let mut idle = self.mirror_topics(mirror).filter(|it| !it.is_active_in(mirror)).peekable();
+        let mut idle = self.idle_topics(mirror).peekable();
         if idle.peek().is_none() {
             return false;
         }
@@ -64,7 +70,8 @@ impl MetadataImage {
     /// Why only a person may fail over just now. Nobody knows whether a partition without a leader
     /// had direct writers, and a stop could give up records of its missing replicas.
     pub fn failover_obstacle(&self, mirror: &str) -> Option<Problem> {
-        let mut partitions = self.active_topics(mirror).flat_map(|it| it.partitions.values());
+        let topics = self.active_topics(mirror).filter(|topic| !self.is_deleted_copy(topic));
+        let mut partitions = topics.flat_map(|it| it.partitions.values());
         partitions.any(|partition| partition.leader.is_none()).then_some(Problem::LeadersMissing)
     }
 
@@ -84,7 +91,7 @@ impl MetadataImage {
         }
     }
 
-    /// Stops all topics of a mirror whose source has fallen silent.
+    /// Stops all topics of a mirror whose source has failed.
     ///
     /// # Errors
     /// The request is outdated (42).
@@ -93,11 +100,12 @@ impl MetadataImage {
         request: &FailOverMirrorRequest,
     ) -> Result<Decision<FailOverMirrorResponse>, Error> {
         let mirror = &request.mirror;
-        let is_current = self.failover_after_ms(mirror).is_some_and(|ms| request.silent_ms >= ms)
-            && self.suspended_failover(mirror).is_none()
-            && self.failover_obstacle(mirror).is_none()
-            && self.last_stop_ms(mirror) == request.last_stop_ms
-            && self.cluster.unfenced().all(|broker| request.brokers.contains(&broker.id.0));
+        let is_current =
+            self.failover_after_ms(mirror).is_some_and(|ms| request.duration_ms >= ms)
+                && self.suspended_failover(mirror).is_none()
+                && self.failover_obstacle(mirror).is_none()
+                && self.last_stop_ms(mirror) == request.last_stop_ms
+                && self.cluster.unfenced().all(|broker| request.brokers.contains(&broker.id.0));
         if !is_current {
             let reason = "The mirror or the brokers have changed since the poll.".to_owned();
             return Err(Error::InvalidRequest { reason });
@@ -110,4 +118,8 @@ impl MetadataImage {
         }
         Ok(stop.map(|stop| FailOverMirrorResponse { topics: stop.topics, ..Default::default() }))
     }
+}
+
+fn is_paused(topic: &TopicImage) -> bool {
+    topic.mirror.as_ref().is_some_and(|member| member.desired == MirrorDesired::Paused)
 }

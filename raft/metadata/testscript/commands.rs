@@ -116,6 +116,9 @@ pub(super) fn run(script: &mut Script, line: &str) -> Vec<String> {
         "backfill" => backfill(script, &args),
         "staging" => staging::act(script, &args),
         "swap" => staging::swap(script, &args),
+        "bind" => staging::bind(script, &args),
+        "freeze" => staging::freeze(script, &args, false),
+        "unfreeze" => staging::freeze(script, &args, true),
         "pause" => pause(script, &args),
         "resume" => resume(script, &args),
         "stopped" => stopped(script, &args),
@@ -590,11 +593,11 @@ fn source(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
     finish(script, decision, |_| vec!["= known".to_owned()])
 }
 
-/// `fail-over MIRROR SILENT_MS BROKERS LAST_STOP_MS` also shows the status afterwards.
+/// `fail-over MIRROR DURATION_MS BROKERS LAST_STOP_MS` also shows the status afterwards.
 fn fail_over(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
     let request = FailOverMirrorRequest {
         mirror: args.word(0).to_owned(),
-        silent_ms: args.number(1),
+        duration_ms: args.number(1),
         brokers: numbers(args.word(2)),
         last_stop_ms: args.number(3),
     };

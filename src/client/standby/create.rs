@@ -1,5 +1,8 @@
 //! Plans a new standby, or the changes to an existing one, and applies that plan. A plan for an
-//! existing standby only adds topics: it never starts a stopped one, or stops a running one.
+//! existing standby never starts a stopped topic, and stops only those that it newly excludes.
+
+pub mod permissions;
+mod tool_topics;
 
 use std::collections::BTreeSet;
 
@@ -7,19 +10,21 @@ use config::schema::split_list;
 use config::{MirrorConfig, Properties};
 use mirror::patterns::{PatternSet, TopicPatterns};
 
+use self::permissions::{MissingPermissions, Needs};
 use super::applications::Application;
 use super::inventory::has_authorizer;
 use super::settings::{ACL_INCLUDE, Difference, EXCLUDE, INTERNAL_TOPICS, StoredSettings};
 use crate::admin::Admin;
 use crate::admin::configs::{MIRROR, Resource};
-use crate::mirrors::admin::MirrorAdmin;
+use crate::mirrors::admin::{MirrorAdmin, TopicOutcome};
 use crate::mirrors::check::Cause;
 use crate::mirrors::outcome::{Change, Outcome};
 use crate::mirrors::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
 use crate::mirrors::rows::PartitionRow;
 use crate::mirrors::source::{self, OtherCluster};
 use crate::mirrors::start;
-use crate::mirrors::stop::INCLUDE;
+use crate::mirrors::stop::{INCLUDE, await_writable};
+use crate::mirrors::wait::WaitOptions;
 use crate::only;
 
 /// The transactional ids that a standby forwards, unless the operator has chosen others.
@@ -51,8 +56,10 @@ pub enum Error {
         available: Vec<String>,
     },
     UnknownTopics(Vec<String>),
-    /// The exclusions would stop these running topics.
-    WouldStop(Vec<String>),
+    /// The exclusions would stop all running topics, which would be a failover.
+    WouldStopAll,
+    /// The login may not read the topics.
+    Denied(MissingPermissions),
 }
 
 /// A protection that the source has, and that its copy would lack.
@@ -76,6 +83,11 @@ pub struct Plan {
     pub new_topics: BTreeSet<String>,
     /// The topics that the request no longer selects. They are still copied.
     pub unselected_topics: BTreeSet<String>,
+    /// The running topics that the request excludes. They are stopped, and so become writable.
+    pub leaving_topics: BTreeSet<String>,
+    /// The topics of Kafka's own tools that the plan excludes.
+    pub tool_topics: BTreeSet<String>,
+    pub missing_permissions: MissingPermissions,
     /// Whether the request's topics are ignored, because the standby has failed over.
     pub ignores_topics: bool,
     pub exposures: Vec<Exposure>,
@@ -122,6 +134,8 @@ pub async fn plan(admin: &MirrorAdmin, source: &Admin, request: Request) -> Resu
     {
         settings.entry(config::TRANSACTIONAL_IDS.to_owned()).or_insert_with(|| ALL_IDS.to_owned());
     }
+    let tool_topics =
+        tool_topics::exclude(&mut settings, &stored, topics.as_ref(), &available, &rows)?;
     let mut exposures = Vec::new();
     exposures.extend((source_has_login && !standby_has_login).then_some(Exposure::NoLogins));
     exposures.extend((source_has_acls && !standby_has_acls).then_some(Exposure::NoAcls));
@@ -132,12 +146,18 @@ pub async fn plan(admin: &MirrorAdmin, source: &Admin, request: Request) -> Resu
         settings: stored.readable().into_iter().chain(settings).collect(),
         new_topics: BTreeSet::new(),
         unselected_topics: BTreeSet::new(),
+        leaving_topics: BTreeSet::new(),
+        tool_topics,
+        missing_permissions: MissingPermissions::default(),
         ignores_topics: false,
         exposures,
         start: TopicSelector::default(),
     };
     plan.remove_default_ids();
-    plan.refuse_to_stop(&rows)?;
+    plan.find_leaving_topics(&rows, &stored)?;
+    if source_has_acls {
+        Box::pin(plan.check_permissions(source, topics.as_ref(), &available, &rows)).await?;
+    }
     // An earlier run may have been interrupted before it started any topic.
     if rows.is_empty() {
         plan.start_all(topics.unwrap_or_else(|| TopicSelector::parse(".*")), available)?;
@@ -152,7 +172,7 @@ pub async fn plan(admin: &MirrorAdmin, source: &Admin, request: Request) -> Resu
 pub async fn copying_topics(admin: &MirrorAdmin, mirror: &str) -> crate::Result<Vec<String>> {
     let is_copying = |row: &PartitionRow| {
         let cause = row.mirror_status.protection.as_ref().and_then(|protection| protection.cause);
-        !row.has_left_source() && matches!(cause, None | Some(Cause::CatchingUp))
+        row.is_running() && matches!(cause, None | Some(Cause::CatchingUp))
     };
     let rows = admin.describe(Some(mirror)).await?.into_iter().filter(is_copying);
     Ok(Vec::from_iter(BTreeSet::from_iter(rows.map(|row| row.topic))))
@@ -257,16 +277,62 @@ impl Plan {
         split_list(self.settings.get(EXCLUDE).map_or(INTERNAL_TOPICS, String::as_str))
     }
 
-    /// A mirror stops the topics that its exclusions match, which would make them writable.
-    fn refuse_to_stop(&self, rows: &[PartitionRow]) -> Result<(), Error> {
+    /// Whether the standby forwards writes now, and will refuse them.
+    pub fn ends_forwarding(&self) -> bool {
+        let changes_writes = self.differences.iter().any(|it| it.key == config::MIRROR_WRITES);
+        !self.is_new && changes_writes && !config::forwards_writes(&self.settings)
+    }
+
+    /// A topic that runs despite an exclusion was started by name, and stays in the mirror.
+    fn find_leaving_topics(
+        &mut self,
+        rows: &[PartitionRow],
+        stored: &StoredSettings,
+    ) -> Result<(), Error> {
         if !self.differences.iter().any(|difference| difference.key == EXCLUDE) {
             return Ok(());
         }
-        let excluded = PatternSet::new(&self.exclusions())?;
+        let newly_excluded = TopicPatterns::new(&self.exclusions(), &stored.exclusions())?;
         let running = rows.iter().filter(|row| !row.has_left_source());
-        let running = BTreeSet::from_iter(running.map(|row| row.topic.clone()));
-        let stopped = Vec::from_iter(running.into_iter().filter(|topic| excluded.matches(topic)));
-        if stopped.is_empty() { Ok(()) } else { Err(Error::WouldStop(stopped)) }
+        let running = BTreeSet::from_iter(running.map(|row| &row.topic));
+        let leaving = running.iter().copied().filter(|topic| newly_excluded.matches(topic));
+        self.leaving_topics = leaving.cloned().collect();
+        let stops_all = !running.is_empty() && self.leaving_topics.len() == running.len();
+        if stops_all { Err(Error::WouldStopAll) } else { Ok(()) }
+    }
+
+    /// Only a request that selects topics fails for lack of permissions: any other may be the
+    /// first step of a repair.
+    async fn check_permissions(
+        &mut self,
+        source: &Admin,
+        requested: Option<&TopicSelector>,
+        available: &[String],
+        rows: &[PartitionRow],
+    ) -> Result<(), Error> {
+        let topics = &match requested {
+            Some(topics) => topics.clone(),
+            None if rows.is_empty() => TopicSelector::parse(".*"),
+            None => self.current_topics(rows)?,
+        };
+        let excluded = PatternSet::new(&self.exclusions())?;
+        let visible = Vec::from_iter(available.iter().filter(|it| !excluded.matches(it)).cloned());
+        let needs = Needs { source, settings: &self.settings, topics, visible: &visible };
+        let missing = needs.check().await.map_err(Error::Source)?;
+        if missing.prevents_copying && (rows.is_empty() || requested.is_some()) {
+            return Err(Error::Denied(missing));
+        }
+        self.missing_permissions = missing;
+        Ok(())
+    }
+
+    /// The mirror's patterns, and the running topics that those do not match.
+    fn current_topics(&self, rows: &[PartitionRow]) -> Result<TopicSelector, Error> {
+        let patterns = split_list(self.settings.get(INCLUDE).map_or("", String::as_str));
+        let included = PatternSet::new(&patterns)?;
+        let named = rows.iter().filter(|it| it.is_running() && !included.matches(&it.topic));
+        let named = BTreeSet::from_iter(named.map(|row| row.topic.clone()));
+        Ok(TopicSelector { literals: Vec::from_iter(&named - &self.leaving_topics), patterns })
     }
 
     /// The topics among `available` that the selector means. Fails if there is none.
@@ -304,14 +370,15 @@ impl Plan {
         rows: &[PartitionRow],
         stored: &StoredSettings,
     ) -> Result<(), Error> {
-        if rows.iter().all(PartitionRow::has_left_source) {
+        if !rows.iter().any(PartitionRow::is_running) {
             self.ignores_topics = true;
             return Ok(());
         }
         let selected = self.select(topics, available)?;
         let mirrored = BTreeSet::from_iter(rows.iter().map(|row| row.topic.clone()));
         self.new_topics = &selected - &mirrored;
-        self.unselected_topics = &mirrored - &selected;
+        self.unselected_topics = &(&mirrored - &selected) - &self.leaving_topics;
+        self.unselected_topics.retain(|topic| available.contains(topic));
         self.start = TopicSelector::names(self.new_topics.iter().cloned().collect());
         let old = stored.list(INCLUDE);
         if old != topics.patterns {
@@ -329,6 +396,7 @@ impl Plan {
     pub async fn apply(&self, admin: &MirrorAdmin) -> crate::Result<Applied> {
         if !self.is_new {
             self.alter_settings(admin, |_| true).await?;
+            Box::pin(self.stop_leaving_topics(admin)).await?;
             let outcome = Box::pin(self.start_topics(admin)).await;
             return Ok(Applied { remark: None, outcome, is_undone: false });
         }
@@ -358,6 +426,25 @@ impl Plan {
         }
         let resource = Resource { kind: MIRROR, name: self.mirror.clone() };
         only(&self.mirror, admin.admin.alter_configs(&[(resource, changes)]).await?)?
+    }
+
+    /// The exclusion must be stored first, because a mirror that forwards transactions lets only
+    /// excluded topics stop alone. By itself, it would not stop those that were started by name.
+    async fn stop_leaving_topics(&self, admin: &MirrorAdmin) -> crate::Result<()> {
+        if self.leaving_topics.is_empty() {
+            return Ok(());
+        }
+        let topics = TopicSelector::names(self.leaving_topics.iter().cloned().collect());
+        let request = TopicRequest::new(&self.mirror, &topics);
+        let outcomes = admin.stop(&request).await?;
+        if let Some(failure) = outcomes.iter().find_map(TopicOutcome::failure_line) {
+            return Err(crate::Error::Failed(failure));
+        }
+        // The stop is recorded. If it takes longer than this, the status says what it waits for.
+        let names = Vec::from_iter(self.leaving_topics.iter().map(String::as_str));
+        let options = WaitOptions::silent(admin.admin.timeout());
+        await_writable(admin, &self.mirror, &names, options).await.ok();
+        Ok(())
     }
 
     async fn start_topics(&self, admin: &MirrorAdmin) -> crate::Result<Outcome> {

@@ -12,6 +12,8 @@ use crate::mirrors::admin::MirrorAdmin;
 
 /// The setting with the patterns of the topics that a mirror leaves out.
 pub const EXCLUDE: &str = "mirror.topics.exclude";
+/// The same for groups.
+pub const GROUPS_EXCLUDE: &str = "mirror.groups.exclude";
 /// The default of [`EXCLUDE`], which covers Kafka's own topics.
 pub const INTERNAL_TOPICS: &str = "__.*";
 /// The setting that says which ACLs are copied.
@@ -94,9 +96,15 @@ pub async fn set_disarmed(admin: &MirrorAdmin, mirror: &str, is_disarmed: bool) 
     only(mirror, admin.admin.alter_configs(&[(resource, vec![change])]).await?)?
 }
 
-/// The pattern that matches only this topic. A dot in a name would otherwise match any character.
-pub fn exact_pattern(topic: &str) -> String {
-    topic.replace('.', r"\.")
+/// The pattern that matches only this topic or group, and that can stand in a list.
+pub fn exact_pattern(name: &str) -> String {
+    let escape = |letter: char| match letter {
+        '.' => r"\.".to_owned(),
+        '-' | '_' => letter.to_string(),
+        _ if letter.is_ascii_punctuation() => format!(r"\x{:02x}", u32::from(letter)),
+        _ => letter.to_string(),
+    };
+    name.chars().map(escape).collect()
 }
 
 fn is_equivalent(key: &str, old: &str, new: &str) -> bool {

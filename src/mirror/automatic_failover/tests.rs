@@ -1,7 +1,12 @@
 //! Tests of the rule for failing over without a person.
 
+use protocol::messages::describe_mirror_details_response::{
+    DescribedMirrorPartition as Row, DirectProducer,
+};
+
+use super::observation::WRITERS_WATCHED_MIN_MS;
+use super::tolerance::{Tolerance, Tolerances};
 use super::*;
-use crate::recovery_point::Forwarding;
 
 const AFTER_MS: i64 = 10_000;
 const TICK_MS: i64 = 100;
@@ -21,12 +26,58 @@ fn responses() -> Tick {
     Tick { has_source_responded: true, ..silence() }
 }
 
-fn protection(state: Verdict, change: fn(&mut Forwarding)) -> Protection {
-    let mut forwarding = Forwarding::of(&[], true);
-    forwarding.observed_ms = WRITERS_WATCHED_MIN_MS;
-    change(&mut forwarding);
-    let empty = crate::verdict::decide(&Default::default()).protection;
-    Protection { state, forwarding: Some(forwarding), ..empty }
+fn current() -> Row {
+    let state = "MIRRORING".to_owned();
+    let mut row = Row { state, lag_ms: 0, destination_offset: 9, ..Row::default() };
+    row.forwarding.is_enabled = true;
+    row.forwarding.observed_ms = WRITERS_WATCHED_MIN_MS;
+    row
+}
+
+fn changed(change: fn(&mut Row)) -> Row {
+    let mut row = current();
+    change(&mut row);
+    row
+}
+
+fn lagging() -> Row {
+    Row { lag_ms: 60_000, ..current() }
+}
+
+fn written_directly() -> Row {
+    changed(|row| {
+        row.forwarding.direct_producers.push(DirectProducer { records: 1, ..Default::default() });
+    })
+}
+
+fn failed(reason: &Problem) -> Row {
+    Row { state: "FAILED".to_owned(), reason: Some(reason.encode()), ..current() }
+}
+
+fn diverged() -> Row {
+    failed(&Problem::Diverged { offset: 5, records: 4, minimum: false })
+}
+
+fn denied() -> Row {
+    failed(&Problem::NotAuthorized { permission: "READ".to_owned() })
+}
+
+fn unavailable() -> Row {
+    changed(|row| row.outage.cause = Some(Problem::SourceLeadersMissing.encode()))
+}
+
+/// The same partition after a forwarded write has failed.
+fn blocked(mut row: Row) -> Row {
+    row.forwarding.has_failed_write = true;
+    row
+}
+
+fn present() -> Members {
+    Members::Present(["g".to_owned()].into())
+}
+
+fn members_at_source() -> Problem {
+    Problem::MembersAtSource { groups: List::complete(["g".to_owned()]) }
 }
 
 impl Coordinator {
@@ -38,12 +89,16 @@ impl Coordinator {
 
     fn armed() -> Coordinator {
         let mut coordinator = Coordinator::started();
-        coordinator.observe(Verdict::Ready, &Members::Absent);
+        coordinator.observe(&current(), &Members::Absent);
         coordinator
     }
 
-    fn observe(&mut self, verdict: Verdict, members: &Members) {
-        self.monitor.evidence.observe(&protection(verdict, |_| ()), members);
+    /// Observes a topic with this partition, beside one that is current.
+    fn observe(&mut self, row: &Row, members: &Members) {
+        let other = current();
+        self.monitor
+            .evidence
+            .observe(&Observation::new([("a", &other), ("b", row)], false), members);
     }
 
     fn pass(&mut self, duration_ms: i64, tick: &Tick) {
@@ -56,7 +111,7 @@ impl Coordinator {
     /// `other` turns this broker's report into that of the other broker.
     fn decide(&mut self, other: fn(Report) -> Option<Report>) -> Decision {
         let silent_ms = self.monitor.silent_ms(self.now);
-        let own = Report { silent_ms, has_direct_writers: false, is_catching_up: false };
+        let own = Report { silent_ms, has_direct_writers: false };
         let reports = [(NodeId(1), Some(own)), (NodeId(2), other(own))].into();
         self.monitor.decide(&reports, None, AFTER_MS)
     }
@@ -132,20 +187,17 @@ fn direct_writer_is_remembered_after_its_leader_has_changed() {
         [(watched_ms, State::Armed), (2 * watched_ms, State::NotArmed), (RECENT_MS, State::Armed)]
     {
         let mut coordinator = Coordinator::armed();
-        let written = protection(Verdict::Ready, |seen| seen.direct_writer_count = 1);
-        coordinator.monitor.evidence.observe(&written, &Members::Absent);
+        coordinator.observe(&written_directly(), &Members::Absent);
         coordinator.pass(since_ms, &responses());
-        coordinator.observe(Verdict::Ready, &Members::Absent);
+        coordinator.observe(&current(), &Members::Absent);
         assert_eq!(coordinator.decide(Some).status.state, state, "after {since_ms} ms");
     }
 }
 
 #[test]
-fn half_copied_topic_or_an_obstacle_prevents_a_failover_while_it_lasts() {
+fn obstacle_prevents_a_failover_while_it_lasts() {
     let mut coordinator = Coordinator::armed();
     coordinator.pass(AFTER_MS, &silence());
-    let decision = coordinator.decide(|own| Some(Report { is_catching_up: true, ..own }));
-    assert_eq!(decision.status.state, State::Refused);
     let decision =
         coordinator.monitor.decide(&BTreeMap::new(), Some(Problem::LeadersMissing), AFTER_MS);
     assert_eq!(decision.status.state, State::NotArmed);
@@ -154,27 +206,20 @@ fn half_copied_topic_or_an_obstacle_prevents_a_failover_while_it_lasts() {
 
 #[test]
 fn mirror_arms_only_if_every_condition_is_known_to_hold() {
-    let ready = |change| protection(Verdict::Ready, change);
-    for (protection, members, reason) in [
-        (protection(Verdict::NotReady, |_| ()), Members::Absent, Problem::WasNotReady),
-        (
-            ready(|seen| seen.direct_writer_count = 1),
-            Members::Absent,
-            Problem::RecentDirectWriters,
-        ),
-        (
-            ready(|seen| seen.zero_recovery_point = false),
-            Members::Absent,
-            Problem::WritersHiddenByLag,
-        ),
-        (ready(|seen| seen.observed_ms -= 1), Members::Absent, Problem::WritersNotWatchedYet),
-        (ready(|_| ()), Members::Present, Problem::MembersAtSource),
-        (ready(|_| ()), Members::Unknown, Problem::MembersUnknown),
-        (ready(|_| ()), Members::Hidden, Problem::MembersHidden),
-        (ready(|_| ()), Members::SourceFailing, Problem::SourceNotSeenWorking),
+    let topics = List::complete(["b".to_owned()]);
+    let new_leader = changed(|row| row.forwarding.handover_ms = 1);
+    for (row, members, reason) in [
+        (changed(|row| row.copy_incomplete = true), Members::Absent, Problem::FirstCopyIncomplete),
+        (written_directly(), Members::Absent, Problem::RecentDirectWriters),
+        (lagging(), Members::Absent, Problem::WritersHiddenByLag { topics }),
+        (new_leader, Members::Absent, Problem::WritersNotWatchedYet),
+        (current(), present(), members_at_source()),
+        (current(), Members::Unknown, Problem::MembersUnknown),
+        (current(), Members::Hidden, Problem::MembersHidden),
+        (current(), Members::SourceFailing, Problem::SourceNotSeenWorking),
     ] {
         let mut coordinator = Coordinator::started();
-        coordinator.monitor.evidence.observe(&protection, &members);
+        coordinator.observe(&row, &members);
         assert_eq!(coordinator.decide(Some).status.state, State::NotArmed, "{reason}");
         assert_eq!(coordinator.wait_for_failover(&silence()), Err(reason));
     }
@@ -182,15 +227,15 @@ fn mirror_arms_only_if_every_condition_is_known_to_hold() {
 
 #[test]
 fn conditions_look_back_a_minute_from_the_beginning_of_the_failure() {
-    for (not_ready_ms, failing_ms, fails_over) in [
+    for (lagging_ms, failing_ms, fails_over) in [
         (LOOK_BACK_MS, 10 * LOOK_BACK_MS, true),
         (LOOK_BACK_MS + TICK_MS, 0, false),
         (0, DECLINE_MAX_MS + TICK_MS, false),
     ] {
         let mut coordinator = Coordinator::armed();
-        coordinator.observe(Verdict::NotReady, &Members::Absent);
-        coordinator.pass(not_ready_ms, &responses());
-        coordinator.observe(Verdict::NotReady, &Members::SourceFailing);
+        coordinator.observe(&lagging(), &Members::Absent);
+        coordinator.pass(lagging_ms, &responses());
+        coordinator.observe(&lagging(), &Members::SourceFailing);
         coordinator.pass(failing_ms, &responses());
         assert_eq!(coordinator.wait_for_failover(&silence()).is_ok(), fails_over);
     }
@@ -199,11 +244,11 @@ fn conditions_look_back_a_minute_from_the_beginning_of_the_failure() {
 #[test]
 fn member_at_the_source_counts_until_it_is_known_to_have_left() {
     let mut coordinator = Coordinator::armed();
-    coordinator.observe(Verdict::Ready, &Members::Present);
-    coordinator.observe(Verdict::Ready, &Members::SourceFailing);
-    assert_eq!(coordinator.wait_for_failover(&silence()), Err(Problem::MembersAtSource));
+    coordinator.observe(&current(), &present());
+    coordinator.observe(&current(), &Members::SourceFailing);
+    assert_eq!(coordinator.wait_for_failover(&silence()), Err(members_at_source()));
     coordinator.pass(TICK_MS, &responses());
-    coordinator.observe(Verdict::Ready, &Members::Absent);
+    coordinator.observe(&current(), &Members::Absent);
     assert_eq!(coordinator.wait_for_failover(&silence()), Ok(AFTER_MS));
 }
 
@@ -213,4 +258,94 @@ fn status_of_a_lost_coordinator_expires() {
     monitor.set_status(Coordinator::armed().decide(Some).status, TimestampMs(0));
     let state = |now| monitor.status(AFTER_MS, TimestampMs(now)).state;
     assert_eq!([1, STATUS_VALID_MS].map(state), [State::Armed, State::NotArmed]);
+}
+
+#[test]
+fn new_topics_new_leaders_deletions_and_losses_do_not_disarm() {
+    for row in [
+        Row { copy_incomplete: true, ..lagging() },
+        Row { destination_offset: 0, ..denied() },
+        changed(|row| row.forwarding.observed_ms = 0),
+        changed(|row| row.forwarding.direct_producers.push(DirectProducer::default())),
+        failed(&Problem::TopicDeleted),
+        diverged(),
+    ] {
+        let mut coordinator = Coordinator::armed();
+        for _ in 0..10 {
+            coordinator.observe(&row, &Members::Absent);
+            coordinator.pass(LOOK_BACK_MS / 2, &responses());
+        }
+        assert_eq!(coordinator.wait_for_failover(&silence()), Ok(AFTER_MS), "{row:?}");
+    }
+}
+
+/// The topic `usual` has the source's defaults, and `fragile` tolerates less.
+fn trigger(rows: &[(&str, &Row)], is_source_replaced: bool) -> Option<Trigger> {
+    let tolerances = [("usual", true), ("fragile", false)].map(|(topic, counts)| {
+        (topic.to_owned(), Tolerance { stays_writable: counts, keeps_records: counts })
+    });
+    Observation::new(rows.iter().copied(), is_source_replaced)
+        .trigger(&Tolerances::from(tolerances))
+}
+
+#[test]
+fn outage_is_a_trigger_if_it_hits_most_partitions_and_writes_have_failed() {
+    let (up, idle, down) = (&blocked(current()), &unavailable(), &blocked(unavailable()));
+    let deleted = &failed(&Problem::TopicDeleted);
+    let provoked = &blocked(changed(|row| {
+        let code = protocol::error_code::ErrorCode::NotEnoughReplicas;
+        row.outage.cause = Some(Problem::SourceFailsWrites { code }.encode());
+    }));
+    for (rows, is_trigger) in [
+        ([("usual", provoked); 3], false),
+        ([("usual", down), ("usual", idle), ("usual", up)], true),
+        ([("usual", idle), ("usual", idle), ("usual", up)], false),
+        ([("usual", down), ("fragile", down), ("usual", up)], false),
+        ([("usual", down), ("fragile", up), ("usual", deleted)], true),
+        ([("usual", down), ("unknown", down), ("fragile", down)], false),
+    ] {
+        assert_eq!(trigger(&rows, false), is_trigger.then_some(Trigger::Unavailable), "{rows:?}");
+    }
+}
+
+#[test]
+fn loss_is_a_trigger_if_it_blocks_writes_and_no_user_can_have_caused_it() {
+    let refused = failed(&Problem::NotAuthenticated { message: String::new() });
+    for (topic, row, is_source_replaced, is_trigger) in [
+        ("usual", blocked(diverged()), false, true),
+        ("usual", diverged(), false, false),
+        ("fragile", blocked(diverged()), false, false),
+        ("unknown", blocked(diverged()), false, false),
+        ("usual", Row { has_own_topic_id: true, ..blocked(diverged()) }, false, false),
+        ("usual", blocked(failed(&Problem::TopicDeleted)), false, false),
+        ("unknown", blocked(failed(&Problem::TopicDeleted)), true, true),
+        ("usual", blocked(denied()), false, false),
+        ("usual", blocked(refused), false, false),
+    ] {
+        let found = trigger(&[(topic, &row)], is_source_replaced);
+        assert_eq!(found, is_trigger.then_some(Trigger::LostRecords), "{topic}: {row:?}");
+    }
+}
+
+#[test]
+fn trigger_must_last_without_a_break_and_be_confirmed_at_the_end() {
+    let outage = Some(Trigger::Unavailable);
+    for (midway, has_quorum, fails_over) in [
+        (outage, true, true),
+        (outage, false, false),
+        (None, true, false),
+        (Some(Trigger::LostRecords), true, false),
+    ] {
+        let mut coordinator = Coordinator::armed();
+        for found in [outage, midway] {
+            coordinator.monitor.on_observation(found, coordinator.now);
+            coordinator.pass(AFTER_MS / 2, &Tick { has_quorum, ..responses() });
+            assert!(!coordinator.decide(Some).fails_over());
+        }
+        coordinator.monitor.on_observation(outage, coordinator.now);
+        assert_eq!(coordinator.decide(Some).fails_over(), fails_over);
+        assert_eq!(coordinator.monitor.blocked_ms(coordinator.now) == AFTER_MS, fails_over);
+        coordinator.pass(OBSERVATION_VALID_MS + TICK_MS, &responses());
+        assert_eq!(coordinator.monitor.blocked_ms(coordinator.now), 0);
+    }
 }

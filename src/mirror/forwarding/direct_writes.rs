@@ -18,15 +18,25 @@ const GAP_WINDOW_MS: i64 = 120_000;
 /// How long a write that has failed here may still be committed at the source.
 const IN_DOUBT_MS: i64 = 60_000;
 
+/// How long the writes that an earlier leader has forwarded may still reach the source.
+const HANDOVER_MS: i64 = super::TIMEOUT_MS;
+
 /// What a leader has seen since it began to forward.
 #[derive(Debug)]
 pub(super) struct DirectWrites {
     since: TimestampMs,
+    /// Until then, the source may append writes of an earlier leader.
+    handover_until: TimestampMs,
+    /// The source's end at that time, which a lagging copy reaches later.
+    handover_end: Offset,
     /// Where the counted batches end. After a failed append they arrive again.
     end: Offset,
     /// How many forwarded records without a producer id have not been copied yet. Such records
     /// cannot be recognised, only counted.
     expected_records: i64,
+    /// How many records were taken for expected ones, but may not have been this leader's. As many
+    /// of its own can still arrive.
+    uncertain_records: i64,
     /// The highest offset that the source has returned for a record without a producer id.
     last_awaited: Offset,
     /// Until then, such records are expected even though their write has failed.
@@ -55,8 +65,11 @@ impl DirectWrites {
     pub(super) fn new(now: TimestampMs) -> DirectWrites {
         DirectWrites {
             since: now,
+            handover_until: now,
+            handover_end: Offset::ZERO,
             end: Offset::ZERO,
             expected_records: 0,
+            uncertain_records: 0,
             last_awaited: Offset::NONE,
             in_doubt_until: now,
             forwarded_records: 0,
@@ -64,6 +77,10 @@ impl DirectWrites {
             producers: BTreeMap::new(),
             longest_gap: Gap { duration_ms: 0, ended_at: now },
         }
+    }
+
+    pub(super) fn on_handover(&mut self, now: TimestampMs) {
+        self.handover_until = TimestampMs(now.0 + HANDOVER_MS);
     }
 
     pub(super) fn on_sent(&mut self, batch: &BatchHeader) {
@@ -101,9 +118,15 @@ impl DirectWrites {
         now: TimestampMs,
         pending: impl FnOnce() -> i64,
     ) {
+        if now < self.handover_until {
+            self.handover_end = source_end;
+        }
         let is_complete = self.end >= source_end && self.end > self.last_awaited;
-        if self.expected_records > 0 && is_complete && now >= self.in_doubt_until {
-            self.expected_records = self.expected_records.min(pending());
+        let expects_any = self.expected_records + self.uncertain_records > 0;
+        if expects_any && is_complete && now >= self.in_doubt_until {
+            let pending = pending();
+            self.expected_records = self.expected_records.min(pending);
+            self.uncertain_records = self.uncertain_records.min(pending - self.expected_records);
         }
     }
 
@@ -111,6 +134,7 @@ impl DirectWrites {
     pub(super) fn on_truncated(&mut self, now: TimestampMs) {
         self.since = now;
         self.end = Offset::ZERO;
+        self.handover_end = Offset::ZERO;
         self.last_awaited = Offset::NONE;
     }
 
@@ -130,16 +154,20 @@ impl DirectWrites {
             return;
         }
         let records = i64::from(batch.record_count.max(0));
+        let is_history = batch.base_offset < history_end;
+        let is_in_handover = now < self.handover_until || batch.base_offset < self.handover_end;
         let forwarded = if !batch.has_producer_id() {
-            self.take_awaited(records)
+            self.count_forwarded(records, is_history || is_in_handover)
         } else if order.was_sent(batch) {
             records
         } else {
             0
         };
         self.forwarded_records += forwarded;
-        if forwarded < records && batch.base_offset >= history_end {
-            self.add_direct(batch.producer_id, records - forwarded, now);
+        if forwarded < records && !is_history {
+            // A drain also waits for a producer that is only suspected.
+            let direct = if is_in_handover { 0 } else { records - forwarded };
+            self.add_direct(batch.producer_id, direct, now);
         }
     }
 
@@ -152,12 +180,25 @@ impl DirectWrites {
         });
         ForwardingStatus {
             observed_ms: now.0 - self.since.0,
+            handover_ms: (self.handover_until.0 - self.since.0).max(0),
             forwarded_records: self.forwarded_records,
             direct_records: self.direct_records,
             direct_gap_ms: self.longest_gap.duration_ms,
             direct_producers: producers.collect(),
             ..ForwardingStatus::default()
         }
+    }
+
+    /// How many of these copied records, which have no producer id, count as this leader's.
+    fn count_forwarded(&mut self, records: i64, may_be_older: bool) -> i64 {
+        let awaited = self.take_awaited(records);
+        if may_be_older {
+            self.uncertain_records += awaited;
+            return awaited;
+        }
+        let late = self.uncertain_records.min(records - awaited);
+        self.uncertain_records -= late;
+        awaited + late
     }
 
     fn take_awaited(&mut self, records: i64) -> i64 {
@@ -229,6 +270,18 @@ mod tests {
             writes.on_source_end(Offset::ZERO, TimestampMs(NOW.0 + later_ms), || 0);
             assert_eq!(copy(&mut writes, 0), direct_records);
         }
+    }
+
+    #[test]
+    fn writes_of_an_earlier_leader_are_not_direct_even_if_they_are_copied_late() {
+        let began = TimestampMs(NOW.0 - HANDOVER_MS);
+        let mut writes = DirectWrites::new(began);
+        writes.on_handover(began);
+        writes.on_source_end(Offset(2), began, || 0);
+        // The first of the earlier leader's two records is taken for this one.
+        writes.on_sent(&record_at(0));
+        writes.on_written(&record_at(0), Offset(2));
+        assert_eq!([0, 1, 2, 3].map(|offset| copy(&mut writes, offset)), [0, 0, 0, 1]);
     }
 
     #[test]

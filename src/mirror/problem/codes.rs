@@ -26,18 +26,45 @@ codes! {
         SourceUnusable { cause: Box<Problem> } = "source-unusable",
         SourceSilent = "source-silent",
         PartitionsFailed = "partitions-failed",
+        /// `cause` is that of one topic. The others have causes with the same code.
+        PartitionsBlocked { cause: Box<Problem> } = "partitions-blocked",
         ReadingDenied = "reading-denied",
         PartitionsOffline = "partitions-offline",
         CopyLacksSpace = "copy-lacks-space",
         TopicsPaused = "topics-paused",
         PartlyStopped = "partly-stopped",
+        StoppedTopicsWritten = "stopped-topics-written",
         CatchingUp = "catching-up",
         AllStopped = "all-stopped",
         SourceInUse = "source-in-use",
+        SourceTopicsInUse { topics: List<String> } = "source-topics-in-use",
         Backfilled = "backfilled",
         CopyInterrupted { cause: Box<Problem>, topics: List<String> } = "copy-interrupted",
 
+        // Outages of the source.
+        PartitionsUnavailable { count: usize, total: usize, seconds: i64, causes: List<Problem> }
+            = "partitions-unavailable",
+        SourceBrokersSilent = "source-brokers-silent",
+        SourceLeadersMissing = "source-leaders-missing",
+        SourceLeadersSilent = "source-leaders-silent",
+        SourceUnverified = "source-unverified",
+        SourceReplicasMissing = "source-replicas-missing",
+        SourceFailsWrites { code: ErrorCode } = "source-fails-writes",
+        SourceControllersSilent { seconds: i64 } = "source-controllers-silent",
+
+        // What the source has lost.
+        SourceLostTopics = "source-lost-topics",
+        SourceLostRecords = "source-lost-records",
+        TopicsDeleted = "topics-deleted",
+        TopicsRecreated = "topics-recreated",
+        RestoreUnfinished = "restore-unfinished",
+        RevocationsWaiting = "revocations-waiting",
+        SyncSuspended = "sync-suspended",
+        LossNotRuledOut = "loss-not-ruled-out",
+
         // The standby's brokers.
+        /// `nodes` do not respond, and `needed` of them must return.
+        QuorumLost { nodes: List<i32>, needed: usize } = "quorum-lost",
         NoController = "no-controller",
         NoMirrorCoordinator = "no-mirror-coordinator",
         TransactionCoordinatorsOffline { brokers: List<i32> } = "transaction-coordinators-offline",
@@ -46,6 +73,10 @@ codes! {
         TooFewReplicas = "too-few-replicas",
         FullDisksBlockWrites { brokers: List<i32> } = "full-disks-block-writes",
         FullDisksReduceReplicas { brokers: List<i32> } = "full-disks-reduce-replicas",
+        CertificatesExpired = "certificates-expired",
+        CertificatesExpiring = "certificates-expiring",
+        OlderClientsRefused = "older-clients-refused",
+        MinIsrLower = "min-isr-lower",
         RecommendedSettingsUnset = "recommended-settings-unset",
         PortAffected { cause: Box<Problem> } = "port-affected",
         PortUnusable { broker: i32, cause: Box<Problem> } = "port-unusable",
@@ -153,6 +184,7 @@ codes! {
         DeletedAclsKept { count: usize } = "deleted-acls-kept",
         QuotasComplete = "quotas-complete",
         QuotasDiffer = "quotas-differ",
+        QuotasOverridden = "quotas-overridden",
 
         // Forwarded writes and transactions.
         WritesAllowed = "writes-allowed",
@@ -160,7 +192,8 @@ codes! {
         CreatingDenied = "creating-denied",
         AddingPartitionsDenied = "adding-partitions-denied",
         DeletingRecordsDenied = "deleting-records-denied",
-        DirectWrites { records: i64 } = "direct-writes",
+        DirectWrites { records: i64, producers: List<Item> } = "direct-writes",
+        DirectConsumers = "direct-consumers",
         WritesFailing = "writes-failing",
         WriteFailed { cause: Box<Problem> } = "write-failed",
         WritesRefused { cause: Box<Problem> } = "writes-refused",
@@ -188,7 +221,7 @@ codes! {
 
         // Why automatic failover is not armed.
         RecentDirectWriters = "recent-direct-writers",
-        MembersAtSource = "members-at-source",
+        MembersAtSource { groups: List<String> } = "members-at-source",
         MembersHidden = "members-hidden",
         MembersUnknown = "members-unknown",
         SourceFailing = "source-failing",
@@ -196,8 +229,7 @@ codes! {
         SourceFailingTooLong = "source-failing-too-long",
         SourceNotSeenWorking = "source-not-seen-working",
         EvidenceStale = "evidence-stale",
-        WasNotReady = "was-not-ready",
-        WritersHiddenByLag = "writers-hidden-by-lag",
+        WritersHiddenByLag { topics: List<String> } = "writers-hidden-by-lag",
         WritersNotWatchedYet = "writers-not-watched-yet",
         FirstCopyIncomplete = "first-copy-incomplete",
         BrokerNotPolled { broker: i32 } = "broker-not-polled",
@@ -331,6 +363,8 @@ codes! {
         TopicSettings { topic: String, settings: List<Item> } = "topic-settings",
         GroupOfType { group: String, protocol: String } = "group-of-type",
         GroupBehind { group: String, records: i64 } = "group-behind",
+        ExpiredStore { broker: i32, store: String } = "expired-store",
+        ExpiringStore { broker: i32, store: String, days: i64 } = "expiring-store",
         ScramUser { name: String, mechanism: String } = "scram-user",
         Acl { principal: String, operation: String, resource: String, name: String } = "acl",
         Quota { key: String, entities: List<Item> } = "quota",
@@ -378,7 +412,7 @@ codes! {
         StayingTopicsWouldStart { topics: Vec<String> } = "staying-topics-would-start",
         /// These topics are no longer stopped, but have records that the source lacks.
         UncopiedRecords { topics: Vec<String> } = "uncopied-records",
-        /// The source has other topics with the names of these new ones.
+        /// The source has other topics with the names of these lost ones, and they have records.
         TopicNamesTaken { topics: Vec<String> } = "topics-exist-at-source",
         /// The source refuses to create a new topic, with this message.
         TopicRejected { message: String } = "topic-rejected",
@@ -407,5 +441,24 @@ codes! {
         StagingDiskFull { broker: i32 } = "staging-disk-full",
         /// The source's compaction removes records of these topics that the standby keeps.
         SourceCompactsMore { topics: Vec<String> } = "source-compacts-more",
+        /// The source has another cluster id, and the operator has not named it.
+        NewCluster { found: String, expected: String } = "new-cluster",
+        /// The operator has named another cluster id than the source has.
+        ClusterIdDiffers { found: String, named: String } = "cluster-id-differs",
+        /// The operator's client of the source has reached the standby.
+        SourceIsStandby = "source-is-standby",
+        /// The standby's brokers cannot use the source with the mirror's login and certificates.
+        MirrorCannotConnect { servers: String, message: String } = "mirror-cannot-connect",
+        /// The source has ACLs of its own, and the operator has not said whose count.
+        AclsDiffer = "acls-differ",
+        /// Restored records would be open to everybody.
+        SourceChecksNoAcls = "source-checks-no-acls",
+        /// The source's empty topic would delete restored records, because of this setting.
+        TopicKeepsLess { topic: String, key: String, found: String, expected: String }
+            = "topic-keeps-less",
+        /// The source's empty topics have more partitions than their copies.
+        ExtraPartitions { topics: Vec<String> } = "extra-partitions",
+        /// A restore was requested for topics that have failed over.
+        RestoreAfterFailover = "restore-after-failover",
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::curable;
 use super::facts::{Facts, PartitionFacts};
 use super::finding::Finding;
 use crate::backfill::BackfillPhase;
@@ -43,7 +44,7 @@ impl CopyState {
     /// A state without times or lag.
     fn new(facts: &Facts<'_>, phase: Phase, cause: Option<Cause>, findings: Vec<Finding>) -> Self {
         let forwarding = facts.forwards_writes.then(|| {
-            let rows = Vec::from_iter(mirrored(&facts.partitions).map(|it| it.row));
+            let rows = Vec::from_iter(mirrored(&facts.partitions).map(|it| (it.topic, it.row)));
             Forwarding::of(&rows, phase == Phase::Copying)
         });
         let reason = cause.map(|cause| problem_of(cause, facts));
@@ -118,13 +119,22 @@ fn interrupted(facts: &Facts<'_>, cause: Cause, faults: &[Fault<'_>]) -> CopySta
 
 /// One finding for each reason why partitions are not being copied, with their topics.
 fn fault_findings(facts: &Facts<'_>, faults: &[Fault<'_>]) -> Vec<Finding> {
-    let mut affected: BTreeMap<(Cause, bool), BTreeSet<&str>> = BTreeMap::new();
+    let written = facts.partitions.iter().filter(|partition| curable::is_written(partition));
+    let written = BTreeSet::from_iter(written.map(|partition| partition.topic));
+    let mut affected: BTreeMap<(Cause, String), (Problem, BTreeSet<&str>)> = BTreeMap::new();
     for Fault { cause, partition } in faults {
-        let is_denied = *cause == Cause::Failed && partition.progress.is_reading_denied;
-        affected.entry((*cause, is_denied)).or_default().insert(partition.topic);
+        let is_separate = matches!(cause, Cause::SourceDown | Cause::Offline | Cause::DiskFull);
+        if !is_separate && super::loss::explains(facts, partition.topic) {
+            continue;
+        }
+        let problem =
+            curable::special_problem(*cause, partition, written.contains(partition.topic))
+                .unwrap_or_else(|| problem_of(*cause, facts));
+        let key = (*cause, curable::key(&problem));
+        let (_, topics) = affected.entry(key).or_insert((problem, BTreeSet::new()));
+        topics.insert(partition.topic);
     }
-    let findings = affected.into_iter().filter_map(|((cause, is_denied), topics)| {
-        let problem = if is_denied { Problem::ReadingDenied } else { problem_of(cause, facts) };
+    let findings = affected.into_iter().filter_map(|((cause, _), (problem, topics))| {
         match cause == Cause::SourceDown {
             true => Some(problem.into()),
             false => Finding::about_topics(problem, topics),
@@ -222,6 +232,9 @@ impl PartitionFacts<'_> {
             DesiredState::Stopped => Cause::PartlyStopped,
             DesiredState::Paused => Cause::Paused,
             DesiredState::Active if is_source_down => Cause::SourceDown,
+            DesiredState::Active if self.row.outage.cause.is_some() && !is_current => {
+                Cause::SourceSilent
+            }
             DesiredState::Active if self.is_in_state(MirroringState::Failed) => Cause::Failed,
             DesiredState::Active if progress.destination_offset.is_none() => Cause::Offline,
             DesiredState::Active if self.lacks_space => Cause::DiskFull,

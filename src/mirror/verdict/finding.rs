@@ -88,6 +88,27 @@ impl Finding {
         )
     }
 
+    /// Whether a failover would not finish, or would leave topics that refuse writes.
+    #[must_use]
+    pub fn obstructs_failover(&self) -> bool {
+        self.is_missing_coordinator()
+            || matches!(
+                self.problem,
+                Problem::QuorumLost { .. }
+                    | Problem::NoController
+                    | Problem::NoMirrorCoordinator
+                    | Problem::PartitionsOffline
+                    | Problem::TooFewReplicas
+                    | Problem::FullDisksBlockWrites { .. }
+            )
+    }
+
+    /// Whether it names clients that bypass a standby which forwards writes.
+    #[must_use]
+    pub fn is_about_direct_clients(&self) -> bool {
+        matches!(self.problem, Problem::DirectWrites { .. } | Problem::DirectConsumers)
+    }
+
     /// Removes the items that a caller may not see, and such names in its problem. The finding
     /// still counts them.
     pub fn hide_items(&mut self, is_allowed: &dyn Fn(Permission<'_>) -> bool) {
@@ -110,7 +131,8 @@ impl Finding {
                 | Subject::Health
                 | Subject::Writes
                 | Subject::Disks
-                | Subject::Standby,
+                | Subject::Standby
+                | Subject::Note,
                 _,
             ) => true,
             (Subject::Logins | Subject::Acls, _) => is_allowed(Permission::DescribeCluster),

@@ -47,25 +47,35 @@ pub(super) fn row(problem: &Problem) -> Option<(Subject, Severity, Option<Remedy
         | P::CatchingUp
         | P::SourceDown { .. }
         | P::SourceUnusable { .. }
+        | P::PartitionsUnavailable { .. }
         | P::SourceSilent
         | P::PartitionsOffline
+        | P::PartitionsBlocked { .. }
         | P::CopyLacksSpace
         | P::FailoverInProgress
         | P::FailbackInProgress
         | P::AllStopped => (Copy, Blocker, None),
         P::PartitionsFailed => (Copy, Blocker, Some(Remedy::RecoverTopics)),
         P::ReadingDenied => (Copy, Blocker, Some(Remedy::AllowReadingAndRecover)),
+        P::SourceLostTopics | P::SourceLostRecords | P::TopicsRecreated | P::RestoreUnfinished => {
+            (Copy, Blocker, Some(Remedy::RestoreTopics))
+        }
+        P::TopicsDeleted => (Copy, Warning, Some(Remedy::RestoreTopics)),
         P::TopicsPaused => (Copy, Blocker, Some(Remedy::ResumeTopics)),
         P::PartlyStopped => (Copy, Blocker, Some(Remedy::StartTopics)),
+        P::StoppedTopicsWritten => (Copy, Blocker, Some(Remedy::FailBack)),
         P::TopicsAffected { .. } | P::SyncIncomplete { .. } => (Copy, Warning, None),
+        P::SourceControllersSilent { .. } => (Copy, Warning, None),
         P::ComparisonFailed => (Copy, Unknown, None),
         P::NotCompared { subject, cause, .. } => (*subject, Unknown, missing_permission(cause)),
 
+        P::QuorumLost { .. } => (Health, Blocker, None),
         P::NoController | P::NoMirrorCoordinator | P::TooFewReplicas | P::ComparisonStale => {
             (Health, Blocker, None)
         }
         P::FullDisksBlockWrites { .. } => (Disks, Blocker, None),
         P::FullDisksReduceReplicas { .. } => (Disks, Warning, None),
+        P::OlderClientsRefused | P::MinIsrLower => (Subject::Note, Ok, None),
         P::RecommendedSettingsUnset => (Standby, Warning, None),
 
         P::WritesAllowed => (Writes, Ok, None),
@@ -74,7 +84,10 @@ pub(super) fn row(problem: &Problem) -> Option<(Subject, Severity, Option<Remedy
         P::CreatingDenied => (Writes, Warning, Some(Remedy::AllowCreating)),
         P::AddingPartitionsDenied => (Writes, Warning, Some(Remedy::AllowAddingPartitions)),
         P::DeletingRecordsDenied => (Writes, Warning, Some(Remedy::AllowDeletingRecords)),
-        P::DirectWrites { .. } | P::WritesFailing => (Writes, Warning, None),
+        P::WritesFailing => (Writes, Warning, None),
+        P::DirectWrites { .. } => (Writes, Warning, Some(Remedy::ExcludeRunningTopics)),
+        P::DirectConsumers => (Groups, Warning, Some(Remedy::ExcludeGroups)),
+        P::SourceTopicsInUse { .. } => (Copy, Warning, None),
 
         P::TopicsComplete => (Topics, Ok, None),
         P::TopicsDenied => (Topics, Blocker, Some(Remedy::AllowReading)),
@@ -100,9 +113,12 @@ pub(super) fn row(problem: &Problem) -> Option<(Subject, Severity, Option<Remedy
         // Without a comparison, nobody knows whether applications could log in.
         P::NeverCompared | P::NoScramUsers | P::IamUnsupported { .. } => (Logins, Blocker, None),
         P::ProtocolNotOffered { .. } | P::MechanismNotOffered { .. } => (Logins, Blocker, None),
+        P::CertificatesExpired => (Logins, Blocker, None),
+        P::CertificatesExpiring => (Logins, Warning, None),
         P::UsersNotListable { .. } => (Logins, Unknown, None),
 
         P::AclsComplete | P::NoSourceAuthorizer => (Acls, Ok, None),
+        P::RevocationsWaiting => (Acls, Blocker, None),
         P::AclsNeeded { locked: true } => (Acls, Blocker, None),
         P::AclsNeeded { locked: false } => (Acls, Warning, None),
         P::AclsNotCopied { denied } => (Acls, Blocker, denied.then_some(Remedy::AllowCluster)),
@@ -117,6 +133,7 @@ pub(super) fn row(problem: &Problem) -> Option<(Subject, Severity, Option<Remedy
 
         P::QuotasComplete => (Quotas, Ok, None),
         P::QuotasDiffer => (Quotas, Warning, Some(Remedy::CopyQuotas)),
+        P::QuotasOverridden => (Quotas, Warning, None),
 
         P::TransactionalIdsComplete | P::TransactionsForwarded => (Transactions, Ok, None),
         P::TransactionCoordinatorsOffline { .. } => {

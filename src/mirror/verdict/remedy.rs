@@ -10,8 +10,15 @@ pub enum Remedy {
     ResumeTopics,
     RecoverTopics,
     StartTopics,
+    /// Puts back on the source what it has lost of the topics.
+    RestoreTopics,
+    FailBack,
     /// Adds the topics to `mirror.topics.exclude`.
     ExcludeTopics,
+    /// Also stops copying them.
+    ExcludeRunningTopics,
+    /// Adds the groups to `mirror.groups.exclude`.
+    ExcludeGroups,
     /// Gives the topics the source's values of the settings that differ.
     AlterTopics,
     CreateUsers,
@@ -45,6 +52,8 @@ pub enum Argument {
     Principal,
     /// The current value of `mirror.topics.exclude`.
     ExcludedTopics,
+    /// The current value of `mirror.groups.exclude`.
+    ExcludedGroups,
 }
 
 impl Remedy {
@@ -54,13 +63,16 @@ impl Remedy {
             Remedy::ResumeTopics
             | Remedy::RecoverTopics
             | Remedy::StartTopics
+            | Remedy::RestoreTopics
+            | Remedy::FailBack
             | Remedy::AlterTopics
             | Remedy::CreateUsers
             | Remedy::CopyAcls
             | Remedy::CopyQuotas
             | Remedy::ElectCoordinators
             | Remedy::LowerCoordinatorMinIsr => None,
-            Remedy::ExcludeTopics => Some(Argument::ExcludedTopics),
+            Remedy::ExcludeTopics | Remedy::ExcludeRunningTopics => Some(Argument::ExcludedTopics),
+            Remedy::ExcludeGroups => Some(Argument::ExcludedGroups),
             Remedy::AllowReading
             | Remedy::AllowReadingAndRecover
             | Remedy::AllowWriting

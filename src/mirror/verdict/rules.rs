@@ -27,18 +27,27 @@ pub(super) fn findings(facts: &Facts<'_>, copy: &CopyState) -> Vec<Finding> {
     findings.extend(Finding::about(Problem::RecommendedSettingsUnset, unset));
     findings.extend(Finding::about_topics(Problem::PartialCopies, &facts.partial_topics));
     findings.extend(Finding::about_topics(Problem::TopicsInNoMirror, &facts.topics_in_no_mirror));
+    findings.extend(certificates(facts).into_iter().flatten());
+    findings.extend(lost_quorum(facts).cloned().map(Finding::from));
     findings.extend(full_disks(&facts.cluster));
     findings.extend(missing_coordinators(facts));
     let refused = facts.refused_ids.iter().map(Item::transactional_id);
     findings.extend(Finding::about(Problem::TransactionProtocolTooOld, refused));
-    if matches!(copy.phase, Phase::Copying | Phase::Interrupted) {
+    let is_running = matches!(copy.phase, Phase::Copying | Phase::Interrupted);
+    if is_running && super::loss::disaster(facts).is_none() {
         findings.extend(waiting_offsets(facts).map(Finding::from));
+        findings.extend(silent_controllers(facts).cloned().map(Finding::from));
+        findings.extend(obstacles_to_failover(facts));
     }
     if copy.phase == Phase::Copying {
         findings.extend(while_copying(facts, &compared));
     }
     findings.extend(copy.findings.iter().cloned());
+    findings.extend(super::loss::findings(facts));
     findings.extend(copy.forwarding.as_ref().and_then(direct_writers));
+    findings.extend(direct_consumers(facts));
+    let is_use = |problem: &&Problem| matches!(problem, Problem::SourceTopicsInUse { .. });
+    findings.extend(facts.mirror_problems.iter().find(is_use).cloned().map(Finding::from));
     if facts.comparison.is_none() && !facts.partitions.is_empty() {
         findings.push(Problem::NeverCompared.into());
     }
@@ -48,19 +57,12 @@ pub(super) fn findings(facts: &Facts<'_>, copy: &CopyState) -> Vec<Finding> {
 
 /// While the copy is interrupted, most of these findings would only repeat the reason.
 fn while_copying(facts: &Facts<'_>, compared: &[Finding]) -> Vec<Finding> {
-    let cluster = &facts.cluster;
     let mut findings = topic_problems(facts);
     findings.extend(sync_problems(facts, compared));
     findings.extend(failing_writes(facts));
     if is_offset_sync_failing(facts) && !has_blocker(compared, Subject::Groups) {
         findings.push(Problem::OffsetSyncFailing.into());
     }
-    if cluster.lacks_controller {
-        findings.push(Problem::NoController.into());
-    } else if cluster.lacks_mirror_coordinator {
-        findings.push(Problem::NoMirrorCoordinator.into());
-    }
-    findings.extend(Finding::about_topics(Problem::TooFewReplicas, &cluster.topics_below_min_isr));
     findings.extend(closed_topics(facts, compared));
     let comparison = facts.comparison.as_ref();
     if comparison.is_some_and(|last| last.is_stale(facts.check_interval_ms, facts.now_ms)) {
@@ -72,6 +74,30 @@ fn while_copying(facts: &Facts<'_>, compared: &[Finding]) -> Vec<Finding> {
     findings
 }
 
+pub(super) fn lost_quorum<'a>(facts: &'a Facts<'_>) -> Option<&'a Problem> {
+    facts.mirror_problems.iter().find(|it| matches!(it, Problem::QuorumLost { .. }))
+}
+
+fn silent_controllers<'a>(facts: &'a Facts<'_>) -> Option<&'a Problem> {
+    facts.mirror_problems.iter().find(|it| matches!(it, Problem::SourceControllersSilent { .. }))
+}
+
+/// These matter most while the source is down. A lost quorum explains them all.
+fn obstacles_to_failover(facts: &Facts<'_>) -> Vec<Finding> {
+    let cluster = &facts.cluster;
+    let mut findings = Vec::new();
+    if facts.partitions.is_empty() || lost_quorum(facts).is_some() {
+        return findings;
+    }
+    if cluster.lacks_controller {
+        findings.push(Problem::NoController.into());
+    } else if cluster.lacks_mirror_coordinator {
+        findings.push(Problem::NoMirrorCoordinator.into());
+    }
+    findings.extend(Finding::about_topics(Problem::TooFewReplicas, &cluster.topics_below_min_isr));
+    findings
+}
+
 /// The findings of the comparison, without the users who have been created since.
 fn still_valid(facts: &Facts<'_>) -> Vec<Finding> {
     let mut findings = facts.comparison.as_ref().map_or(Vec::new(), |it| it.findings.clone());
@@ -79,6 +105,9 @@ fn still_valid(facts: &Facts<'_>) -> Vec<Finding> {
         // Another version may have stored it, with another rating.
         if let Some(rating) = rating::row(&finding.problem) {
             (finding.subject, finding.severity, finding.remedy) = rating;
+        }
+        if finding.problem == Problem::RevocationsWaiting {
+            return super::loss::disaster(facts).is_some();
         }
         if finding.problem != Problem::UsersMissing {
             return true;
@@ -110,6 +139,27 @@ fn login(facts: LoginFacts<'_>, compared: &[Finding]) -> Option<Problem> {
             (!facts.has_scram_users && !is_reported).then_some(Problem::NoScramUsers)
         }
     }
+}
+
+fn certificates(facts: &Facts<'_>) -> [Option<Finding>; 2] {
+    const DAY_MS: i64 = 86_400_000;
+    let (mut expired, mut expiring) = (Vec::new(), Vec::new());
+    for certificate in &facts.certificates {
+        let (broker, store) = (certificate.broker_id, certificate.store.clone());
+        let remaining_ms = certificate.expiry_ms.saturating_sub(facts.now_ms);
+        if remaining_ms >= 0 {
+            let days = remaining_ms / DAY_MS + 1;
+            expiring.push(Item::ExpiringStore { broker, store, days });
+        } else if certificate.is_needed {
+            expired.push(Item::ExpiredStore { broker, store });
+        } else {
+            expiring.push(Item::ExpiredStore { broker, store });
+        }
+    }
+    [
+        Finding::about(Problem::CertificatesExpired, expired),
+        Finding::about(Problem::CertificatesExpiring, expiring),
+    ]
 }
 
 fn full_disks(cluster: &ClusterFacts<'_>) -> Option<Finding> {
@@ -175,6 +225,9 @@ fn closed_topics(facts: &Facts<'_>, compared: &[Finding]) -> Option<Finding> {
 fn topic_problems(facts: &Facts<'_>) -> Vec<Finding> {
     let mut affected: BTreeMap<&Problem, Vec<&str>> = BTreeMap::new();
     for (topic, problem) in &facts.topic_problems {
+        if super::loss::explains(facts, topic) {
+            continue;
+        }
         // The comparison has findings of its own for these two.
         if !matches!(problem, Problem::SettingsNotCopied { .. } | Problem::WritingDenied) {
             affected.entry(problem).or_default().push(topic);
@@ -206,7 +259,8 @@ fn sync_problems(facts: &Facts<'_>, compared: &[Finding]) -> Vec<Finding> {
     let problems = facts.syncs.iter().filter(|sync| !is_explained(sync)).filter_map(|sync| {
         let cause = Box::new(sync.problem.clone()?);
         let step = sync.name.clone();
-        (!cause.is_waiting_for_records()).then_some(Problem::SyncIncomplete { step, cause })
+        let has_own_finding = cause.is_waiting_for_records() || *cause == Problem::SyncSuspended;
+        (!has_own_finding).then_some(Problem::SyncIncomplete { step, cause })
     });
     problems.map(Finding::from).collect()
 }
@@ -224,9 +278,19 @@ fn failing_writes(facts: &Facts<'_>) -> Option<Finding> {
 /// The finding on the producers that bypass a mirror that forwards writes, the latest first.
 #[must_use]
 pub fn direct_writers(forwarding: &Forwarding) -> Option<Finding> {
-    (forwarding.direct_writer_count > 0).then(|| Finding {
-        items: forwarding.direct_writers.iter().map(DirectWriter::item).collect(),
-        count: forwarding.direct_writer_count,
-        ..Problem::DirectWrites { records: forwarding.direct_records }.into()
+    let items = forwarding.direct_writers.iter().map(DirectWriter::item);
+    let producers = List { count: forwarding.direct_writer_count, ..List::abbreviated(items) };
+    let problem = Problem::DirectWrites { records: forwarding.direct_records, producers };
+    Finding::about_topics(problem, &forwarding.direct_topics)
+}
+
+/// The groups that keep automatic failover from being armed.
+fn direct_consumers(facts: &Facts<'_>) -> Option<Finding> {
+    let reason = facts.automatic_failover.as_ref()?.reason.as_ref()?;
+    let Problem::MembersAtSource { groups } = reason else { return None };
+    Some(Finding {
+        items: groups.items.iter().map(Item::group).collect(),
+        count: groups.count,
+        ..Problem::DirectConsumers.into()
     })
 }

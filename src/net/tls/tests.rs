@@ -147,6 +147,20 @@ async fn a_server_needs_a_trusted_issuer_or_is_trusted_itself() {
 }
 
 #[tokio::test]
+async fn untrusted_server_is_unverified_but_one_that_refuses_our_certificate_is_not() {
+    let (ours, other) = (Authority::new(), Authority::new());
+    let (port, _task) = echo(&ours.identity("", &["localhost"]), Some(&ours)).await;
+    let address = format!("localhost:{port}");
+    for (trusted, is_unverified) in [(&other, true), (&ours, false)] {
+        let connector = TlsConnector::new(TcpConnector::shared(), config(trusted.truststore()));
+        let exchange = async { connector.connect(&address).await?.read_u8().await };
+        let error = exchange.await.unwrap_err();
+        assert!(authentication_fault(&error).is_some(), "{error}");
+        assert_eq!(is_peer_unverified(&error), is_unverified, "{error}");
+    }
+}
+
+#[tokio::test]
 async fn a_certificate_must_name_the_host_unless_that_is_switched_off() {
     let authority = Authority::new();
     for (name, hosts, expected) in [

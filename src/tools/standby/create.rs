@@ -1,6 +1,8 @@
 //! `standby create`: sets up a standby with safe settings, or changes an existing one.
 
+mod permissions;
 mod unattended;
+mod writers;
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -51,7 +53,8 @@ also copies topics that are created later. Kafka does not reveal passwords, so
 you must create the users on the standby yourself.
 
 To change a standby, run this command again. Options that you leave out keep
-their values. The command never stops or restarts the mirroring of a topic.
+their values. The command never restarts the mirroring of a stopped topic. If
+--exclude matches a mirrored topic, its copy stays, and becomes writable.
 
 Use --unattended in deployment scripts, as the Helm chart does. The command then
 succeeds without changing anything if the standby is paused, has failed over or
@@ -98,7 +101,7 @@ pub struct Arguments {
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true", hide_possible_values = true)]
     forward: Option<bool>,
-    /// Fail over automatically once Kafka has not responded for this long: a duration such as 30s,
+    /// Fail over automatically once most of Kafka is down for this long: a duration such as 30s,
     /// or off. Requires --forward
     #[arg(long, value_name = "TIME", value_parser = parse_failover_after)]
     failover_after: Option<Duration>,
@@ -110,7 +113,8 @@ pub struct Arguments {
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true", hide_possible_values = true)]
     copy_acls: Option<bool>,
-    /// Copy a secured Kafka even to a standby that is open to everybody
+    /// Copy a secured Kafka even to a standby that is open to everybody, and stop forwarding even
+    /// while applications write through the standby
     #[arg(long)]
     force: bool,
     /// For deployment scripts: do not ask for confirmation, do not wait for the copy, and change
@@ -150,8 +154,9 @@ async fn create(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
     let request = request(dialog, arguments, &connection, &kafka)?;
     let planning = create::plan(&connection.admin, &kafka.admin, request);
     let plan = with_spinner("Reading Kafka", planning).await;
-    let plan = plan.map_err(|error| explain(dialog, error, &kafka))?;
+    let plan = plan.map_err(|error| explain(dialog, error, &connection, &kafka))?;
     Box::pin(show_plan(dialog, &plan, &kafka)).await;
+    show_missing_permissions(dialog, &connection, &kafka, &plan);
     // A file that cannot be read is replaced below.
     if let Ok(Some(other)) = connection.memory.recall(&connection.mirror, "--from")
         && !connection.is_at(&other.on)
@@ -183,7 +188,13 @@ async fn apply(
         return if arguments.dialog.dry_run { Err(Halt::DryRun) } else { Ok(Vec::new()) };
     }
     refuse_exposure(dialog, plan, arguments.force)?;
+    let warnings = writers::check(dialog, connection, plan, arguments.force).await?;
+    dialog.say_all(wording::line::printed(&warnings, Clusters::STANDBY));
     dialog.confirm(&question(plan, connection)).await?;
+    // The answer may have taken a long time.
+    if dialog.is_interactive() {
+        writers::check(dialog, connection, plan, arguments.force).await?;
+    }
     let applied = with_spinner("Starting", plan.apply(&connection.admin)).await?;
     show_start(dialog, connection, applied)
 }
@@ -225,9 +236,9 @@ fn request(
     })
 }
 
-fn explain(dialog: &Dialog, error: Error, kafka: &Kafka) -> Halt {
+fn explain(dialog: &Dialog, error: Error, connection: &Connection, kafka: &Kafka) -> Halt {
     let servers = kafka.servers.clone();
-    let is_refusal = matches!(error, Error::WouldStop(_));
+    let is_refusal = matches!(error, Error::WouldStopAll);
     let notice = match error {
         Error::Source(cause) => Notice::KafkaUnusable { servers, message: cause.to_string() },
         Error::Standby(cause) => Notice::StandbyUnusable { message: cause.to_string() },
@@ -246,7 +257,13 @@ fn explain(dialog: &Dialog, error: Error, kafka: &Kafka) -> Halt {
         }
         Error::NothingMatches { available } => Notice::NothingMatches { topics: available },
         Error::UnknownTopics(topics) => Notice::KafkaLacksTopics { topics },
-        Error::WouldStop(topics) => Notice::ExclusionWouldStop { topics },
+        Error::WouldStopAll => Notice::ExclusionLeavesNothing,
+        Error::Denied(missing) => {
+            let mut lines =
+                vec![dialog.record_errors(&[Notice::PermissionsMissing { fatal: true }])];
+            lines.extend(permissions::lines(dialog, connection, kafka, &missing));
+            return Halt::failed(&lines);
+        }
     };
     let text = dialog.record_errors(&[notice]);
     if is_refusal { Halt::Refused(text) } else { Halt::failed(&[text]) }
@@ -259,6 +276,7 @@ async fn show_plan(dialog: &Dialog, plan: &Plan, kafka: &Kafka) {
             with_spinner("Reading Kafka", Inventory::of(&kafka.admin, &plan.new_topics)).await;
         dialog.say(&inventory_line(plan, &found, kafka));
     }
+    dialog.say_all(tool_topics_line(plan));
     if !plan.is_new {
         dialog.say_all(difference_lines(plan));
     }
@@ -272,7 +290,7 @@ async fn show_plan(dialog: &Dialog, plan: &Plan, kafka: &Kafka) {
         let topics = some_of(&Vec::from_iter(plan.unselected_topics.iter().map(String::as_str)));
         dialog.say(&format!(
             "These topics stay in the mirror, although you no longer select them: {topics}. To \
-             stop copying them and make them writable on the standby, use kafka-mirrors --stop."
+             stop copying them and make them writable on the standby, name them in --exclude."
         ));
     }
     let turns_on = |key: &str, is_on: fn(&str) -> bool| {
@@ -311,6 +329,24 @@ async fn show_plan(dialog: &Dialog, plan: &Plan, kafka: &Kafka) {
     }
 }
 
+fn show_missing_permissions(dialog: &Dialog, connection: &Connection, kafka: &Kafka, plan: &Plan) {
+    if !plan.missing_permissions.operations.is_empty() {
+        dialog.say(&Notice::PermissionsMissing { fatal: false }.text(Clusters::STANDBY));
+        dialog.say_all(permissions::lines(dialog, connection, kafka, &plan.missing_permissions));
+    }
+}
+
+fn tool_topics_line(plan: &Plan) -> Option<String> {
+    let topics = Vec::from_iter(plan.tool_topics.iter().map(String::as_str));
+    (!topics.is_empty()).then(|| {
+        format!(
+            "These topics are left out, because they belong to tools that watch or balance Kafka: \
+             {}. To copy one all the same, name it in --topics.",
+            some_of(&topics)
+        )
+    })
+}
+
 fn inventory_line(plan: &Plan, found: &Inventory, kafka: &Kafka) -> String {
     let names = some_of(&Vec::from_iter(plan.new_topics.iter().map(String::as_str)));
     let topics = plural(plan.new_topics.len(), if plan.is_new { "topic" } else { "more topic" });
@@ -343,6 +379,13 @@ fn difference_lines(plan: &Plan) -> Vec<String> {
     };
     let mut lines = vec![heading.to_owned()];
     lines.extend(certain.into_iter().map(line));
+    if !plan.leaving_topics.is_empty() {
+        let topics = some_of(&Vec::from_iter(plan.leaving_topics.iter().map(String::as_str)));
+        lines.push(format!(
+            "These topics will no longer be copied, so their applications must use Kafka: \
+             {topics}. Their copies stay on the standby as ordinary, writable topics."
+        ));
+    }
     if !secrets.is_empty() {
         let keys = some_of(&Vec::from_iter(secrets.iter().map(|secret| secret.key.as_str())));
         lines.push(format!(
@@ -422,5 +465,8 @@ async fn finish(dialog: &Dialog, connection: &Connection, started: &[String]) ->
         dialog.say_all(wording::wait::offset_warnings(&errors, Clusters::STANDBY));
     }
     dialog.say("");
-    Ok(Status::check(connection, CHECK_TIMEOUT).await?.show(dialog, false)?)
+    let status = Status::check(connection, CHECK_TIMEOUT).await?;
+    status.show(dialog, false)?;
+    dialog.say_all(status.notes());
+    Ok(())
 }

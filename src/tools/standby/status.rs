@@ -11,7 +11,8 @@ use client::standby::settings::StoredSettings;
 use client::text::plural;
 use config::SecurityProtocol;
 use mirror::automatic_failover::State;
-use mirror::problem::Clusters;
+use mirror::problem::{Clusters, Problem};
+use wording::direct_clients::LEAVE_BEHIND;
 use wording::remedy;
 use wording::timestamp::utc;
 
@@ -32,8 +33,9 @@ Examples:
   heliograph standby status
   heliograph standby status --on standby.properties --watch
 
-The status is READY, NOT READY, FAILED OVER or FAILING BACK. You can fail over
-even if the status is NOT READY. This command also works while Kafka is down.
+The status is READY, NOT READY, KAFKA UNAVAILABLE, KAFKA LOST DATA, FAILED OVER
+or FAILING BACK. You can fail over even if the status is NOT READY. This command
+also works while Kafka is down. See `heliograph guide incidents` for examples.
 
 Exit codes:
   0  READY
@@ -72,6 +74,12 @@ pub async fn run(machine: Arc<dyn Machine>, arguments: &Arguments) -> ExitCode {
         if arguments.report {
             let report = report::load(&connection).await?;
             dialog.say(report.as_deref().unwrap_or("The standby has not failed over."));
+            // Nobody has seen the problems before a failover that was automatic.
+            if let Ok(status) = Status::check(&connection, Duration::ZERO).await
+                && status.is_automatic_failover(State::FailedOver)
+            {
+                status.show_problems(dialog, status.problems());
+            }
             return Ok(());
         }
         if arguments.watch {
@@ -146,6 +154,10 @@ impl Status<'_> {
         dialog.set("check", serde_json::to_value(&self.readiness)?);
         let mut summary = vec![self.heading()];
         summary.extend(wording::check::headline(&self.readiness.protection));
+        // As a warning, it could be left out for lack of space.
+        if self.readiness.lacks_source_controllers() {
+            summary.push("Kafka's controllers do not respond.".to_owned());
+        }
         let recovery_point =
             wording::check::recovery_point(&self.readiness.protection, Clusters::STANDBY);
         summary.extend(recovery_point.as_deref().map(sentence));
@@ -163,12 +175,17 @@ impl Status<'_> {
         let next_step = Vec::from_iter(self.next_step().map(|text| format!("\n{text}")));
         let findings = if shows_all {
             let all = self.problems().chain(self.readiness.warnings()).zip(1..);
-            all.map(|(finding, number)| self.entry(finding, number)).collect()
+            all.map(|(finding, number)| self.entry(finding, number)).chain(self.notes()).collect()
         } else {
             self.findings_within(Screen::of_terminal().without(&summary).without(&next_step))
         };
         dialog.say_all([summary, findings, next_step].concat());
         Ok(())
+    }
+
+    /// The lasting differences from Kafka. Only `create` and `status --all` show them.
+    pub fn notes(&self) -> impl Iterator<Item = String> {
+        self.readiness.notes().map(|note| format!("\nNote: {}", note.text(Clusters::STANDBY)))
     }
 
     /// Prints numbered problems, each with its commands.
@@ -207,8 +224,12 @@ impl Status<'_> {
         };
         let mut example = finding.clone();
         example.items.truncate(1);
-        // A warning may be intended, so only `--all` offers its commands.
-        let detailed = |finding: &Finding| match finding.severity == Severity::Blocker {
+        // A warning may be intended, so only `--all` offers its commands. But the copy of a
+        // deleted topic stays until the operator decides, and direct clients hold up a failover.
+        let needs_action = finding.severity == Severity::Blocker
+            || remedy::drop_command(finding).is_some()
+            || finding.is_about_direct_clients();
+        let detailed = |finding: &Finding| match needs_action {
             true => self.entry(finding, number),
             false => labelled(finding.severity, number, &finding.text(Clusters::STANDBY)),
         };
@@ -219,7 +240,14 @@ impl Status<'_> {
     fn entry(&self, finding: &Finding, number: usize) -> String {
         let commands = remedy::commands(&self.paste.connection.mirror, finding);
         let mut lines = vec![labelled(finding.severity, number, &finding.text(Clusters::STANDBY))];
-        lines.extend(self.paste.lines(&commands));
+        if let (Some(restore), Some(drop)) = (commands.first(), remedy::drop_command(finding)) {
+            lines.push("  To put the data back on Kafka, run:".to_owned());
+            lines.push(self.paste.line(restore));
+            lines.push("  Or, to delete it from the standby too, run:".to_owned());
+            lines.push(self.paste.line(&drop));
+        } else {
+            lines.extend(self.paste.lines(&commands));
+        }
         let coverage = remedy::coverage(finding);
         if !commands.is_empty() && coverage < finding.count {
             let count = finding.count;
@@ -227,6 +255,18 @@ impl Status<'_> {
             lines.push("  Afterwards, check the status again to see the others.".to_owned());
         }
         lines.join("\n")
+    }
+
+    /// The warning that Kafka has been written to since the failover.
+    fn use_of_kafka(&self) -> String {
+        let warning = "Warning: applications have written to Kafka since then. Stop them.";
+        let mut problems = self.readiness.findings.iter().map(|finding| &finding.problem);
+        match problems.find(|it| matches!(it, Problem::SourceTopicsInUse { .. })) {
+            Some(topics) => {
+                format!("{warning} {} {LEAVE_BEHIND}\n", sentence(&topics.text(Clusters::STANDBY)))
+            }
+            None => format!("{warning}\n"),
+        }
     }
 
     fn is_automatic_failover(&self, state: State) -> bool {
@@ -237,7 +277,8 @@ impl Status<'_> {
         let protection = &self.readiness.protection;
         let connection = self.paste.connection;
         let first = |servers: &str| servers.split(',').next().unwrap_or_default().to_owned();
-        let lag = match protection.behind_ms.filter(|_| protection.is_copying()) {
+        let has_lag = protection.is_copying() && self.verdict() != Verdict::KafkaLostData;
+        let lag = match protection.behind_ms.filter(|_| has_lag) {
             Some(_) if protection.lag == Some(0) => ", caught up".to_owned(),
             Some(behind_ms) => format!(", up to {} s behind", behind_ms / 1_000 + 1),
             None => String::new(),
@@ -251,11 +292,53 @@ impl Status<'_> {
         )
     }
 
+    fn next_step_in_outage(&self) -> String {
+        let command = |arguments| self.paste.connection.command(arguments);
+        let mut lines = vec![wording::check::prospect(&self.readiness).to_owned()];
+        if let Some(Problem::PartitionsUnavailable { count, total, causes, .. }) =
+            &self.readiness.protection.reason
+        {
+            if count < total {
+                lines.push("It moves all topics, also those that still work on Kafka.".to_owned());
+            }
+            if causes.items.contains(&Problem::SourceUnverified) {
+                let advice =
+                    "If Kafka has a new certificate, correct its properties file, and run:";
+                lines.splice(..0, [advice.to_owned(), command("create")]);
+            }
+        }
+        lines.push("Unless you can repair Kafka soon, fail over to the standby:".to_owned());
+        lines.push(command("failover"));
+        lines.join("\n")
+    }
+
+    fn next_step_while_ready(&self) -> Option<String> {
+        let command = |arguments| self.paste.connection.command(arguments);
+        if self.readiness.lacks_source_controllers() {
+            return Some(format!(
+                "Restart Kafka's controllers. If you cannot, fail over to the standby:\n{}",
+                command("failover")
+            ));
+        }
+        let error = self.readiness.source_error.as_ref()?;
+        let text = error.text(Clusters::STANDBY);
+        Some(match error {
+            // Connections that are open outlast a change of the password.
+            Problem::NotAuthenticated { .. } => format!(
+                "Copying will end when the standby has to log in again: {text}\nIf the login has \
+                 changed, correct Kafka's properties file, and run:\n{}",
+                command("create")
+            ),
+            // The brokers need a few seconds to decide that Kafka is down.
+            _ => format!("The check of Kafka has just failed, so repeat it: {text}"),
+        })
+    }
+
     fn next_step(&self) -> Option<String> {
         let command = |arguments| self.paste.connection.command(arguments);
         let cause = self.readiness.protection.cause;
-        let is_down = matches!(cause, Some(Cause::SourceDown | Cause::SourceSilent))
-            || self.is_automatic_failover(State::Refused);
+        let reason = &self.readiness.protection.reason;
+        let is_down = self.is_automatic_failover(State::Refused);
         let continue_failback = || {
             format!(
                 "A failback has begun. Do not start applications on Kafka until it tells you to. \
@@ -266,11 +349,13 @@ impl Status<'_> {
             )
         };
         match self.verdict() {
-            // The brokers need a few seconds to decide that Kafka is down.
-            Verdict::Ready => self.readiness.source_error.as_ref().map(|error| {
-                let error = error.text(Clusters::STANDBY);
-                format!("The check of Kafka has just failed, so repeat it: {error}")
-            }),
+            Verdict::Ready => self.next_step_while_ready(),
+            Verdict::KafkaUnavailable => Some(self.next_step_in_outage()),
+            // The problem itself says which nodes to start.
+            Verdict::NotReady if matches!(reason, Some(Problem::QuorumLost { .. })) => None,
+            Verdict::NotReady if !is_down && cause == Some(Cause::SourceSilent) => {
+                Some(format!("Wait 20 seconds, and check again:\n{}", command("status")))
+            }
             Verdict::NotReady
                 if wording::check::is_refused_by_kafka(&self.readiness.protection) =>
             {
@@ -291,10 +376,14 @@ impl Status<'_> {
             Verdict::NotReady => is_down.then(|| {
                 format!("If Kafka is lost, make the standby writable:\n{}", command("failover"))
             }),
+            Verdict::KafkaLostData => Some(format!(
+                "To let your applications continue on the standby instead, run:\n{}",
+                command("failover")
+            )),
             Verdict::FailedOver => {
                 let warning = match cause == Some(Cause::SourceInUse) {
-                    true => "Warning: applications have written to Kafka since then. Stop them.\n",
-                    false => "",
+                    true => self.use_of_kafka(),
+                    false => String::new(),
                 };
                 Some(format!(
                     "{warning}To see what was lost, run:\n{}\nTo return to Kafka, run:\n{}",

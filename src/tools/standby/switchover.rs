@@ -4,15 +4,19 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
+use client::mirrors::outcome::OperationError;
 use client::mirrors::stop::{self, drain::DrainProgress};
 use client::standby::failover::allows_switchover;
+use client::standby::settings::StoredSettings;
 use mirror::problem::Notice;
+use wording::direct_clients::{CANCEL_TO_EXCLUDE, EXCLUDE_TOOLS, exclusions};
 use wording::switchover::{ABANDONED, FORWARDING, STOP_APPLICATIONS};
 
 use super::connection::{self, Connection};
 use super::dialog::{self, Dialog, DialogResult, Halt};
 use super::failover;
 use super::machine::Machine;
+use super::paste::Paste;
 use super::status::{CHECK_TIMEOUT, Status};
 use crate::layout::paragraph;
 use crate::terminal_width;
@@ -78,6 +82,7 @@ async fn switch_over(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
     if stopped.is_drain_abandoned() {
         let failures = wording::outcome::failures(&stopped.outcome.failures, &connection.mirror);
         let mut lines = vec![dialog.record_errors(&failures)];
+        lines.extend(exclusion_lines(connection, &stopped.outcome.failures).await);
         lines.push(format!(
             "{ABANDONED} To move without waiting, and lose what was not copied, run:\n{}",
             connection.command("failover --force")
@@ -85,6 +90,18 @@ async fn switch_over(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
         return Err(Halt::failed(&lines));
     }
     Box::pin(failover::conclude(dialog, connection, &standby, &stopped)).await
+}
+
+/// Says how to exclude the topics and groups whose clients have not left Kafka.
+async fn exclusion_lines(connection: &Connection, failures: &[OperationError]) -> Vec<String> {
+    let Connection { admin, mirror, .. } = connection;
+    let [OperationError::DrainAbandoned { waiting_for, .. }] = failures else { return Vec::new() };
+    let reading = tokio::time::timeout(CHECK_TIMEOUT, StoredSettings::of(admin, mirror));
+    let Ok(Ok(settings)) = reading.await else { return Vec::new() };
+    let commands = exclusions(mirror, &settings, waiting_for);
+    let heading = (!commands.is_empty()).then(|| EXCLUDE_TOOLS.to_owned());
+    let paste = Paste { connection, is_kafka_secured: false };
+    heading.into_iter().chain(paste.lines(&commands)).collect()
 }
 
 async fn refuse_unless_ready(
@@ -97,13 +114,19 @@ async fn refuse_unless_ready(
         return Ok(());
     }
     status.show(dialog, false)?;
-    let refusal = Notice::StandbyNotReady { failback: status.verdict().is_stopped() };
+    let refusal = match status.verdict().is_source_failure() {
+        true => Notice::SwitchoverNeedsKafka,
+        false => Notice::StandbyNotReady { failback: status.verdict().is_stopped() },
+    };
     Err(Halt::Refused(format!("\n{}", dialog.record_errors(&[refusal]))))
 }
 
 fn show_drain(progress: DrainProgress) {
     let lines = match progress {
-        DrainProgress::Began => vec![format!("{STOP_APPLICATIONS}, or cancel with Ctrl-C.")],
+        DrainProgress::Began => vec![
+            format!("{STOP_APPLICATIONS}, or cancel with Ctrl-C."),
+            CANCEL_TO_EXCLUDE.to_owned(),
+        ],
         DrainProgress::Forwards => vec![FORWARDING.to_owned()],
         DrainProgress::WaitingFor(active) => {
             wording::line::texts(&wording::switchover::waiting_for(&active))

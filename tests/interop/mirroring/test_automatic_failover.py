@@ -2,14 +2,17 @@
 
 import json
 import os
+import re
+import shlex
 import signal
 import subprocess
+import threading
 import time
 from contextlib import contextmanager
 
 import harness
 import pytest
-from harness.clients.confluent import produce
+from harness.clients.confluent import consumer, produce, producer
 from harness.clusters.metrics import Scrape
 from harness.mirroring.backfill import read
 from harness.security.users import User
@@ -24,14 +27,14 @@ class Standby:
     def __init__(self, cluster, topic):
         self.cluster, self.topic, self.written = cluster, topic, []
 
-    def run(self, *arguments):
+    def run(self, *arguments, code=0):
         directory = self.cluster.directory
         done = subprocess.run([harness.heliograph_binary(), "standby", *arguments], text=True,
                               capture_output=True, cwd=directory, timeout=180,
                               env={**os.environ, "XDG_CONFIG_HOME": str(directory)})
         print(f"$ heliograph standby {' '.join(arguments)}\n{done.stdout}{done.stderr}")
-        assert done.returncode in ((0, 2) if arguments[0] == "status" else (0,)), done.stderr
-        return done.stdout
+        assert done.returncode in ((0, 2) if arguments[0] == "status" else (code,)), done.stderr
+        return done.stderr if code else done.stdout
 
     def await_state(self, state):
         """Reads the metric, because `status` waits for a Kafka that is silent."""
@@ -135,15 +138,22 @@ def test_rolling_restart_of_kafka_is_no_disaster_but_the_death_of_its_last_broke
 
 
 @pytest.mark.long
-def test_source_that_refuses_the_login_is_not_silent(tmp_path):
+def test_source_that_refuses_the_login_is_not_silent_but_an_unknown_peer_is(tmp_path):
     with (harness.Heliograph(1, directory=tmp_path) as source,
           armed_standby(source, "orders", 1, after=3 * AFTER) as standby):
-        for security in ["--user", "admin:secret"], ["--tls"]:
-            source.kill()
-            source.arguments = security
-            source.restart()
-            time.sleep(4 * AFTER)
-            assert json.loads(standby.run("status", "--json"))["verdict"] == "not-ready"
+        source.kill()
+        source.arguments = ["--user", "admin:secret"]
+        source.restart()
+        writer = producer(standby.cluster, **IDEMPOTENT)
+        writer.produce("orders", b"blocked")
+        assert writer.flush(12 * AFTER) == 1
+        standby.await_state("armed")
+        # Anybody could be listening now.
+        source.kill()
+        source.arguments = ["--tls"]
+        source.restart()
+        standby.await_state("failed-over")
+        assert writer.flush(60) == 0
 
 
 @pytest.mark.long
@@ -165,3 +175,100 @@ def test_standby_does_not_arm_while_the_source_may_hide_groups():
         harness.eventually(lacks_permission, interval=1)
         admin.run(f"{allow} --cluster --operation Describe")
         harness.eventually(lambda: not lacks_permission(), interval=1)
+
+
+@contextmanager
+def tools_of(kafka, topics, group):
+    """Writes to Kafka all the time, as a metrics reporter does, and reads `orders` in a group."""
+    writer, reader, done = producer(kafka), consumer(kafka, group), threading.Event()
+    reader.subscribe(["orders"])
+
+    def work():
+        while not done.wait(0.2):
+            for topic in topics:
+                writer.produce(topic, b"metric")
+            reader.poll(0)
+    thread = threading.Thread(target=work)
+    thread.start()
+    try:
+        yield
+    finally:
+        done.set()
+        thread.join()
+        reader.close()
+
+
+def printed_command(text, start):
+    """The arguments of the one command that begins with `heliograph START`."""
+    [line] = re.findall(rf"^ +heliograph ({start}.*)", text.replace("\\\n", ""), re.M)
+    return shlex.split(line)
+
+
+@pytest.mark.long
+def test_tools_of_kafka_hold_up_nothing_once_the_printed_commands_have_excluded_them():
+    topics = known, unknown = "strimzi.cruisecontrol.metrics", "house.metrics"
+    with harness.Kafka() as kafka, harness.Heliograph(1) as cluster:
+        for topic in "orders", *topics:
+            harness.create_topic(kafka, topic, 1)
+        standby = Standby(cluster, "orders")
+
+        def advice(start):
+            return harness.eventually(
+                lambda: start in (text := standby.run("status")) and printed_command(text, start),
+                60, start, interval=1)
+        with tools_of(kafka, topics, "watch[dog]"):
+            created = standby.run("create", "--from", kafka.bootstrap, "--on", cluster.bootstrap,
+                                  "--yes", "--forward", "--failover-after", "30s")
+            assert f"watch or balance Kafka: {known}." in " ".join(created.split())
+            exclude_topic = advice("standby create")
+            assert f"in these topics: {unknown}." in " ".join(standby.run("status").split())
+            abandoned = standby.run("switchover", "--yes", "--timeout", "10s", code=1)
+            assert printed_command(abandoned, "standby create") == exclude_topic
+            standby.run(*exclude_topic[1:], "--yes")
+            exclude_group = advice("kafka-configs")
+            assert printed_command(abandoned, "kafka-configs") == exclude_group
+            subprocess.run([cluster.binary, *exclude_group], check=True, timeout=60)
+            standby.await_state("armed")
+            standby.run("switchover", "--yes")
+            standby.write()
+            assert "have written to Kafka" not in standby.run("failback", "--yes")
+            standby.await_state("armed")
+        standby.assert_all_written_is_on(kafka)
+        assert known not in harness.admin(cluster.bootstrap).list_topics(timeout=30).topics
+
+
+@pytest.mark.long
+def test_status_and_failback_name_the_topic_that_is_still_written_to_on_kafka(source, unique):
+    with armed_standby(source, unique("orders"), 1) as standby:
+        standby.run("failover", "--yes", "--force")
+
+        def is_named():
+            produce(source, standby.topic, 1)
+            return f"records at Kafka: {standby.topic}." in " ".join(standby.run("status").split())
+        harness.eventually(is_named, 90, interval=1)
+        plan = " ".join(standby.run("failback", "--dry-run").split())
+        assert f"They have written to {standby.topic}." in plan and "--leave-behind" in plan
+
+
+@pytest.mark.long
+def test_fragile_topics_cause_no_failover_but_an_outage_of_an_ordinary_one_does():
+    with (harness.Kafka(3, {"min.insync.replicas": "2"}) as kafka,
+          armed_standby(kafka, "orders", 1) as standby):
+        harness.create_topic(kafka, "single", 4, [[3]] * 4)
+        harness.create_topic(kafka, "strict", 4, **{"min.insync.replicas": "3"})
+        # Only the brokers' default, which Kafka shows as a synonym, makes this setting ordinary.
+        subprocess.run([standby.cluster.binary, "kafka-configs", "--bootstrap-server",
+                        kafka.bootstrap, "--alter", "--topic", "orders",
+                        "--add-config", "min.insync.replicas=2"], check=True, timeout=60)
+        standby.run("create", "--yes", "--topics", ".*")
+        kafka.stop_node(3)
+        tenant = producer(standby.cluster, **IDEMPOTENT)
+        for topic in "single", "strict":
+            tenant.produce(topic, b"blocked")
+        assert tenant.flush(40) == 2
+        assert json.loads(standby.run("status", "--json"))["verdict"] == "kafka-unavailable"
+        standby.write()
+        kafka.kill(2)
+        tenant.produce("orders", b"blocked")
+        standby.await_state("failed-over")
+        assert tenant.flush(60) == 0

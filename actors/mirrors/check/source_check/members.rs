@@ -1,6 +1,8 @@
 //! Finds out whether mirrored groups have members at the source, for an automatic failover. Unlike
 //! a drain's check, it still queries the remaining brokers while others are down.
 
+use std::collections::BTreeSet;
+
 use futures_util::future::join_all;
 use mirror::automatic_failover::Members;
 use mirror::patterns::TopicPatterns;
@@ -38,7 +40,16 @@ impl SourceChecker<'_> {
         if partitions.any(|partition| partition.leader_id < 0) {
             found.push(Members::SourceFailing);
         }
-        let by_weight = [Members::Present, Members::SourceFailing, Members::Unknown];
+        let mut present = BTreeSet::new();
+        for members in &mut found {
+            if let Members::Present(groups) = members {
+                present.append(groups);
+            }
+        }
+        if !present.is_empty() {
+            return Ok(Members::Present(present));
+        }
+        let by_weight = [Members::SourceFailing, Members::Unknown];
         if let Some(members) = by_weight.into_iter().find(|members| found.contains(members)) {
             return Ok(members);
         }
@@ -63,16 +74,19 @@ impl SourceChecker<'_> {
         allowance: &Allowance,
     ) -> Result<Members, Error> {
         let mut listed = self.list_groups(broker, included, allowance).await?;
-        if !self.connect_groups(broker, &listed, &included.exclude).await?.is_empty() {
-            return Ok(Members::Present);
+        let workers = self.connect_groups(broker, &listed, &included.exclude).await?;
+        if !workers.is_empty() {
+            return Ok(Members::Present(workers.into_iter().map(|it| it.group_id).collect()));
         }
         listed.retain(|group| {
             PROTOCOL_TYPES.contains(&group.protocol_type.as_str())
                 && !group.group_state.eq_ignore_ascii_case("Empty")
         });
         let mut subscribed = self.subscribed(broker, listed, topics, None).await?;
-        if subscribed.values().any(|reads| *reads == Some(true)) {
-            return Ok(Members::Present);
+        let readers = subscribed.iter().filter(|(_, reads)| **reads == Some(true));
+        let readers = BTreeSet::from_iter(readers.map(|(group, _)| group.clone()));
+        if !readers.is_empty() {
+            return Ok(Members::Present(readers));
         }
         // Groups rebalance when brokers die, also those of other topics. Their offsets decide.
         subscribed.retain(|_, reads| reads.is_none());
@@ -81,12 +95,15 @@ impl SourceChecker<'_> {
             timeout_at(self.until, fetch(&self.client, broker, &unclear, &|_| true, allowance))
                 .await;
         let committed = committed.map_err(|_| Problem::GroupsTimedOut)??;
-        let is_reader = committed.iter().flat_map(|group| &group.topics).any(|topic| {
-            topics.contains_key(topic.name.as_str())
-                || topics.values().any(|id| id.0 == topic.topic_id)
+        let readers = committed.iter().filter(|group| {
+            group.topics.iter().any(|topic| {
+                topics.contains_key(topic.name.as_str())
+                    || topics.values().any(|id| id.0 == topic.topic_id)
+            })
         });
-        Ok(if is_reader {
-            Members::Present
+        let readers = BTreeSet::from_iter(readers.map(|group| group.group_id.clone()));
+        Ok(if !readers.is_empty() {
+            Members::Present(readers)
         } else if committed.iter().filter(|group| !group.topics.is_empty()).count() < unclear.len()
         {
             Members::Unknown

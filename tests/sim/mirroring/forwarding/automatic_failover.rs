@@ -1,22 +1,29 @@
-//! A standby fails over by itself when its source is gone, and in no other situation.
+//! A standby fails over by itself when its source has failed, and in no other situation.
+
+mod housekeeping;
+mod triggers;
 
 use std::time::Duration;
 
 use chaos::{Command, Endpoint};
+use client::admin::Admin;
 use client::mirrors::admin::MirrorAdmin;
+use mirror::MirroringState;
 use mirror::automatic_failover::State;
-use mirror::problem::Problem;
+use mirror::problem::{List, Problem};
 use protocol::ids::NodeId;
+use protocol::messages::create_topics_request::CreatableTopic;
 use tokio::time::sleep;
 
 use super::producers::{Producers, check};
 use super::{amid_writes, forward_writes, start};
 use crate::harness::mirroring::clients::GROUP;
-use crate::harness::mirroring::operator::{MIRROR, MIRROR_RESOURCE};
+use crate::harness::mirroring::operator::{MIRROR, MIRROR_RESOURCE, Start};
 use crate::harness::mirroring::pair::{self, Pair, restart};
-use crate::harness::mirroring::site::{Site, retry};
+use crate::harness::mirroring::site::{Site, TOPIC, retry};
 use crate::harness::seeds::{check_seeds, seeds};
-use crate::harness::simulation::Crash;
+use crate::harness::simulation::{Crash, Simulation, WAIT_TIMEOUT, in_virtual_time};
+use crate::harness::trace::Trace;
 use crate::mirroring::drain::{join_group, leave_group};
 
 const AFTER: Duration = Duration::from_secs(4);
@@ -37,6 +44,80 @@ fn run(seed: u64, story: impl AsyncFnOnce(&mut Pair)) {
         await_state(&pair.standby, State::Armed, None).await;
         Box::pin(story(pair)).await;
     });
+}
+
+/// Runs a story with an armed standby that copies all topics and ACLs, while producers write
+/// through it. The clusters have these numbers of nodes.
+fn run_with_producers(
+    seed: u64,
+    [source_nodes, standby_nodes]: [usize; 2],
+    story: impl AsyncFnOnce(&mut Pair, &Producers),
+) {
+    in_virtual_time(seed, pair::trace_level(), async |trace: &Trace| {
+        let source = Box::pin(start_site(2 * seed, source_nodes, trace)).await;
+        let standby = Box::pin(start_site(2 * seed + 1, standby_nodes, trace)).await;
+        source.create_topic(TOPIC, 1).await;
+        source.commit(0, 0).await;
+        standby.create_mirror(&source).await;
+        standby.start(Start::Keep).await;
+        for (key, value) in [
+            ("mirror.writes", "forward"),
+            ("mirror.topics.include", "t.*"),
+            ("mirror.acl.include", "*"),
+            ("mirror.deletion.delay.ms", "86400000"),
+            ("mirror.failover.after.ms", &AFTER.as_millis().to_string()),
+        ] {
+            set(&standby, key, value).await;
+        }
+        await_state(&standby, State::Armed, None).await;
+        let producers = Producers::new(seed, &standby);
+        let mut pair = Pair::new(seed, source, standby, 1);
+        let operator = async {
+            producers.progress().await;
+            Box::pin(story(&mut pair, &producers)).await;
+        };
+        tokio::select! {
+            biased;
+            () = Box::pin(operator) => {}
+            () = Box::pin(producers.run()) => {}
+        }
+        pair.end(trace).await;
+    });
+}
+
+async fn start_site(seed: u64, nodes: usize, trace: &Trace) -> Site {
+    let own = [
+        ("min.insync.replicas", if nodes > 1 { "2" } else { "1" }),
+        ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
+        ("super.users", "User:ANONYMOUS"),
+    ];
+    Site::new(Simulation::start(seed, nodes, &[&pair::SETTINGS[..], &own].concat(), trace).await)
+}
+
+fn admin(site: &Site) -> Admin {
+    Admin::new(site.client.with_own_connections(), WAIT_TIMEOUT)
+}
+
+/// Creates a topic at the source, and waits until the standby has copied it.
+async fn create_topic(pair: &Pair, topic: CreatableTopic) {
+    let name = topic.name.clone();
+    admin(&pair.source).create_topic(topic).await.unwrap();
+    let standby = MirrorAdmin::new(pair.standby.client.with_own_connections());
+    retry("the new topic", async || {
+        let mut rows = standby.describe(Some(MIRROR)).await.map_err(|it| it.to_string())?;
+        rows.retain(|row| row.topic == name);
+        let is_copied =
+            !rows.is_empty() && rows.iter().all(|row| row.is(MirroringState::Mirroring));
+        if is_copied { Ok(()) } else { Err(format!("{rows:?}")) }
+    })
+    .await;
+}
+
+/// Waits until writes succeed on a standby that has failed over, and checks that none is lost.
+async fn await_failover(pair: &Pair, producers: &Producers) {
+    await_state(&pair.standby, State::FailedOver, None).await;
+    producers.progress().await;
+    check(&pair.standby.records(0).await, &producers.acknowledged());
 }
 
 async fn set(site: &Site, key: &str, value: &str) {
@@ -62,7 +143,8 @@ async fn await_state(site: &Site, state: State, reason: Option<Problem>) {
 async fn assert_no_failover_within(site: &Site, time: Duration) {
     sleep(time).await;
     for broker in site.brokers() {
-        assert_eq!(broker.host.image().active_topic_count(MIRROR), 1, "it has failed over");
+        let image = broker.host.image();
+        assert!(image.topics.by_name(TOPIC).unwrap().is_active_in(MIRROR), "it has failed over");
     }
 }
 
@@ -183,7 +265,7 @@ fn idle_standby_stays_through_its_own_faults_and_while_it_has_no_quorum() {
 
 #[test]
 #[ignore = "long: minutes of virtual time with four nodes"]
-fn source_that_dies_broker_by_broker_causes_a_failover_only_with_the_last() {
+fn idle_source_that_dies_broker_by_broker_causes_a_failover_only_with_the_last() {
     check_seeds(seeds(3), |seed| {
         run(LARGE_SOURCE + 15 * seed, async |pair| {
             let mut nodes = pair.source.cluster.nodes();
@@ -233,10 +315,11 @@ fn restart_pause_disarming_and_new_address_each_need_the_source_to_be_seen_again
 #[ignore = "long: it waits through several silences and checks"]
 fn clients_at_the_source_leave_the_decision_to_a_person() {
     run(SINGLE_NODES, async |pair| {
+        let members = Problem::MembersAtSource { groups: List::complete([GROUP.to_owned()]) };
         let member = join_group(&pair.source, GROUP, "consumer").await;
-        await_state(&pair.standby, State::NotArmed, Some(Problem::MembersAtSource)).await;
+        await_state(&pair.standby, State::NotArmed, Some(members.clone())).await;
         pair.standby.cluster.to_source.cut();
-        assert_refused(&pair.standby, Problem::MembersAtSource).await;
+        assert_refused(&pair.standby, members).await;
         leave_group(&pair.source, GROUP, member).await;
         pair.standby.cluster.to_source.heal();
         await_state(&pair.standby, State::Armed, None).await;

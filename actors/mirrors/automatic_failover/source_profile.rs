@@ -1,0 +1,219 @@
+//! Reads what the triggers need to know about the source's topics. It does so while the source is
+//! healthy too, because a failing one may no longer respond.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use mirror::automatic_failover::Trigger;
+use mirror::automatic_failover::observation::Observation;
+use mirror::automatic_failover::tolerance::{Settings, Tolerance, Tolerances, expected_replicas};
+use protocol::api::{Request, Response};
+use protocol::error_code::ErrorCode;
+use protocol::ids::{TopicId, TopicName};
+use protocol::messages::describe_configs_response::DescribeConfigsResult;
+use protocol::messages::{
+    DescribeConfigsRequest, DescribeConfigsResponse, MetadataResponse, SaslHandshakeRequest,
+};
+use tokio::time::Instant;
+
+use crate::mirrors::check::source_check::SourceChecker;
+use crate::mirrors::error::Error;
+use crate::mirrors::source::check_cluster;
+use crate::mirrors::source::scan::metadata_request;
+use crate::mirrors::sync::expect;
+
+/// How often a source is read while it blocks no writes.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Timeout for the queries that are not about topics. It is short, because a broker may hang.
+const BROKER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The maximum number of topics in one DescribeConfigs request.
+const TOPICS_PER_REQUEST: usize = 2_000;
+
+/// The types of resources in DescribeConfigs.
+const TOPIC: i8 = 2;
+const BROKER: i8 = 4;
+
+/// How DescribeConfigs marks a value that is set on the topic itself.
+const SET_ON_TOPIC: i8 = 1;
+
+/// What the mirror's coordinator remembers of the source.
+#[derive(Default)]
+pub(super) struct SourceProfile {
+    tolerances: Tolerances,
+    /// The source's `default.replication.factor`, if the mirror's user may read it.
+    default_replicas: Option<i64>,
+    /// The most brokers that the source has been seen to have.
+    broker_count: usize,
+    /// The id of `__consumer_offsets` while the source had its data.
+    offsets_topic: Option<TopicId>,
+    is_replaced: bool,
+    /// Whether the source demands a login, and the mirror has none.
+    demands_login: bool,
+    read_at: Option<Instant>,
+    /// These two are from the last observation.
+    has_blocked_writes: bool,
+    faulty_topics: BTreeSet<String>,
+}
+
+impl SourceProfile {
+    /// Whether the source is another cluster than before, or has lost even its internal topics.
+    pub(super) fn is_replaced(&self) -> bool {
+        self.is_replaced
+    }
+
+    pub(super) fn has_blocked_writes(&self) -> bool {
+        self.has_blocked_writes
+    }
+
+    /// The trigger that an observation shows. A failover needs at least two observations, and the
+    /// source is read between them, in case a changed setting has blocked the writes.
+    pub(super) fn judge(&mut self, observation: &Observation<'_>) -> Option<Trigger> {
+        self.has_blocked_writes = observation.has_blocked_writes();
+        self.faulty_topics = observation.faulty_topics().map(str::to_owned).collect();
+        observation.trigger(&self.tolerances).filter(|_| !self.demands_login)
+    }
+
+    /// Reads the source if that is due. Whatever cannot be read keeps its last value.
+    pub(super) async fn refresh(&mut self, source: &SourceChecker<'_>) {
+        let is_recent = self.read_at.is_some_and(|at| at.elapsed() < REFRESH_INTERVAL);
+        if is_recent && !self.has_blocked_writes {
+            return;
+        }
+        let result = self.read(source).await;
+        let has_login = source.client.options().connection.sasl.is_some();
+        self.demands_login = result.is_err()
+            && self.has_blocked_writes
+            && !has_login
+            && demands_login(source).await;
+        match result {
+            Ok(()) => self.read_at = Some(Instant::now()),
+            Err(error) => tracing::debug!(%error, "could not read which faults topics tolerate"),
+        }
+    }
+
+    async fn read(&mut self, source: &SourceChecker<'_>) -> Result<(), Error> {
+        let (image, mirror) = (source.host.image(), &source.shared.name);
+        let mut names = Vec::from_iter(image.active_topics(mirror).map(|it| it.name.clone()));
+        names.push(TopicName::from(raft::CONSUMER_OFFSETS));
+        let metadata: MetadataResponse =
+            call(source, metadata_request(Some(&names)).into()).await?;
+        let replicas = replica_counts(source, &metadata);
+        let is_intact = !replicas.is_empty() && !image.has_lost_data(mirror);
+        self.is_replaced = check_cluster(source.host, mirror, metadata.cluster_id.as_deref())
+            .is_err()
+            || self.has_lost_offsets_topic(&metadata, is_intact);
+        self.tolerances.retain(|topic, _| image.topics.by_name(topic).is_some());
+        self.broker_count = self.broker_count.max(broker_count(&metadata));
+        self.default_replicas =
+            default_replicas(source, &metadata).await.or(self.default_replicas);
+        let names = Vec::from_iter(replicas.keys().copied());
+        for names in names.chunks(TOPICS_PER_REQUEST) {
+            let response: DescribeConfigsResponse = call(source, settings_request(names)).await?;
+            for result in &response.results {
+                if let Some(count) = replicas.get(result.resource_name.as_str()) {
+                    self.update_tolerance(result, *count);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// No ordinary user can delete that topic. Its id is noted while the source `is_intact`.
+    fn has_lost_offsets_topic(&mut self, metadata: &MetadataResponse, is_intact: bool) -> bool {
+        let mut topics = metadata.topics.iter();
+        let found = match topics.find(|it| it.name.as_deref() == Some(raft::CONSUMER_OFFSETS)) {
+            Some(topic) if topic.error_code == 0 => Some(TopicId(topic.topic_id)),
+            Some(topic) if topic.error_code == ErrorCode::UnknownTopicOrPartition.code() => None,
+            Some(_) | None => return false,
+        };
+        if is_intact {
+            self.offsets_topic = found;
+        }
+        self.offsets_topic.is_some() && self.offsets_topic != found
+    }
+
+    fn update_tolerance(&mut self, result: &DescribeConfigsResult, replicas: usize) {
+        let topic = &result.resource_name;
+        let earlier = self.tolerances.remove(topic);
+        if result.error_code != 0 {
+            return;
+        }
+        let number = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
+        let entry = |key: &str| result.configs.iter().find(|entry| entry.name == key);
+        let own = Settings::new(number(replicas), |key| entry(key)?.value.as_deref());
+        let expected = expected_replicas(self.default_replicas, number(self.broker_count));
+        let defaults = Settings::new(expected, |key| {
+            let entry = entry(key)?;
+            if entry.config_source != SET_ON_TOPIC {
+                return entry.value.as_deref();
+            }
+            entry.synonyms.iter().find(|synonym| synonym.source != SET_ON_TOPIC)?.value.as_deref()
+        });
+        let mut tolerance = Tolerance::of(own, defaults);
+        if let Some(earlier) = earlier.filter(|_| self.faulty_topics.contains(topic)) {
+            tolerance.stays_writable &= earlier.stays_writable;
+            tolerance.keeps_records &= earlier.keeps_records;
+        }
+        self.tolerances.insert(topic.clone(), tolerance);
+    }
+}
+
+/// A listener that demands a login just closes the connections of a client without one, which
+/// looks like an outage. Only such a listener objects to the mechanism of a handshake.
+async fn demands_login(source: &SourceChecker<'_>) -> bool {
+    let client = source.client.with_own_connections();
+    let response = client.call_any(SaslHandshakeRequest::default(), BROKER_TIMEOUT).await;
+    client.disconnect();
+    response.is_ok_and(|it| it.error_code() == ErrorCode::UnsupportedSaslMechanism.code())
+}
+
+/// For each mirrored topic that the source still has, the fewest replicas of any partition.
+fn replica_counts<'a>(
+    source: &SourceChecker<'_>,
+    metadata: &'a MetadataResponse,
+) -> BTreeMap<&'a str, usize> {
+    let image = source.host.image();
+    let counts = metadata.topics.iter().filter_map(|topic| {
+        let name = topic.name.as_deref()?;
+        let copy = image.topics.by_name(name).filter(|it| it.is_active_in(&source.shared.name))?;
+        let count =
+            topic.partitions.iter().map(|partition| partition.replica_nodes.len()).min()?;
+        image.may_be_same_topic(copy.id, TopicId(topic.topic_id)).then_some((name, count))
+    });
+    counts.collect()
+}
+
+/// Brokers that are down appear only as replicas.
+fn broker_count(metadata: &MetadataResponse) -> usize {
+    let partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
+    let replicas = partitions.flat_map(|partition| &partition.replica_nodes);
+    BTreeSet::from_iter(metadata.brokers.iter().map(|it| &it.node_id).chain(replicas)).len()
+}
+
+async fn default_replicas(source: &SourceChecker<'_>, metadata: &MetadataResponse) -> Option<i64> {
+    const KEY: &str = "default.replication.factor";
+    let broker = metadata.brokers.first()?.node_id;
+    let name = broker.to_string();
+    let request = DescribeConfigsRequest::for_resources([(BROKER, name.as_str())], Some(&[KEY]));
+    let response: DescribeConfigsResponse =
+        expect(source.client.call(broker, Request::from(request), BROKER_TIMEOUT).await).ok()?;
+    let entry = response.results.first()?.configs.iter().find(|entry| entry.name == KEY)?;
+    entry.value.as_ref()?.parse().ok()
+}
+
+/// The synonyms reveal the source's defaults without any permission on its cluster.
+fn settings_request(topics: &[&str]) -> Request {
+    let resources = topics.iter().map(|name| (TOPIC, *name));
+    let request = DescribeConfigsRequest::for_resources(resources, Some(&Settings::KEYS));
+    DescribeConfigsRequest { include_synonyms: true, ..request }.into()
+}
+
+async fn call<R: TryFrom<Response, Error = protocol::Error>>(
+    source: &SourceChecker<'_>,
+    request: Request,
+) -> Result<R, Error> {
+    let left = source.until.saturating_duration_since(Instant::now());
+    expect(source.client.call_any(request, left).await)
+}

@@ -1,0 +1,192 @@
+//! Reads from the descriptions of a mirror's partitions whether direct writers would be noticed,
+//! and whether the source blocks so many writes that this triggers a failover.
+
+use std::collections::BTreeSet;
+
+use protocol::error_code::ErrorCode;
+use protocol::messages::describe_mirror_details_response::DescribedMirrorPartition;
+
+use super::Trigger;
+use super::tolerance::Tolerances;
+use crate::loss::TopicLoss;
+use crate::problem::{List, Problem};
+use crate::recovery_point::{BEHIND_MAX_MS, has_direct_writers, observed_ms};
+use crate::states::MirroringState;
+
+/// How long all leaders must have watched before direct writers count as absent.
+pub(super) const WRITERS_WATCHED_MIN_MS: i64 = 5_000;
+
+/// The partitions of all topics that are neither paused nor stopped.
+#[derive(Debug)]
+pub struct Observation<'a> {
+    partitions: Vec<Partition<'a>>,
+}
+
+#[derive(Debug)]
+struct Partition<'a> {
+    topic: &'a str,
+    row: &'a DescribedMirrorPartition,
+    fault: Option<Fault>,
+}
+
+/// What has happened to a partition at the source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fault {
+    Unavailable,
+    /// Its log lacks records that were copied.
+    Diverged,
+    /// It is gone with the whole cluster.
+    Lost,
+    /// Somebody has deleted its topic.
+    Deleted,
+}
+
+impl<'a> Observation<'a> {
+    /// Each row comes with its topic's name. `is_source_replaced` says that the source is another
+    /// cluster than before, or has lost even its internal topics.
+    pub fn new(
+        rows: impl IntoIterator<Item = (&'a str, &'a DescribedMirrorPartition)>,
+        is_source_replaced: bool,
+    ) -> Observation<'a> {
+        let partitions = rows.into_iter().map(|(topic, row)| Partition {
+            topic,
+            row,
+            fault: fault_of(row, is_source_replaced),
+        });
+        Observation { partitions: partitions.collect() }
+    }
+
+    /// Whether a fault of the source blocks forwarded writes to any partition.
+    #[must_use]
+    pub fn has_blocked_writes(&self) -> bool {
+        self.partitions.iter().any(|partition| partition.blocking_fault().is_some())
+    }
+
+    /// The topics that have a fault. A fragile one must go on counting as fragile, even if its
+    /// owner now changes the settings that have caused the fault.
+    pub fn faulty_topics(&self) -> impl Iterator<Item = &'a str> {
+        self.partitions.iter().filter(|it| it.fault.is_some()).map(|it| it.topic)
+    }
+
+    /// The trigger that holds now, apart from silence. A topic whose tolerance is unknown counts
+    /// as healthy.
+    #[must_use]
+    pub fn trigger(&self, tolerances: &Tolerances) -> Option<Trigger> {
+        let (mut counted, mut unavailable, mut has_failed_write) = (0_usize, 0, false);
+        for partition in self.existing() {
+            let tolerance = tolerances.get(partition.topic);
+            let blocking = partition.blocking_fault();
+            let keeps_records = tolerance.is_some_and(|tolerance| tolerance.keeps_records);
+            if blocking == Some(Fault::Lost) || blocking == Some(Fault::Diverged) && keeps_records
+            {
+                return Some(Trigger::LostRecords);
+            }
+            if tolerance.is_some_and(|tolerance| !tolerance.stays_writable) {
+                continue;
+            }
+            counted += 1;
+            if tolerance.is_some() && partition.fault == Some(Fault::Unavailable) {
+                unavailable += 1;
+                has_failed_write |= blocking.is_some();
+            }
+        }
+        (2 * unavailable > counted && has_failed_write).then_some(Trigger::Unavailable)
+    }
+
+    pub(super) fn has_direct_writers(&self) -> bool {
+        self.partitions.iter().any(|partition| has_direct_writers(partition.row))
+    }
+
+    /// For how long all leaders have been watching for direct writers.
+    pub(super) fn observed_ms(&self) -> i64 {
+        self.existing().map(|partition| observed_ms(partition.row)).min().unwrap_or(0)
+    }
+
+    /// Whether a fault of the source keeps some partition from being copied.
+    pub(super) fn is_source_failing(&self) -> bool {
+        self.existing().any(|partition| partition.fault.is_some() && !partition.is_current())
+    }
+
+    /// Why direct writers could have gone unnoticed. Once a mirror `is_armed`, it waits neither
+    /// for new topics nor for new leaders, because a busy cluster always has some.
+    pub(super) fn doubt(&self, is_armed: bool) -> Option<Problem> {
+        let watched = Vec::from_iter(self.existing().filter(|partition| {
+            !(partition.has_never_begun() || is_armed && partition.is_in_first_copy())
+        }));
+        if watched.is_empty() || watched.iter().any(|partition| partition.is_in_first_copy()) {
+            return Some(Problem::FirstCopyIncomplete);
+        }
+        let behind = watched.iter().filter(|partition| !partition.is_current());
+        let behind = BTreeSet::from_iter(behind.map(|partition| partition.topic.to_owned()));
+        if let Some(topics) = List::abbreviated(behind).non_empty() {
+            return Some(Problem::WritersHiddenByLag { topics });
+        }
+        let is_early = !is_armed && self.observed_ms() < WRITERS_WATCHED_MIN_MS;
+        is_early.then_some(Problem::WritersNotWatchedYet)
+    }
+
+    fn existing(&self) -> impl Iterator<Item = &Partition<'a>> {
+        self.partitions.iter().filter(|partition| partition.fault != Some(Fault::Deleted))
+    }
+}
+
+impl Partition<'_> {
+    fn blocking_fault(&self) -> Option<Fault> {
+        self.fault.filter(|_| self.row.forwarding.has_failed_write)
+    }
+
+    /// Whether a direct write would be copied, and so noticed, within seconds.
+    fn is_current(&self) -> bool {
+        self.row.state == MirroringState::Mirroring.name()
+            && self.row.forwarding.is_enabled
+            && (0..BEHIND_MAX_MS).contains(&self.row.lag_ms)
+    }
+
+    fn is_in_first_copy(&self) -> bool {
+        self.row.copy_incomplete || self.row.destination_offset == 0 && !self.is_current()
+    }
+
+    /// Whether it has failed before its first record, like a new topic that may not be read.
+    fn has_never_begun(&self) -> bool {
+        self.row.state == MirroringState::Failed.name() && self.row.destination_offset == 0
+    }
+}
+
+fn fault_of(row: &DescribedMirrorPartition, is_source_replaced: bool) -> Option<Fault> {
+    let loss = TopicLoss::decode(row.source_loss);
+    let has_failed = row.state == MirroringState::Failed.name();
+    let reason = row.reason.as_ref().filter(|_| has_failed).map(Problem::decode);
+    let has_diverged = matches!(reason, Some(Problem::Diverged { .. }));
+    // Without topic ids, a topic that was deleted and created again looks like a lost tail.
+    let lacks_id = row.has_own_topic_id && row.source_topic_id.is_nil();
+    let is_gone = loss.is_some_and(TopicLoss::is_gone)
+        || has_diverged && lacks_id
+        || matches!(
+            reason,
+            Some(
+                Problem::TopicDeleted
+                    | Problem::TopicRecreated { .. }
+                    | Problem::ClusterChanged { .. }
+            )
+        );
+    if is_gone {
+        // That all topics are gone proves nothing, because they may belong to one user.
+        let is_lost = is_source_replaced && !loss.is_some_and(TopicLoss::is_deletion);
+        Some(if is_lost { Fault::Lost } else { Fault::Deleted })
+    } else if has_diverged {
+        Some(Fault::Diverged)
+    } else {
+        let cause = Problem::decode(row.outage.cause.as_ref()?);
+        (!may_be_provoked(&cause)).then_some(Fault::Unavailable)
+    }
+}
+
+/// A topic's owner can raise `min.insync.replicas` just for the moment of each write. A lasting
+/// lack of replicas shows in the source's metadata, and is then reported as another cause.
+fn may_be_provoked(cause: &Problem) -> bool {
+    use ErrorCode::{NotEnoughReplicas, NotEnoughReplicasAfterAppend};
+    matches!(
+        cause,
+        Problem::SourceFailsWrites { code: NotEnoughReplicas | NotEnoughReplicasAfterAppend }
+    )
+}
