@@ -79,6 +79,17 @@ pub fn topic_lines(plan: &Plan, options: &Options) -> Vec<String> {
     if preview.shifted_topics().is_empty() {
         lines.push("- The records keep their offsets.".to_owned());
     }
+    let filled = preview.partitions.iter().filter(|partition| partition.totals.fillers > 0);
+    let mut filled = Vec::from_iter(filled.map(|partition| partition.id.topic.to_string()));
+    filled.dedup();
+    if !filled.is_empty() {
+        lines.push(format!(
+            "- Kafka gives the fillers in these topics the current time: {}. A consumer that \
+             seeks by time in their history may therefore start too early. If that matters more \
+             than equal offsets, add --shift-offsets.",
+            some_of(&filled)
+        ));
+    }
     lines
 }
 

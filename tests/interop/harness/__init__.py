@@ -256,6 +256,10 @@ class Process:
         return [path for path in paths if re.search(r"/\d{20}\.", path)]
 
 
+def random_cluster_id():
+    return "".join(random.choices("abcdefghijkmnpqrstuvwxyz", k=21)) + "A"
+
+
 class Kafka:
     """A stock Apache Kafka cluster (KRaft, each node both controller and broker)."""
 
@@ -273,7 +277,7 @@ class Kafka:
         self.ports = ports[:nodes]
         self.controllers = ports[nodes:]
         self.processes = {}
-        self.cluster_id = "".join(random.choices("abcdefghijkmnpqrstuvwxyz", k=21)) + "A"
+        self.cluster_id = random_cluster_id()
 
     @property
     def bootstrap(self):
@@ -370,6 +374,15 @@ class Kafka:
             if node not in self.processes:
                 self.start_node(node, wait=False)
         self.wait_ready()
+
+    def rebuild(self, keeps_id=False):
+        """Starts again on the same ports, with empty disks."""
+        self.kill()
+        for node in range(1, self.nodes + 1):
+            shutil.rmtree(self.data(node))
+        if not keeps_id:
+            self.cluster_id = random_cluster_id()
+        self.start()
 
     def memory(self):
         return sum(process.memory() for process in self.processes.values())

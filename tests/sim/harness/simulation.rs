@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use actors::host::directory::{InitialQuorum, MetaProperties};
 use actors::host::peers::LinkMode;
 use actors::process::ProcessHandle;
 use actors::process::chaos::Chaos;
@@ -262,6 +263,20 @@ impl Simulation {
         disk.remove_dir(&root.join(format!("node-{node}"))).unwrap();
         disk.sync_dir(&root).unwrap();
         self.stores[&node].wipe();
+    }
+
+    /// Creates the cluster again on empty disks, with this cluster id or a new one.
+    pub async fn rebuild(&mut self, cluster_id: Option<&str>) {
+        let brokers = self.running.lock().unwrap().clone();
+        self.crash(&self.nodes(), Crash::Kill).await;
+        for (node, broker) in brokers {
+            self.replace_disk(node);
+            let (disk, host) = (Disk::Memory(self.disks[&node].clone()), &broker.host);
+            let quorum = InitialQuorum::default();
+            MetaProperties::format(&disk, &host.config, cluster_id, quorum, &host.entropy)
+                .unwrap();
+        }
+        self.heal().await;
     }
 
     /// Copies a node's log directory, as a snapshot of its volume does while it runs.

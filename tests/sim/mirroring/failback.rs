@@ -10,10 +10,12 @@ mod applications;
 mod cases;
 mod incidents;
 mod ledger;
+mod losses;
 mod plan;
 mod preparation;
 mod promises;
 mod records;
+mod restores;
 mod story;
 
 use std::time::Duration;
@@ -26,7 +28,10 @@ use crate::harness::seeds::{check_seeds, seeds};
 use crate::harness::trace::Trace;
 
 fn run(seed: u64) -> Trace {
-    let plan = Plan::of_seed(seed);
+    run_plan(seed, &Plan::of_seed(seed))
+}
+
+fn run_plan(seed: u64, plan: &Plan) -> Trace {
     eprintln!("seed {seed}: {plan:?}");
     story::run(seed, plan.setup, async |story| {
         for trip in &plan.trips {
@@ -92,7 +97,9 @@ fn standby_keeps_its_records_if_kafka_is_lost_as_its_log_changes() {
 #[ignore = "slow: seconds of processor time"]
 fn failover_during_a_failback_has_every_record_and_position() {
     // The high seeds have found faults.
-    check_seeds((1..7).chain([10_270, 10_296, 10_112, 10_518]), |seed| drop(run(seed)));
+    check_seeds((1..7).chain([10_270, 10_296, 10_112, 10_518, 10_543, 11_485]), |seed| {
+        drop(run(seed))
+    });
 }
 
 #[test]

@@ -51,7 +51,7 @@ const ACCEPT: i8 = 1;
 #[derive(Clone)]
 pub struct Clients {
     pub connection: Connection,
-    admin: Admin,
+    pub admin: Admin,
 }
 
 impl Clients {
@@ -122,7 +122,8 @@ impl Clients {
         self.connection.log(id).await.log_end().0
     }
 
-    pub async fn send(&self, Batch { id, values, bytes }: &Batch) {
+    /// Returns the offset of the first record.
+    pub async fn send(&self, Batch { id, values, bytes }: &Batch) -> i64 {
         let (name, connection) = (id.topic.as_str(), &self.connection);
         let topic_id = connection.topic_id(name).await;
         let request =
@@ -132,6 +133,7 @@ impl Clients {
         let response = response.unwrap_or_else(|code| panic!("{id} refuses a write: {code:?}"));
         let offset = response.responses[0].partition_responses[0].base_offset;
         connection.note(&format!("{id} stores {values:?} at {offset}"));
+        offset
     }
 }
 
@@ -244,7 +246,10 @@ impl Applications {
     }
 
     pub async fn deliver(&mut self, batch: &Batch) {
-        self.clients.send(batch).await;
+        let first_offset = self.clients.send(batch).await;
+        if let Some(offsets) = &mut self.ledger.offsets {
+            offsets.extend(batch.values.iter().copied().zip(first_offset..));
+        }
         self.promise(&batch.id, &batch.values);
     }
 

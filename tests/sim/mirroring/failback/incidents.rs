@@ -1,4 +1,5 @@
-//! Runs of `standby failback`, what goes wrong during them, and what the operator does then.
+//! Runs of `standby failback` and `standby restore`, what goes wrong during them, and what the
+//! operator does then.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,8 +15,9 @@ use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use tokio::{join, select};
 
+use super::losses::NOTICE_TIME;
 use super::plan::{Incident, PowerCut, Trigger};
-use super::story::{KAFKA_NODE, LAST_RESPONSES, Story};
+use super::story::{KAFKA_NODE, LAST_RESPONSES, Story, create_internal_topics};
 use crate::harness::faults::kill_plan::{KillPlan, Moment};
 use crate::harness::mirroring::tool::{FAULTS_MAX, QUIET_PERIOD};
 use crate::harness::simulation::{Crash, WAIT_TIMEOUT};
@@ -28,7 +30,14 @@ type Run = Shared<LocalBoxFuture<'static, Value>>;
 
 impl Story {
     fn begin_failback(&mut self, options: &str) -> Run {
-        let command = format!("failback --quiet-period {QUIET_PERIOD:?} {options}");
+        let verb = if self.is_restoring { "restore" } else { "failback" };
+        let mut command = format!("{verb} --quiet-period {QUIET_PERIOD:?} {options}");
+        if self.follows_loss {
+            command = format!("{command} --cluster-id {}", self.cluster_id_of_kafka());
+        }
+        if options.contains("--shift-offsets") {
+            self.applications.ledger.offsets = None;
+        }
         self.command(&command).boxed_local().shared()
     }
 
@@ -37,10 +46,19 @@ impl Story {
         let run = self.begin_failback(options);
         let (result, ()) = join!(run, Box::pin(self.work_until_pause()));
         assert!(result["result"] == "done", "the failback has failed: {}", result["message"]);
-        assert!(self.laptops.last().unwrap().has_shown(START_APPLICATIONS));
-        Box::pin(self.check_kafka()).await;
+        assert!(self.is_restoring || self.laptops.last().unwrap().has_shown(START_APPLICATIONS));
+        if self.follows_loss {
+            Box::pin(create_internal_topics(&self.pair.source)).await;
+        }
+        // Groups that use a forwarding standby commit only there, unless they fail back.
+        if !(self.is_restoring && self.setup.forwards) {
+            Box::pin(self.check_kafka()).await;
+        }
         Box::pin(self.check_standby()).await;
         Box::pin(self.wait_for_copy()).await;
+        if self.follows_loss {
+            Box::pin(self.check_restored()).await;
+        }
         self.has_kafka_lost_records = false;
         result
     }
@@ -87,6 +105,11 @@ impl Story {
                 run.await;
                 is_reached
             }
+            Incident::KafkaIsRebuilt { at, keeps_cluster_id, tool_survives } => {
+                let (run, is_reached) = Box::pin(self.run_until(at, options, false)).await;
+                Box::pin(self.rebuild_again(keeps_cluster_id, tool_survives.then_some(run))).await;
+                is_reached
+            }
             Incident::PowerCut(cut) => Box::pin(self.cut_power(cut, options)).await,
             Incident::BadNetwork => {
                 let (run, tool) = (self.begin_failback(options), Arc::clone(&self.tool));
@@ -94,6 +117,8 @@ impl Story {
                 join!(tool.unless_killed(run), Box::pin(self.work_until_pause()));
                 true
             }
+            // A restore has no earlier goal.
+            Incident::Until(_) if self.is_restoring => false,
             Incident::Until(until) => {
                 let run = self.begin_failback(&format!("{until} {options}"));
                 let (result, ()) = join!(run, Box::pin(self.work_until_pause()));
@@ -108,7 +133,7 @@ impl Story {
 
     /// Returns a run that stands still at the trigger until it is awaited, or else one that has
     /// succeeded. The standby's link to Kafka can be cut at that very moment.
-    async fn run_until(&mut self, at: Trigger, options: &str, cuts_link: bool) -> (Run, bool) {
+    pub async fn run_until(&mut self, at: Trigger, options: &str, cuts_link: bool) -> (Run, bool) {
         let run = self.begin_failback(options);
         self.continue_until(run, at, cuts_link).await
     }
@@ -180,6 +205,20 @@ impl Story {
         self.succeed("failover").await;
     }
 
+    async fn rebuild_again(&mut self, keeps_cluster_id: bool, survivor: Option<Run>) {
+        Box::pin(self.rebuild_kafka(keeps_cluster_id)).await;
+        if let Some(run) = survivor {
+            let _ = timeout(Duration::from_secs(8), run).await;
+        }
+        self.tool.faults.end().await;
+        sleep(NOTICE_TIME).await;
+        // After the swap, this is a new disaster, and nothing is left to fail back.
+        let topic = self.pair.standby.topic_id().unwrap();
+        if !self.is_restoring && is_swapped(&self.pair.standby.brokers()[0].host.image(), topic) {
+            Box::pin(self.stay_on_standby("--force")).await;
+        }
+    }
+
     /// Fails over, and shows that the applications can go on.
     async fn stay_on_standby(&mut self, options: &str) {
         Box::pin(self.fail_over(options)).await;
@@ -190,7 +229,8 @@ impl Story {
 
     async fn lose_tail(&mut self, at: Trigger, options: &str) -> bool {
         // After `--until read-only`, new records on Kafka would be those of the applications.
-        let has_stray_writer = !self.is_paused && self.pair.below(3) == 0;
+        // In a topic that Kafka has lost, they would make the next run refuse.
+        let has_stray_writer = !self.is_paused && !self.follows_loss && self.pair.below(3) == 0;
         let mut run = self.begin_failback(options);
         if self.pair.below(2) == 0 {
             let first_write = Trigger::at(Moment::After, ApiKey::Produce);
@@ -213,7 +253,12 @@ impl Story {
             self.write_only_to_kafka(&self.applications.any_input()).await;
             self.applications.restart_on(&self.standby);
         } else {
-            run.await;
+            // The run may have read Kafka for the last time just before its seal.
+            let result = run.await;
+            let is_ready = result["verdict"] == "ready";
+            if result["result"] == "done" && !is_ready {
+                Box::pin(self.stay_on_standby("--force")).await;
+            }
         }
         is_reached
     }

@@ -37,6 +37,8 @@ pub struct Ledger {
     /// Groups whose next records the standby has deleted. A later failback may take them back to
     /// those records on Kafka, with a warning.
     pub held_back: BTreeSet<(TopicPartition, &'static str)>,
+    /// The offset of each value, for as long as no record may move.
+    pub offsets: Option<BTreeMap<u64, i64>>,
     progress: BTreeMap<(TopicPartition, &'static str), Progress>,
 }
 
@@ -93,6 +95,18 @@ impl Ledger {
             let is_excused = self.deleted.contains(value) || given_up.contains(value);
             if !found.contains(value) && !is_replaced && !is_excused {
                 return Err(format!("{value} is lost"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that each record still has the offset at which it was first seen.
+    pub fn check_offsets(&mut self, log: &Records) -> Result<(), String> {
+        let Some(offsets) = &mut self.offsets else { return Ok(()) };
+        for (offset, value) in log {
+            let first = offsets.entry(*value).or_insert(*offset);
+            if first != offset {
+                return Err(format!("{value} has moved from offset {first} to {offset}"));
             }
         }
         Ok(())

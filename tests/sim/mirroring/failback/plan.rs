@@ -15,6 +15,8 @@ pub struct Setup {
     pub has_compacted_topic: bool,
     pub has_share_group: bool,
     pub forwards: bool,
+    /// Whether Kafka has deleted its first records before the standby is created.
+    pub starts_above_zero: bool,
 }
 
 /// From a disaster to the moment at which Kafka is back.
@@ -28,6 +30,31 @@ pub struct Outage {
     pub deletes_on_standby: bool,
     /// Whether one of three nodes goes down, and stays so during all failbacks and failovers.
     pub loses_node: bool,
+}
+
+/// Kafka stays within reach, or is back soon, but lacks data that the standby has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Loss {
+    pub extent: Extent,
+    /// Whether a tool such as Terraform creates the missing topics again, empty.
+    pub recreates_topics: bool,
+    /// Whether the standby has time to notice the loss before the operator acts.
+    pub is_noticed: bool,
+    /// Whether the operator fails over and back, instead of running `standby restore`.
+    pub fails_over: bool,
+}
+
+/// What Kafka loses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Extent {
+    Everything {
+        keeps_cluster_id: bool,
+    },
+    /// All since a snapshot, which includes a whole topic.
+    SinceSnapshot,
+    DeletedTopic,
+    /// The ends of its logs, but nothing of its coordinators.
+    Tails,
 }
 
 /// How Kafka differs from its copy when it is back.
@@ -45,6 +72,7 @@ pub enum Disaster {
     HangingTransaction,
     /// All of Kafka is back at an earlier time, and writes other records in the same leader epoch.
     Snapshot,
+    Loss(Loss),
 }
 
 /// What keeps one run of the failback from simply succeeding.
@@ -61,6 +89,12 @@ pub enum Incident {
     /// Kafka restarts without some or all of the records that this run has copied.
     KafkaLosesTail(Trigger),
     RetentionOnKafka(Trigger),
+    /// Kafka comes back empty.
+    KafkaIsRebuilt {
+        at: Trigger,
+        keeps_cluster_id: bool,
+        tool_survives: bool,
+    },
     PowerCut(PowerCut),
     /// Requests and responses of the tool are lost or late.
     BadNetwork,
@@ -124,9 +158,29 @@ impl Plan {
             has_compacted_topic: dice.one_in(4),
             has_share_group: dice.one_in(4),
             forwards: dice.one_in(5),
+            starts_above_zero: false,
         };
         let trips = (0..=u64::from(dice.one_in(5))).map(|_| dice.trip(setup)).collect();
         Plan { setup, trips, is_loss_final: dice.one_in(2) }
+    }
+
+    /// The same plan, in which every disaster is a [`Loss`].
+    pub fn with_losses(seed: u64) -> Plan {
+        let (mut plan, dice) = (Plan::of_seed(seed), Dice(Entropy::seeded(seed.rotate_left(32))));
+        plan.setup.starts_above_zero = dice.one_in(2);
+        for trip in &mut plan.trips {
+            trip.outage.disaster = Disaster::Loss(dice.loss());
+            for incident in &mut trip.incidents {
+                if dice.one_in(8) {
+                    *incident = Incident::KafkaIsRebuilt {
+                        at: dice.trigger(),
+                        keeps_cluster_id: dice.one_in(2),
+                        tool_survives: dice.one_in(2),
+                    };
+                }
+            }
+        }
+        plan
     }
 }
 
@@ -164,6 +218,22 @@ impl Dice {
         };
         let incidents = (0..self.pick(&[1, 1, 1, 2, 2, 3])).map(|_| self.incident()).collect();
         Trip { outage, incidents, shifts_offsets: self.one_in(6) }
+    }
+
+    fn loss(&self) -> Loss {
+        let extent = self.pick(&[
+            Extent::Everything { keeps_cluster_id: false },
+            Extent::Everything { keeps_cluster_id: true },
+            Extent::SinceSnapshot,
+            Extent::DeletedTopic,
+            Extent::Tails,
+        ]);
+        Loss {
+            extent,
+            recreates_topics: self.one_in(3),
+            is_noticed: !self.one_in(4),
+            fails_over: extent != Extent::Tails && self.one_in(2),
+        }
     }
 
     fn incident(&self) -> Incident {

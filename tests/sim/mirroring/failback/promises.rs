@@ -43,6 +43,7 @@ impl Story {
             let (log, end) = (clients.records(&id).await, clients.end(&id).await);
             let ledger = &mut self.applications.ledger;
             let mut faults = Vec::from_iter(ledger.check_records(&id, &log, given_up).err());
+            faults.extend(ledger.check_offsets(&log).err());
             let mut positions = Vec::new();
             for group in ledger.groups(&id) {
                 let position = clients.position(&id, group).await;
@@ -55,6 +56,24 @@ impl Story {
             values.extend(log.into_values());
         }
         values
+    }
+
+    /// Kafka's topics have their own settings again, and the standby is ready for another loss.
+    pub async fn check_restored(&mut self) {
+        let image = self.pair.source.brokers()[0].host.image();
+        for id in self.applications.partitions() {
+            let settings = image.configs.topic_settings(id.topic.as_str());
+            let keys = ["cleanup.policy", "min.cleanable.dirty.ratio", "segment.ms"];
+            assert!(settings.keys().eq(keys), "{id} has {settings:?} on Kafka");
+            assert_eq!(settings["cleanup.policy"] == "compact", id.topic.as_str() == COMPACTED);
+        }
+        // Without one of its nodes, the standby may have a problem of its own.
+        self.pair.standby.cluster.heal().await;
+        retry("the verdict READY", async || match self.command("status").await {
+            status if status["verdict"] == "ready" => Ok(()),
+            status => Err(status.to_string()),
+        })
+        .await;
     }
 
     /// Waits until the standby has Kafka's records, and the positions of Kafka's groups.

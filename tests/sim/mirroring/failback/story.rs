@@ -49,6 +49,10 @@ pub struct Story {
     pub is_paused: bool,
     /// Whether Kafka has lost records since the last complete failback.
     pub has_kafka_lost_records: bool,
+    /// Whether the last disaster was a [`Disaster::Loss`].
+    pub follows_loss: bool,
+    /// Whether nobody has failed over since that loss, so that the way back is `standby restore`.
+    pub is_restoring: bool,
 }
 
 /// Starts Kafka and its standby, and then continues with `rest`.
@@ -69,10 +73,7 @@ impl Story {
         settings.push(("transaction.state.log.num.partitions", "2"));
         let start = async |seed, nodes| {
             let site = Site::new(Box::pin(Simulation::start(seed, nodes, &settings, trace)).await);
-            retry("the offsets topic", async || site.coordinator().await).await;
-            let client = SiteClient::of(&site);
-            retry("the transaction topic", async || client.find(Coordinator::Transaction).await)
-                .await;
+            create_internal_topics(&site).await;
             site
         };
         let source = start(2 * seed, 1).await;
@@ -93,6 +94,8 @@ impl Story {
             kafka,
             is_paused: false,
             has_kafka_lost_records: false,
+            follows_loss: false,
+            is_restoring: false,
             pair,
         }
     }
@@ -104,8 +107,18 @@ impl Story {
         if self.setup.has_compacted_topic {
             create_topic(kafka, applications, COMPACTED, 1).await;
         }
+        let (id, mut start) = (TopicPartition::new(TOPIC, 0), 0);
+        if self.setup.starts_above_zero {
+            for _ in 0..3 {
+                applications.write(&id).await;
+            }
+            start = self.kafka.end(&id).await - self.pair.below(3).cast_signed();
+            let log = kafka.records(0).await;
+            applications.ledger.deleted.extend(log.range(..start).map(|(_, value)| *value));
+            kafka.delete_records(0, start).await;
+        }
         if self.setup.has_share_group {
-            self.kafka.commit(&TopicPartition::new(TOPIC, 0), SHARE, 0).await;
+            self.kafka.commit(&id, SHARE, start).await;
         }
         applications.work(self.pair.below(3)).await;
         let forward = if self.setup.forwards { "--forward" } else { "" };
@@ -121,7 +134,8 @@ impl Story {
     pub fn command(&mut self, command: &str) -> impl Future<Output = Value> + Unpin + use<> {
         let laptop = Laptop::new(&self.pair, &self.tool);
         self.laptops.push(Arc::clone(&laptop));
-        let line = format!("{command} --yes --on {STANDBY}");
+        let consent = if command.starts_with("status") { "" } else { "--yes" };
+        let line = format!("{command} {consent} --on {STANDBY}");
         Box::pin(async move {
             let result = timeout(COMMAND_TIMEOUT, Box::pin(laptop.run(&line))).await;
             result.unwrap_or_else(|_| panic!("`{line}` is stuck"))
@@ -166,16 +180,25 @@ impl Story {
     /// Fails over, checks the standby, and starts the applications there.
     pub async fn fail_over(&mut self, options: &str) {
         self.succeed(&format!("failover {options}")).await;
+        self.is_restoring = false;
+        if self.follows_loss {
+            Box::pin(self.stop_deleted_topics()).await;
+        }
         Box::pin(self.check_standby()).await;
         self.applications.restart_on(&self.standby);
         self.is_paused = false;
     }
 
-    /// Ends with the applications on the standby, and Kafka within reach again.
+    /// Ends with Kafka within reach again. The applications are on the standby, unless they wait
+    /// for a restore.
     pub async fn go_through(&mut self, outage: Outage) {
         self.note(&format!("{outage:?}"));
-        Box::pin(self.suffer(outage.disaster)).await;
-        if outage.creates_topic {
+        if let Disaster::Loss(loss) = outage.disaster {
+            Box::pin(self.suffer_loss(loss)).await;
+        } else {
+            Box::pin(self.suffer(outage.disaster)).await;
+        }
+        if outage.creates_topic && !self.is_restoring {
             let name = format!("new{}", self.laptops.len());
             create_topic(&self.pair.standby, &mut self.applications, &name, 1).await;
             self.applications.write(&TopicPartition::new(&name, 0)).await;
@@ -185,12 +208,14 @@ impl Story {
             let node = NodeId(1 + i32::try_from(cluster.random.next_u64() % 3).unwrap());
             cluster.stop(node).await;
         }
-        Box::pin(self.work_on_standby(outage.steps)).await;
+        if !self.is_restoring {
+            Box::pin(self.work_on_standby(outage.steps)).await;
+        }
         if self.setup.has_compacted_topic && self.pair.below(2) == 0 {
             let compaction = chaos::Command::RunCompaction { topic: Some(COMPACTED.to_owned()) };
             self.pair.standby.cluster.chaos().execute(compaction).await.unwrap();
         }
-        if outage.deletes_on_standby {
+        if outage.deletes_on_standby && !self.is_restoring {
             Box::pin(self.delete_on_standby()).await;
         }
         if outage.deletes_on_kafka {
@@ -217,7 +242,7 @@ impl Story {
             pair::restart(&mut self.pair.source, Crash::Kill).await;
         }
         let has_own_records = match disaster {
-            Disaster::EqualLogs => false,
+            Disaster::EqualLogs | Disaster::Loss(_) => false,
             Disaster::UncopiedTail | Disaster::Snapshot => true,
             Disaster::RetriedWrite | Disaster::LostTail | Disaster::HangingTransaction => {
                 self.pair.below(2) == 0
@@ -251,14 +276,14 @@ impl Story {
     }
 
     /// The logs to which the disaster takes Kafka back, and its metadata if that goes back too.
-    async fn back_up_for(
+    pub async fn back_up_for(
         &mut self,
         disaster: Disaster,
     ) -> Option<(Snapshot, Option<MemoryStore>)> {
         self.start_applications();
         let kafka = &mut self.pair.source.cluster;
         match disaster {
-            Disaster::EqualLogs | Disaster::RetriedWrite => None,
+            Disaster::EqualLogs | Disaster::RetriedWrite | Disaster::Loss(_) => None,
             Disaster::UncopiedTail => {
                 self.applications.restart_on(&self.kafka);
                 let input = self.applications.any_input();
@@ -326,6 +351,9 @@ impl Story {
     }
 
     pub async fn expire_on_kafka(&mut self) {
+        if self.follows_loss && !self.has_kafka_input_records() {
+            return;
+        }
         let values = self.delete_some(&self.pair.source, &self.pair.standby, i64::MAX).await;
         self.applications.ledger.expired.extend(values);
     }
@@ -339,7 +367,7 @@ impl Story {
         let start =
             (log.last_stable_offset().0 - kept.cast_signed()).min(limit).max(log.log_start().0);
         let mut logs = vec![site.records(0).await];
-        if self.has_kafka_lost_records {
+        if self.has_kafka_lost_records && !self.follows_loss {
             // Nobody can find out any more whether the other log has other records there.
             logs.push(other.records(0).await);
         }
@@ -351,7 +379,19 @@ impl Story {
     }
 }
 
-async fn create_topic(site: &Site, applications: &mut Applications, name: &str, partitions: i32) {
+/// The applications expect them, because they look up their coordinators without a request.
+pub async fn create_internal_topics(site: &Site) {
+    retry("the offsets topic", async || site.coordinator().await).await;
+    let client = SiteClient::of(site);
+    retry("the transaction topic", async || client.find(Coordinator::Transaction).await).await;
+}
+
+pub async fn create_topic(
+    site: &Site,
+    applications: &mut Applications,
+    name: &str,
+    partitions: i32,
+) {
     let policy = if name == COMPACTED { "compact" } else { "delete" };
     // Short segments give a log both sealed ones and one that spans the divergence.
     let segment_ms =
@@ -365,6 +405,6 @@ async fn create_topic(site: &Site, applications: &mut Applications, name: &str, 
     let admin = Client::new("admin", running, random.clone(), trace);
     Box::pin(admin.create(name, partitions, -1, &settings)).await;
     for index in 0..partitions {
-        applications.ledger.promised.insert(TopicPartition::new(name, index), Vec::new());
+        applications.ledger.promised.entry(TopicPartition::new(name, index)).or_default();
     }
 }
