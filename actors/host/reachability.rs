@@ -6,7 +6,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
+use mirror::problem::{List, Problem};
 use net::LinkError;
 use protocol::api::Response;
 use protocol::ids::NodeId;
@@ -75,6 +77,31 @@ pub async fn failures(
         }
     }
     None
+}
+
+/// Names the voters that do not respond, if the others are too few to elect a leader. A node takes
+/// seconds to notice the loss of its leader, so a caller that `suspects` one forces the probes.
+pub async fn lost_quorum(host: &Host, suspects: bool) -> Option<Problem> {
+    let has_leader = || host.has_quorum_leader() && host.why_unavailable().is_none();
+    if !suspects && has_leader() {
+        return None;
+    }
+    let voters = host.voters();
+    let probe = |voter: NodeId| async move {
+        let link = host.peers.link(voter, Plane::Control);
+        link.call(ProbeRequest::default().into(), TIMEOUT_MIN).await.is_err().then_some(voter.0)
+    };
+    let others = voters.iter().copied().filter(|voter| *voter != host.node_id());
+    let probes = Vec::from_iter(others.map(probe));
+    let silent = Vec::from_iter(join_all(probes).await.into_iter().flatten());
+    // The leader may reach voters that this node cannot.
+    let has_responded = |leader: NodeId| leader != host.node_id() && !silent.contains(&leader.0);
+    if has_leader() && host.quorum_leader().is_some_and(has_responded) {
+        return None;
+    }
+    let needed = (voters.len() / 2 + 1).saturating_sub(voters.len() - silent.len());
+    let nodes = List::complete(silent).non_empty()?;
+    (needed > 0).then_some(Problem::QuorumLost { nodes, needed })
 }
 
 /// Warns for as long as no other node can reach this node's listener for `plane`. Never returns.

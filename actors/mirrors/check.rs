@@ -1,5 +1,7 @@
 //! Collects facts about a mirror and its source. Rates none of them: `src/mirror/verdict.rs` does.
 
+pub(super) mod availability;
+pub(crate) mod certificates;
 pub(crate) mod comparison;
 pub(crate) mod coordinators;
 pub(crate) mod source_check;

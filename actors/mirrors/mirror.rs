@@ -182,6 +182,8 @@ pub struct MirrorState {
     topics: BTreeMap<TopicId, MirrorDesired>,
     /// Its stopped patterns in that image.
     stopped_patterns: Vec<String>,
+    /// Its source's cluster id in that image.
+    cluster_id: Option<String>,
     /// Whether the client requests topics by name.
     requires_topic_names: bool,
     client: Client,
@@ -200,6 +202,8 @@ pub struct MirrorState {
     offset_copy: Option<AbortHandle>,
     /// The task for automatic failover, if that is configured.
     failover: Option<AbortHandle>,
+    /// The task that probes the source for outages.
+    probes: Option<AbortHandle>,
     /// How often topics were started.
     starts: u64,
 }
@@ -216,6 +220,7 @@ impl Supervisor for MirrorState {
         let requires_topic_names = image.requires_topic_names(&shared.name);
         let topics = desired_states(&image, &shared.name);
         let stopped_patterns = image.mirrors.stopped_patterns(&shared.name).to_vec();
+        let cluster_id = image.mirrors.source_cluster_id(&shared.name).map(str::to_owned);
         let client = new_client(&host, &shared)?;
         let name = format!("mirror/{}", shared.name);
         let children = host.children(&name, &myself, MirrorMsg::Child, |_| RestartPolicy::Always);
@@ -229,6 +234,7 @@ impl Supervisor for MirrorState {
             settings: settings.map(|settings| hidden(settings)).unwrap_or_default(),
             topics,
             stopped_patterns,
+            cluster_id,
             requires_topic_names,
             client,
             scans: Scans::default(),
@@ -240,12 +246,14 @@ impl Supervisor for MirrorState {
             sync: None,
             offset_copy: None,
             failover: None,
+            probes: None,
             starts: 0,
         };
         state.refresh();
         state.schedule_refresh();
         state.schedule_offset_copy();
         state.restart_automatic_failover();
+        state.restart_probes();
         state.spawn(super::check::watch::run(Arc::clone(&state.host), Arc::clone(&state.shared)));
         Ok(state)
     }
@@ -346,22 +354,26 @@ impl MirrorState {
     }
 
     /// A batch goes where its partition is fetched from, so the fetchers find a leader that moves.
-    fn on_forward(&mut self, batch: ForwardedBatch) {
+    fn on_forward(&mut self, mut batch: ForwardedBatch) {
         let not_written = |fault| Err(ForwardError::NotWritten(fault));
         if self.shared.unreachable_since().is_some() {
             self.on_probe_soon();
             return batch.finish(not_written(SourceFault::Unreachable));
         }
-        let fetched_from =
-            self.fetching.fetcher_of(batch.partition.id()).map(|fetcher| fetcher.broker);
-        let scanned = || self.scans.latest.as_ref()?.leader(&batch.partition).ok()?.broker;
-        let Some(broker) = fetched_from.or_else(scanned) else {
+        let fetched_from = self.fetching.origin_of(batch.partition.id());
+        let scanned = || {
+            let scan = self.scans.latest.as_ref()?;
+            Some((scan.leader(&batch.partition).ok()?.broker?, scan.source_id(&batch.partition)))
+        };
+        let Some((broker, source_id)) = fetched_from.or_else(scanned) else {
             return batch.finish(not_written(SourceFault::UnknownLeader));
         };
+        batch.partition.source_id = source_id;
         let key @ (_, lane) = (broker, forwarder::lane_of(&batch));
         if self.forwarders.get(&key).is_none_or(mpsc::UnboundedSender::is_closed) {
             let (sender, arrivals) = mpsc::unbounded_channel();
-            self.spawn(forwarder::run(self.client.reconnecting(broker, lane), arrivals));
+            let link = self.client.reconnecting(broker, lane);
+            self.spawn(forwarder::run(link, Arc::clone(&self.shared), arrivals));
             self.forwarders.insert(key, sender);
         }
         // A batch that is dropped reports that itself.

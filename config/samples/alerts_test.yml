@@ -17,6 +17,51 @@ tests:
               summary: "Mirror m is NOT READY for a failover"
               description: "Run 'heliograph standby status', which explains each problem."
 
+  - name: each failure of Kafka has its own alert
+    interval: 1m
+    input_series:
+      - series: 'heliograph_mirror_state{state="kafka-unavailable", job="dr", mirror="a"}'
+        values: 1x20
+      - series: 'heliograph_mirror_state{state="kafka-lost-data", job="dr", mirror="b"}'
+        values: 1x20
+      - series: 'heliograph_mirror_source_controllers_down{job="dr", mirror="b"}'
+        values: 0x20
+      - series: 'heliograph_mirror_source_controllers_down{job="dr", mirror="c"}'
+        values: 1x20
+    alert_rule_test:
+      - {alertname: MirrorKafkaUnavailable, eval_time: 0m, exp_alerts: []}
+      - {alertname: MirrorKafkaControllersDown, eval_time: 1m, exp_alerts: []}
+      - {alertname: MirrorNotReady, eval_time: 15m, exp_alerts: []}
+    promql_expr_test:
+      - expr: group by (alertname, mirror) (ALERTS{alertstate="firing"})
+        eval_time: 2m
+        exp_samples:
+          - {labels: '{alertname="MirrorKafkaUnavailable", mirror="a"}', value: 1}
+          - {labels: '{alertname="MirrorKafkaLostData", mirror="b"}', value: 1}
+          - {labels: '{alertname="MirrorKafkaControllersDown", mirror="c"}', value: 1}
+
+  - name: a deleted topic has only its own warning
+    interval: 1m
+    input_series:
+      - series: 'heliograph_mirror_topic_deleted{job="dr", mirror="m", topic="t"}'
+        values: 1x20
+      - series: >-
+          heliograph_mirror_partition_state{job="dr", mirror="m", topic="t", state="FAILED"}
+        values: 1x20
+      - series: 'heliograph_mirror_source_offset_age_seconds{job="dr", mirror="m", topic="t"}'
+        values: 900x20
+    alert_rule_test:
+      - {alertname: MirrorPartitionsFailed, eval_time: 15m, exp_alerts: []}
+      - {alertname: MirrorLagUnknown, eval_time: 15m, exp_alerts: []}
+      - alertname: MirrorTopicDeleted
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: dr, mirror: m, topic: t}
+            exp_annotations:
+              summary: "t was deleted on Kafka"
+              description: >-
+                The standby keeps its copy. To restore or drop it, run 'heliograph standby status'.
+
   - name: a mirror without any verdict is not ready
     interval: 1m
     input_series:
@@ -520,3 +565,19 @@ tests:
               description: >-
                 Enlarge the disk, or delete records as 'heliograph guide maintenance' describes. The
                 node resumes without a restart.
+
+  - name: a certificate is about to expire, and is renewed
+    interval: 1m
+    input_series:
+      - series: 'heliograph_certificate_needs_renewal{instance="a", store="keystore of mirror m"}'
+        values: 0x4 1x4 0x4
+    alert_rule_test:
+      - {alertname: CertificateExpiring, eval_time: 4m, exp_alerts: []}
+      - {alertname: CertificateExpiring, eval_time: 12m, exp_alerts: []}
+      - alertname: CertificateExpiring
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, store: keystore of mirror m}
+            exp_annotations:
+              summary: "The keystore of mirror m on a expires soon, or has expired"
+              description: "Replace its files. The node needs no restart."

@@ -17,7 +17,8 @@ use crate::{Console, Reply};
 
 #[derive(Clone, Serialize, ToSchema)]
 pub struct MirrorProtection {
-    /// The verdict: `ready`, `not-ready`, `failed-over` or `failing-back`.
+    /// The verdict: `ready`, `not-ready`, `kafka-unavailable`, `kafka-lost-data`, `failed-over` or
+    /// `failing-back`.
     #[schema(value_type = String)]
     state: Verdict,
     /// What is wrong with the copy itself, such as `source-down` or `paused`.

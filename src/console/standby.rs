@@ -146,6 +146,9 @@ impl Takeover {
         if self.standby.rows.is_empty() {
             return Ok(StandbyOutcome::failure("The standby has no topics yet.", Vec::new()));
         }
+        if let Some(error) = self.standby.lost_quorum() {
+            return Ok(StandbyOutcome::failure(&error.text(Clusters::STANDBY), Vec::new()));
+        }
         let has_stopped = self.standby.has_stopped();
         match action {
             StandbyAction::CancelSwitchover => unreachable!("the handler cancels by itself"),
@@ -208,6 +211,9 @@ impl Takeover {
         let headline = match readiness.verdict {
             Verdict::Ready => "The standby is READY, and a switchover loses nothing.",
             Verdict::NotReady => "The standby is NOT READY. Fix the problems first.",
+            Verdict::KafkaUnavailable | Verdict::KafkaLostData => {
+                "A switchover needs a healthy Kafka. Repair Kafka first, or fail over instead."
+            }
             Verdict::FailedOver | Verdict::FailingBack => wording::switchover::FINISH_FAILBACK,
         };
         let is_allowed = allows_switchover(readiness.verdict, self.is_forced);

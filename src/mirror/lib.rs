@@ -102,6 +102,7 @@
 //! is what the source had at the stop and the copy had not.
 
 pub mod automatic_failover;
+pub mod availability;
 pub mod bootstrap;
 pub mod deletion;
 pub mod describe;
@@ -112,6 +113,7 @@ const GOLDEN: golden::Golden = golden::Golden::of(env!("CARGO_MANIFEST_DIR"));
 pub mod backfill;
 mod java_regex;
 pub mod keys;
+pub mod loss;
 pub mod machine;
 pub mod names;
 pub mod overlap;

@@ -20,8 +20,12 @@ const RENEWAL_MS: i64 = 60_000;
 pub enum Verdict {
     /// The copy is current, and the last check is recent and has found no blocker.
     Ready,
-    /// Something blocks a failover.
+    /// The standby or its copy has a problem.
     NotReady,
+    /// The source is down, or some of its partitions cannot take writes.
+    KafkaUnavailable,
+    /// The source lacks topics or records that the copy has.
+    KafkaLostData,
     /// All topics are stopped, and so writable here.
     FailedOver,
     /// A backfill has begun or finished, and the topics have not been started again.
@@ -35,9 +39,17 @@ impl Verdict {
         match self {
             Verdict::Ready => "ready",
             Verdict::NotReady => "not-ready",
+            Verdict::KafkaUnavailable => "kafka-unavailable",
+            Verdict::KafkaLostData => "kafka-lost-data",
             Verdict::FailedOver => "failed-over",
             Verdict::FailingBack => "failing-back",
         }
+    }
+
+    /// Whether the source has failed in a way that a failover could help with.
+    #[must_use]
+    pub const fn is_source_failure(self) -> bool {
+        matches!(self, Verdict::KafkaUnavailable | Verdict::KafkaLostData)
     }
 
     /// Whether all topics are stopped.
@@ -52,6 +64,8 @@ impl fmt::Display for Verdict {
         f.pad(match self {
             Verdict::Ready => "READY",
             Verdict::NotReady => "NOT READY",
+            Verdict::KafkaUnavailable => "KAFKA UNAVAILABLE",
+            Verdict::KafkaLostData => "KAFKA LOST DATA",
             Verdict::FailedOver => "FAILED OVER",
             Verdict::FailingBack => "FAILING BACK",
         })
@@ -86,7 +100,7 @@ pub struct Protection {
     pub cause: Option<Cause>,
     /// The cause with the topics that it concerns, or else the first blocker.
     pub reason: Option<Problem>,
-    /// When copying ended, or when the failover completed.
+    /// When copying ended, the source became unavailable, or the failover completed.
     pub since_ms: Option<i64>,
     /// No missing record has been at the source for longer than this. `None` if the copy has never
     /// been complete.
@@ -129,23 +143,19 @@ impl Timeline {
         let renewed = |stored_ms: Option<i64>, new_ms: i64| {
             stored_ms.filter(|stored_ms| new_ms - stored_ms < RENEWAL_MS).or(Some(new_ms))
         };
-        match seen.state {
-            Verdict::NotReady if !seen.is_copying() => {
-                Timeline { lapsed_ms: seen.since_ms, ..self }
+        if seen.state.is_stopped() {
+            let before = self.source_written_ms;
+            let source_written_ms =
+                if has_source_grown { renewed(before, now_ms) } else { before };
+            Timeline { lapsed_ms: self.lapsed_ms.or(seen.since_ms), source_written_ms, ..self }
+        } else if seen.is_copying() {
+            let complete_ms = now_ms - seen.behind_ms.unwrap_or(0);
+            Timeline {
+                protected_ms: renewed(self.protected_ms, complete_ms),
+                ..Timeline::default()
             }
-            Verdict::Ready | Verdict::NotReady => {
-                let complete_ms = now_ms - seen.behind_ms.unwrap_or(0);
-                Timeline {
-                    protected_ms: renewed(self.protected_ms, complete_ms),
-                    ..Timeline::default()
-                }
-            }
-            Verdict::FailedOver | Verdict::FailingBack => {
-                let before = self.source_written_ms;
-                let source_written_ms =
-                    if has_source_grown { renewed(before, now_ms) } else { before };
-                Timeline { lapsed_ms: self.lapsed_ms.or(seen.since_ms), source_written_ms, ..self }
-            }
+        } else {
+            Timeline { lapsed_ms: seen.since_ms, ..self }
         }
     }
 }

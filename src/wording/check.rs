@@ -2,32 +2,70 @@
 
 use std::collections::BTreeMap;
 
-use client::mirrors::check::{Cause, Protection, Readiness, Severity, Subject, Verdict};
+use client::mirrors::check::{Cause, Finding, Protection, Readiness, Severity, Subject, Verdict};
 use client::text::plural;
 use mirror::problem::{Clusters, Notice, Problem};
 
 use crate::timestamp::utc;
 
-/// The sentence that must come before all others, if there is one: that Kafka is down and how
-/// complete the copy was, or when the mirror failed over.
+/// What must come before all else, if anything: what has happened to Kafka and how complete the
+/// copy is, that the standby has lost its quorum, or when the mirror failed over.
 pub fn headline(protection: &Protection) -> Option<String> {
     if protection.state.is_stopped() {
         return Some(format!("The standby took over from Kafka{}.", time("at", protection)));
     }
-    let trouble = if protection.cause == Some(Cause::SourceSilent) {
-        "Kafka does not respond"
-    } else if protection.cause != Some(Cause::SourceDown) {
-        return None;
-    } else if is_refused_by_kafka(protection) {
-        "The standby cannot use Kafka"
-    } else {
-        "Kafka is down"
-    };
     let copy = match protection.behind_ms {
         Some(ms) => format!("the standby has every record that is older than {}", span(ms)),
         None => "the standby did not have a complete copy yet".to_owned(),
     };
-    Some(format!("{trouble}, and copying ended{}; {copy}.", time("at", protection)))
+    let ended =
+        |trouble| format!("{trouble}, and copying ended{}; {copy}.", time("at", protection));
+    Some(match protection.reason.as_ref()? {
+        Problem::QuorumLost { .. } => {
+            "The standby itself has lost its quorum, so it cannot fail over now.".to_owned()
+        }
+        _ if protection.state == Verdict::KafkaLostData => {
+            "Kafka has lost data that the standby still has.".to_owned()
+        }
+        Problem::SourceDown { .. } => ended("Kafka is down"),
+        Problem::SourceUnusable { .. } => ended("The standby cannot use Kafka"),
+        Problem::PartitionsUnavailable { count, total, .. } => {
+            let share = if count == total { "any".to_owned() } else { count.to_string() };
+            let partitions = plural(*total, "mirrored partition");
+            // Below its minimum ISR, Kafka hides the records that it takes with acks=1.
+            let copy = if protection.is_copying() {
+                "the standby can still read from Kafka"
+            } else {
+                &copy
+            };
+            format!("Kafka cannot take writes in {share} of its {partitions}; {copy}.")
+        }
+        _ if protection.cause == Some(Cause::SourceSilent) => {
+            "Some partitions are not being copied. Kafka may be electing new leaders.".to_owned()
+        }
+        _ => return None,
+    })
+}
+
+/// Whether a failover would help while Kafka is unavailable.
+pub fn prospect(readiness: &Readiness) -> &'static str {
+    let is_of_kafka = |finding: &Finding| {
+        matches!(
+            finding.problem,
+            Problem::SourceDown { .. }
+                | Problem::SourceUnusable { .. }
+                | Problem::PartitionsUnavailable { .. }
+        )
+    };
+    if readiness.blockers().any(Finding::obstructs_failover) {
+        "Before a failover can work, you must fix the problems of the standby itself."
+    } else if readiness.protection.behind_ms.is_none() {
+        "A failover would work, but the standby lacks some of Kafka's records."
+    } else if readiness.blockers().all(is_of_kafka) {
+        "A failover would work now."
+    } else {
+        "A failover would work, but the other problems may affect some applications."
+    }
 }
 
 /// Whether Kafka responds, but refuses the mirror's login or is another cluster.
@@ -55,7 +93,9 @@ pub fn state(protection: &Protection) -> String {
             Some(ms) => format!("{verdict}: records of the last {} may be missing", span(ms)),
             None => verdict.to_string(),
         },
-        Verdict::NotReady => format!("{verdict}{}{}", time("since", protection), reason(":")),
+        Verdict::NotReady | Verdict::KafkaUnavailable | Verdict::KafkaLostData => {
+            format!("{verdict}{}{}", time("since", protection), reason(":"))
+        }
         Verdict::FailedOver => format!("{verdict}{}{}", time("at", protection), reason(", but")),
         Verdict::FailingBack => {
             format!("{verdict}: it failed over{}{}", time("at", protection), reason(", and"))
@@ -99,7 +139,11 @@ pub fn recovery_point(protection: &Protection, clusters: Clusters) -> Option<Str
 
 /// The state as a sentence.
 pub fn state_line(mirror: &str, protection: &Protection) -> String {
-    let verb = if protection.state == Verdict::FailedOver { "has" } else { "is" };
+    let verb = match protection.state {
+        Verdict::Ready | Verdict::NotReady | Verdict::FailingBack => "is",
+        Verdict::KafkaUnavailable | Verdict::KafkaLostData => "reports",
+        Verdict::FailedOver => "has",
+    };
     format!("Mirror {mirror} {verb} {}.", state(protection))
 }
 
@@ -125,7 +169,10 @@ pub fn verdict(readiness: &Readiness) -> String {
             format!("{verdict} to fail over, with {}.", plural(warnings, "warning"))
         }
         Verdict::Ready => format!("{verdict} to fail over."),
-        Verdict::FailedOver | Verdict::FailingBack => format!("{verdict}."),
+        Verdict::KafkaUnavailable => format!("{verdict}. {}", prospect(readiness)),
+        Verdict::KafkaLostData | Verdict::FailedOver | Verdict::FailingBack => {
+            format!("{verdict}.")
+        }
     }
 }
 
@@ -144,7 +191,7 @@ pub fn preview_notes(readiness: &Readiness) -> Vec<Notice> {
     let is_old = readiness.source_error.is_some();
     let findings = readiness.findings.iter().filter(|finding| match finding.subject {
         _ if finding.severity == Severity::Ok => false,
-        Subject::Copy | Subject::Health | Subject::Standby => false,
+        Subject::Copy | Subject::Health | Subject::Standby | Subject::Note => false,
         Subject::Topics | Subject::Settings => is_old,
         Subject::Writes
         | Subject::Disks

@@ -3,10 +3,10 @@
 use client::mirrors::count::Count;
 use client::mirrors::description::BootstrapPort;
 use client::mirrors::stop::report::Report;
-use client::standby::failover::{Assessment, Standby};
+use client::standby::failover::{Assessment, SourceHealth, Standby};
 use client::text::plural;
 use mirror::bootstrap::BootstrapTarget;
-use mirror::problem::{Clusters, Problem};
+use mirror::problem::{Clusters, List, Problem};
 
 use crate::applications;
 use crate::line::{Line, lay_out};
@@ -21,19 +21,33 @@ const WARNINGS_MAX: usize = 3;
 
 /// Whether Kafka still works. The operator must read this before anything else.
 pub fn headline(assessment: &Assessment) -> &'static str {
-    if assessment.unavailable.is_empty() {
-        "Kafka still works. Once you fail over, new writes to Kafka are not copied to the standby."
-    } else if assessment.working.is_empty() {
-        "The standby cannot read from Kafka."
-    } else {
-        "Kafka still serves some partitions. Once you fail over, new writes to Kafka are not \
-         copied to the standby."
+    match assessment.source {
+        SourceHealth::LostData => {
+            "Kafka has lost data that the standby still has. Once you fail over, new writes to \
+             Kafka are not copied to the standby."
+        }
+        SourceHealth::Unreadable => "The standby cannot read from Kafka.",
+        SourceHealth::Unwritable if assessment.working.is_empty() => {
+            "Kafka responds, but none of its mirrored partitions can take writes with acks=all."
+        }
+        SourceHealth::Unwritable => {
+            "Kafka still serves some partitions. Once you fail over, new writes to Kafka are not \
+             copied to the standby."
+        }
+        SourceHealth::NoControllers => {
+            "Kafka's controllers do not respond, but its brokers still take writes. Once you fail \
+             over, new writes to Kafka are not copied to the standby."
+        }
+        SourceHealth::Healthy => {
+            "Kafka still works. Once you fail over, new writes to Kafka are not copied to the \
+             standby."
+        }
     }
 }
 
 /// The lines below the [`headline`]: what does not work, the warnings, and what would be lost.
 pub fn forecast(standby: &Standby, assessment: &Assessment) -> Vec<Line> {
-    let Assessment { working, unavailable, preview } = assessment;
+    let Assessment { working, unavailable, preview, .. } = assessment;
     let mut lines = Vec::new();
     if working.is_empty() {
         let error = preview.report.as_ref().and_then(|report| report.source.status.errors.first());
@@ -58,6 +72,7 @@ pub fn forecast(standby: &Standby, assessment: &Assessment) -> Vec<Line> {
                 .to_owned(),
         ));
     }
+    lines.extend(deleted_topics(standby));
     if let Some(error) = &preview.check_error {
         lines.push(Line::Plain(format!("It is not known what the standby lacks: {error}")));
     }
@@ -72,6 +87,19 @@ pub fn forecast(standby: &Standby, assessment: &Assessment) -> Vec<Line> {
         lines.extend(sections.concat());
     }
     lines
+}
+
+/// Names the topics that a failover leaves read-only.
+pub fn deleted_topics(standby: &Standby) -> Option<Line> {
+    let List { items, count } = List::abbreviated(standby.deleted_topics.clone()).non_empty()?;
+    let more = match count - items.len() {
+        0 => String::new(),
+        more => format!(" and {more} more"),
+    };
+    Some(Line::Plain(format!(
+        "These topics were deleted on Kafka, so their copies stay read-only: {}{more}.",
+        items.join(", ")
+    )))
 }
 
 /// Asks whether all topics are to become writable. `servers` are the standby's addresses.

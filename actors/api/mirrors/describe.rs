@@ -13,6 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::{join, join_all};
 use mirror::describe::{Lag, LagTracker};
+use mirror::loss::TopicLoss;
 use mirror::problem::Problem;
 use mirror::{MirroringState, NEVER_COMPARED};
 use protocol::api::{Request, Response};
@@ -26,13 +27,14 @@ use ractor::RpcReplyPort;
 use raft::{MetadataImage, MirrorRole};
 use tokio::sync::oneshot;
 
-use self::rows::{row_of, stored_row};
+use self::rows::{frozen_phase, row_of, stored_row};
 use super::topic_notes::TopicNotes;
-use super::{source_ends, write_gaps};
+use super::{certificates, source_ends, write_gaps};
 use crate::coordinators::unfinished::check_everywhere;
 use crate::coordinators::{locate, mirror_states};
 use crate::host::Host;
 use crate::host::leader_client;
+use crate::host::reachability::lost_quorum;
 use crate::mirrors::MirrorHandle;
 use crate::mirrors::check::comparison;
 use crate::mirrors::throttled::is_throttled;
@@ -76,10 +78,31 @@ pub async fn describe(
     broker: &Arc<Broker>,
     request: DescribeMirrorDetailsRequest,
 ) -> DescribeMirrorDetailsResponse {
+    let (host, names) = (&broker.host, request.mirror_names.clone());
+    if request.led_here && request.only_certificates {
+        return Box::pin(certificates::here(host, names)).await;
+    }
+    if request.led_here {
+        return Box::pin(describe_partitions(broker, request)).await;
+    }
+    let describing = Box::pin(describe_with_transactions(broker, request));
+    let (mut response, expiring) =
+        join(describing, Box::pin(certificates::everywhere(host, names))).await;
+    for mirror in &mut response.mirrors {
+        let own = expiring.iter().filter(|found| found.mirror_name == mirror.mirror_name);
+        mirror.certificates = own.flat_map(|found| found.certificates.clone()).collect();
+    }
+    response
+}
+
+async fn describe_with_transactions(
+    broker: &Arc<Broker>,
+    request: DescribeMirrorDetailsRequest,
+) -> DescribeMirrorDetailsResponse {
     let host = &broker.host;
     let scope = host.forwarded_ids.scope(&host.image()).filter(|scope| {
         let is_named = request.mirror_names.iter().any(|name| **name == *scope.mirror);
-        is_named && scope.is_running && !request.led_here
+        is_named && scope.is_running
     });
     let describing = Box::pin(describe_partitions(broker, request));
     let Some(scope) = scope else { return describing.await };
@@ -116,7 +139,16 @@ async fn describe_partitions(
         let unreported = known.iter().filter(|mirror| !overviews.contains_key(*mirror));
         let here = overviews_here(broker, &image, unreported);
         overviews.extend(here);
-        (complete(broker, &image, &known, rows, |_| true).await, overviews)
+        let topics = known.iter().flat_map(|mirror| image.mirror_topics(mirror));
+        let lacks_rows = rows.len() < topics.map(|topic| topic.partitions.len()).sum::<usize>();
+        let completing = complete(broker, &image, &known, rows, |_| true);
+        let (rows, lost) = join(completing, Box::pin(lost_quorum(&broker.host, lacks_rows))).await;
+        if let Some(lost) = lost {
+            for mirror in &known {
+                overviews.entry(mirror.clone()).or_default().problems.push(lost.encode());
+            }
+        }
+        (rows, overviews)
     };
     write_gaps::add(broker, &image, &request.write_gap_topics, &mut rows).await;
     let missing = unknown.into_iter().map(|mirror_name| DescribedMirror {
@@ -168,6 +200,7 @@ pub async fn led_here(broker: &Arc<Broker>, image: &MetadataImage, mirrors: &[St
                 reports.push(async move {
                     let mut row = report(broker, at, role).await?;
                     row.is_offset_topic = is_offset_topic;
+                    row.backfill_phase = frozen_phase(image, at).unwrap_or(row.backfill_phase);
                     if has_own_topic_id {
                         (row.has_own_topic_id, row.source_topic_id) = (true, source_id.0);
                     }
@@ -176,7 +209,15 @@ pub async fn led_here(broker: &Arc<Broker>, image: &MetadataImage, mirrors: &[St
             }
         }
     }
-    join_all(reports).await.into_iter().flatten().collect()
+    with_losses(image, join_all(reports).await.into_iter().flatten().collect())
+}
+
+fn with_losses(image: &MetadataImage, mut rows: Rows) -> Rows {
+    for ((_, topic, _), row) in &mut rows {
+        let loss = image.topics.id_of(topic).and_then(|id| image.mirrors.loss(id));
+        row.source_loss = TopicLoss::encode(loss);
+    }
+    rows
 }
 
 async fn report(
@@ -208,6 +249,8 @@ async fn report(
     }
     let round_trip = mirror.as_ref().and_then(|mirror| mirror.shared().offsets.round_trip_ms(at));
     described.round_trip_ms = round_trip.unwrap_or(-1);
+    let outage = mirror.as_ref().and_then(|mirror| mirror.outage(at));
+    described.outage = outage.filter(|_| should_copy(state)).unwrap_or_default();
     let clock = &broker.host.clock;
     let contact = mirror.as_ref().and_then(|mirror| mirror.shared().offsets.last_contact(at));
     described.source_heard_ms =
@@ -457,7 +500,8 @@ async fn complete(
                 row.has_own_topic_id = reported.has_own_topic_id;
                 row.source_topic_id = reported.source_topic_id;
             }
-            row.backfill_phase = reported.map_or(0, |row| row.backfill_phase);
+            row.backfill_phase =
+                reported.map(|row| row.backfill_phase).or(frozen_phase(image, at)).unwrap_or(0);
             row.high_watermark = reported.map_or(-1, |row| row.high_watermark);
             row.source_heard_ms = reported.map_or(-1, |row| row.source_heard_ms);
             if !role.is_read_only() {
@@ -471,7 +515,7 @@ async fn complete(
             rows.insert(key, row);
         }
     }
-    rows
+    with_losses(image, rows)
 }
 
 /// Why a partition that failed over is not fully writable, if too few replicas are in sync.

@@ -4,7 +4,7 @@
 
 mod groups;
 mod members;
-mod min_isr;
+pub(super) mod min_isr;
 mod pending_offsets;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -82,7 +82,7 @@ impl SourceChecker<'_> {
         let named: BTreeSet<&str> = check.topics.iter().map(String::as_str).collect();
         let image = self.host.image();
         let mut topics: Topics = image
-            .mirror_topics(&self.shared.name)
+            .protected_topics(&self.shared.name)
             .filter(|topic| named.contains(&*topic.name) || patterns.matches(&topic.name))
             .map(|topic| (topic.name.clone(), topic.id))
             .collect();

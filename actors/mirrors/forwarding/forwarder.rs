@@ -18,6 +18,7 @@ use protocol::messages::{ProduceRequest, ProduceResponse};
 use tokio::sync::mpsc;
 use tokio::task::coop::unconstrained;
 
+use crate::mirrors::shared::MirrorShared;
 use crate::partition::mirror::services::ForwardedBatch;
 
 /// Connections to each broker. Kafka handles one request of a connection at a time.
@@ -67,6 +68,7 @@ pub(in crate::mirrors) fn lane_of(batch: &ForwardedBatch) -> u16 {
 /// Runs until the sender is dropped. Each batch in the channel has had an append permit.
 pub(in crate::mirrors) async fn run(
     link: Arc<Reconnecting>,
+    shared: Arc<MirrorShared>,
     mut arrivals: mpsc::UnboundedReceiver<ForwardedBatch>,
 ) {
     let mut queue = VecDeque::new();
@@ -101,7 +103,7 @@ pub(in crate::mirrors) async fn run(
                 // Calls are first polled in this order. None may yield before it has sent.
                 Ok(open) => {
                     let batches = queue.drain(..count).collect();
-                    calls.push(Either::Right(unconstrained(call(open, batches))));
+                    calls.push(Either::Right(unconstrained(call(open, &shared, batches))));
                     in_flight += 1;
                 }
                 Err(error) => fail(queue.drain(..), &error),
@@ -130,7 +132,7 @@ fn may_share_request(one: &ForwardedBatch, other: &ForwardedBatch) -> bool {
         && (one.transactional_id.is_none() || producer(one) == producer(other))
 }
 
-async fn call(connection: Connection, batches: Vec<ForwardedBatch>) {
+async fn call(connection: Connection, shared: &MirrorShared, batches: Vec<ForwardedBatch>) {
     let Some(request) = request(&batches) else { return };
     if request.transactional_id.is_some()
         && connection.version(ApiKey::Produce).is_none_or(|version| version < IMPLICIT_ADD_FROM)
@@ -141,16 +143,30 @@ async fn call(connection: Connection, batches: Vec<ForwardedBatch>) {
         Ok(response) => ProduceResponse::try_from(response).unwrap_or_default(),
         Err(error) => {
             connection.close();
+            if matches!(error, net::Error::TimedOut { .. }) {
+                let mut availability = shared.availability.lock();
+                for batch in &batches {
+                    availability.on_write_timeout(
+                        batch.partition.id(),
+                        batch.acks,
+                        shared.clock.now(),
+                    );
+                }
+            }
             return fail(batches, &error);
         }
     };
+    let now = shared.clock.now();
+    shared.availability.lock().on_throttled(response.throttle_time_ms, now);
     for batch in batches {
         let sent = &batch.partition;
         let topics = response.responses.iter();
         let topics =
-            topics.filter(|topic| topic.topic_id == sent.topic_id.0 || topic.name == *sent.topic);
+            topics.filter(|topic| topic.topic_id == sent.source_id.0 || topic.name == *sent.topic);
         let mut rows = topics.flat_map(|topic| &topic.partition_responses);
         if let Some(row) = rows.find(|row| row.index == sent.partition.0) {
+            let code = ErrorCode::from_code(row.error_code);
+            shared.availability.lock().on_write(sent.id(), batch.acks, code, now);
             let outcome = outcome_of(&sent.topic, &batch.header, row);
             batch.finish(outcome);
         }
@@ -164,7 +180,7 @@ fn request(batches: &[ForwardedBatch]) -> Option<ProduceRequest> {
         let Some(records) = records.upgrade().map(|batch| batch.bytes.clone()) else { continue };
         let topic = topics.entry(partition.topic_id).or_insert_with(|| TopicProduceData {
             name: partition.topic.to_string(),
-            topic_id: partition.topic_id.0,
+            topic_id: partition.source_id.0,
             partition_data: Vec::new(),
         });
         let index = partition.partition.0;
@@ -209,8 +225,10 @@ mod tests {
     };
 
     use super::*;
+    use crate::limits::memory::NodeMemory;
     use crate::mirrors::fake_source;
     use crate::partition::mirror::services::SourcePartition;
+    use crate::runtime::clock::Clock;
 
     fn batch(partition: i32, id: Option<&str>, producer: i64, epoch: i16) -> ForwardedBatch {
         let bytes = BatchBuilder::new()
@@ -248,7 +266,9 @@ mod tests {
         let link = client.reconnecting(fake_source::BROKER, FIRST_LANE);
         let first = link.connection(IDLE_MAX).await.unwrap();
         let (sender, arrivals) = mpsc::unbounded_channel();
-        tokio::spawn(run(Arc::clone(&link), arrivals));
+        let shared =
+            MirrorShared::new("m".into(), Clock::simulated(TimestampMs(0)), NodeMemory::default());
+        tokio::spawn(run(Arc::clone(&link), Arc::new(shared), arrivals));
         tokio::time::pause();
         tokio::time::timeout(2 * IDLE_MAX, first.closed()).await.unwrap();
         tokio::time::resume();

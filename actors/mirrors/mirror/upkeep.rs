@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mirror::availability::Availability;
 use mirror::problem::Problem;
 use mirror::{SourceError, SourceEvent};
 use protocol::api::Response;
@@ -18,6 +19,7 @@ use crate::coordinators::locate;
 use crate::host::Host;
 use crate::host::controller_client;
 use crate::mirrors::automatic_failover;
+use crate::mirrors::check::availability;
 use crate::mirrors::error::Error;
 use crate::mirrors::offsets::copy::copy_offsets;
 use crate::mirrors::source::check_cluster;
@@ -46,6 +48,10 @@ impl MirrorState {
         let stopped_patterns = image.mirrors.stopped_patterns(&self.shared.name);
         let is_start_or_stop = topics != self.topics || stopped_patterns != self.stopped_patterns;
         self.stopped_patterns = stopped_patterns.to_vec();
+        if topics.len() < self.topics.len() && image.tracks_losses(&self.shared.name) {
+            // A new topic of the source may be waiting for the name of a dropped copy.
+            self.schedule_early_sync(EARLY_SYNC_PAUSE);
+        }
         self.topics = topics;
         // The supervisor stops deleted mirrors.
         let Some(settings) = image.configs.mirror(&self.shared.name) else {
@@ -53,13 +59,16 @@ impl MirrorState {
         };
         let settings = hidden(settings);
         let requires_topic_names = image.requires_topic_names(&self.shared.name);
-        let changes_versions = requires_topic_names != self.requires_topic_names;
-        if self.settings == settings && !changes_versions {
+        let cluster_id = image.mirrors.source_cluster_id(&self.shared.name).map(str::to_owned);
+        let is_rebound = self.cluster_id.is_some() && self.cluster_id != cluster_id;
+        self.cluster_id = cluster_id;
+        let is_client_outdated = is_rebound || requires_topic_names != self.requires_topic_names;
+        if self.settings == settings && !is_client_outdated {
             return;
         }
         let changed = changed_names(&self.settings, &settings);
         let changes_connection =
-            changes_versions || changed.iter().any(|name| config::is_connection_setting(name));
+            is_client_outdated || changed.iter().any(|name| config::is_connection_setting(name));
         let changes_failover = changed.contains(config::FAILOVER_AFTER);
         // In KIP-1279 every change reconnects. But starting or stopping topics also rewrites the
         // patterns, and must not interrupt the writes that the mirror is forwarding.
@@ -94,6 +103,16 @@ impl MirrorState {
         }
     }
 
+    /// Also forgets the outages, which may be those of another address.
+    pub(super) fn restart_probes(&mut self) {
+        if let Some(task) = self.probes.take() {
+            task.abort();
+        }
+        *self.shared.availability.lock() = Availability::default();
+        let (host, shared) = (Arc::clone(&self.host), Arc::clone(&self.shared));
+        self.probes = Some(self.spawn(availability::run(host, shared, self.client.clone())));
+    }
+
     fn reconnect(&mut self) {
         match new_client(&self.host, &self.shared) {
             Ok(client) => {
@@ -102,7 +121,9 @@ impl MirrorState {
                 self.client = client;
                 self.drop_fetchers();
                 self.forwarders.clear();
+                self.restart_probes();
                 self.scans.forget();
+                self.shared.coordinators.lock().clear();
                 self.shared.set_refusal(None);
                 self.request_scan();
                 // Partitions that failed permanently may work with the new settings.

@@ -17,13 +17,15 @@ use crate::request::broker::Broker;
 
 const STATE: Definition = Definition {
     name: "heliograph_mirror_state",
-    help: "1 for the mirror's verdict: ready, not-ready, failed-over or failing-back.",
+    help: "1 for the mirror's verdict: ready, not-ready, kafka-unavailable, kafka-lost-data, \
+           failed-over or failing-back.",
     labels: &["mirror", "state"],
 };
 
 const SINCE: Definition = Definition {
     name: "heliograph_mirror_state_since_timestamp_seconds",
-    help: "When the copy was interrupted, or the mirror failed over.",
+    help: "When the copy was interrupted, the source became unavailable, or the mirror failed \
+           over.",
     labels: &["mirror"],
 };
 
@@ -37,6 +39,12 @@ const SOURCE_IN_USE: Definition = Definition {
     name: "heliograph_mirror_source_in_use",
     help: "1 after a failover if the source has grown in the last ten minutes, or a backfill \
            has finished.",
+    labels: &["mirror"],
+};
+
+const SOURCE_CONTROLLERS_DOWN: Definition = Definition {
+    name: "heliograph_mirror_source_controllers_down",
+    help: "1 while the source's brokers respond, but its controllers do not.",
     labels: &["mirror"],
 };
 
@@ -95,6 +103,8 @@ pub fn add(families: &mut Families, mirror: &str, readiness: &Readiness) {
     if let Some(behind_ms) = protection.behind_ms {
         families.add(&BEHIND, &[mirror], seconds(behind_ms));
     }
+    let lacks_controllers = readiness.lacks_source_controllers();
+    families.add(&SOURCE_CONTROLLERS_DOWN, &[mirror], f64::from(lacks_controllers));
     let is_in_use = matches!(protection.cause, Some(Cause::SourceInUse | Cause::Backfilled));
     families.add(&SOURCE_IN_USE, &[mirror], f64::from(u8::from(is_in_use)));
     if let Some(forwarding) = &protection.forwarding

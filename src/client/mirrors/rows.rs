@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use mirror::MirroringState;
 use mirror::backfill::BackfillPhase;
+use mirror::loss::TopicLoss;
 use mirror::problem::Problem;
 use protocol::ids::TopicId;
 use protocol::messages::describe_mirror_details_response::{
@@ -20,6 +21,7 @@ pub(super) use self::wire::known;
 use super::description::{MirrorStatus, TopicStatus};
 
 /// A mirror in the list of all.
+#[derive(Clone)]
 pub struct ListRow {
     pub mirror: String,
     pub topics: i32,
@@ -52,6 +54,8 @@ pub struct PartitionRow {
     pub stop: LastStop,
     /// How far a stopped partition has been backfilled to its source.
     pub backfill: Option<BackfillPhase>,
+    /// What the source has lost of the topic.
+    pub loss: Option<TopicLoss>,
     /// Only while the partition forwards writes.
     pub forwarding: Option<ForwardingStatus>,
 }
@@ -83,6 +87,8 @@ pub struct SourceLog {
     /// When the source last confirmed `end_offset`.
     pub heard_ms: Option<i64>,
     pub min_isr: MinIsr,
+    /// Whether it has been unable to take writes for longer than an election explains.
+    pub is_unavailable: bool,
     /// The round trip to the leader, while the partition is fetched.
     pub round_trip_ms: Option<u32>,
     /// How many offsets the source has beyond those that were known at the stop, if any.
@@ -172,6 +178,23 @@ impl PartitionRow {
     /// Whether a backfill has begun, and was not abandoned.
     pub fn is_failing_back(&self) -> bool {
         self.backfill.is_some_and(BackfillPhase::is_failing_back)
+    }
+
+    /// Whether the copy is being restored to its source, or such a restore was interrupted.
+    pub fn is_frozen(&self) -> bool {
+        self.backfill.is_some() && !self.has_left_source()
+    }
+
+    /// Whether the topic was deleted at the source, and is neither stopped nor being restored.
+    pub fn is_deleted_copy(&self) -> bool {
+        self.loss.is_some_and(TopicLoss::is_deletion)
+            && !self.has_left_source()
+            && !self.is_frozen()
+    }
+
+    /// Whether the partition keeps its mirror from counting as failed over.
+    pub fn is_running(&self) -> bool {
+        !self.has_left_source() && !self.is_deleted_copy()
     }
 
     pub fn is(&self, state: MirroringState) -> bool {

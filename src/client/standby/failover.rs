@@ -7,6 +7,8 @@ use std::time::Duration;
 use mirror::MirroringState;
 use mirror::backfill::BackfillPhase;
 use mirror::bootstrap::BootstrapTarget;
+use mirror::loss::TopicLoss;
+use mirror::problem::{Notice, Problem};
 use protocol::ids::TopicPartition;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -29,23 +31,40 @@ const JITTER_MS: i64 = 100;
 /// The partitions of a standby, and what stopping all of them takes.
 pub struct Standby {
     pub mirror: String,
+    /// Without those of `deleted_topics`.
     pub rows: Vec<PartitionRow>,
+    /// The topics that a failover leaves read-only, because they were deleted at the source.
+    pub deleted_topics: BTreeSet<String>,
     everything: TopicSelector,
 }
 
 /// What a failover would do.
 pub struct Assessment {
-    /// The partitions that would become writable, and have a working leader at the source.
+    /// The partitions that would become writable, and can take writes at the source.
     pub working: Vec<TopicPartition>,
-    /// Those that do not.
+    /// Those that cannot.
     pub unavailable: Vec<TopicPartition>,
+    pub source: SourceHealth,
     pub preview: Stopped,
 }
 
+/// What is wrong with the source. Of several things, it is the first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SourceHealth {
+    LostData,
+    /// No partition can be read.
+    Unreadable,
+    /// Some or all partitions cannot take writes.
+    Unwritable,
+    /// Its brokers work, but its controllers do not respond.
+    NoControllers,
+    Healthy,
+}
+
 impl Assessment {
-    /// A failover must be forced while the source serves every partition. No verdict prevents it.
+    /// A failover must be forced while the source is healthy. No verdict prevents it.
     pub fn allows_failover(&self, is_forced: bool) -> bool {
-        is_forced || !self.unavailable.is_empty()
+        is_forced || self.source != SourceHealth::Healthy
     }
 
     /// What the standby would lack; `None` if all its topics have been stopped before.
@@ -58,7 +77,7 @@ impl Assessment {
 pub fn allows_switchover(verdict: Verdict, is_forced: bool) -> bool {
     match verdict {
         Verdict::Ready => true,
-        Verdict::NotReady => is_forced,
+        Verdict::NotReady | Verdict::KafkaUnavailable | Verdict::KafkaLostData => is_forced,
         Verdict::FailedOver | Verdict::FailingBack => false,
     }
 }
@@ -66,8 +85,16 @@ pub fn allows_switchover(verdict: Verdict, is_forced: bool) -> bool {
 impl Standby {
     /// Describes the mirror. This does not need the source.
     pub async fn describe(admin: &MirrorAdmin, mirror: &str) -> Result<Standby> {
-        let rows = admin.describe(Some(mirror)).await?;
-        Ok(Standby { mirror: mirror.to_owned(), rows, everything: TopicSelector::parse(".*") })
+        let mut rows = admin.describe(Some(mirror)).await?;
+        let has_lost_data = rows.iter().any(|row| row.loss.is_some_and(TopicLoss::is_disaster));
+        let deleted = rows.extract_if(.., |row| row.is_deleted_copy() && !has_lost_data);
+        let deleted_topics = deleted.map(|row| row.topic).collect();
+        Ok(Standby {
+            mirror: mirror.to_owned(),
+            rows,
+            deleted_topics,
+            everything: TopicSelector::parse(".*"),
+        })
     }
 
     /// The request that stops all topics, and turns the bootstrap port if there is one.
@@ -95,6 +122,29 @@ impl Standby {
     pub fn port_leads_to_source(&self) -> bool {
         let mut ports = self.rows.iter().flat_map(|row| &row.mirror_status.bootstrap);
         ports.any(|port| port.leads_to != BootstrapTarget::Destination)
+    }
+
+    /// The error of a failover, if the standby has lost its own quorum.
+    pub fn lost_quorum(&self) -> Option<Notice> {
+        let cause = self.problems().find(|it| matches!(it, Problem::QuorumLost { .. }))?;
+        Some(Notice::FailoverLacksQuorum { cause: cause.clone().into() })
+    }
+
+    fn problems(&self) -> impl Iterator<Item = &Problem> {
+        self.rows.iter().take(1).flat_map(|row| &row.mirror_status.problems)
+    }
+
+    fn source_health(&self, is_readable: bool, is_writable: bool) -> SourceHealth {
+        let protection = self.rows.first().and_then(|row| row.mirror_status.protection.as_ref());
+        if protection.is_some_and(|it| it.state == Verdict::KafkaLostData) {
+            SourceHealth::LostData
+        } else if !is_writable {
+            if is_readable { SourceHealth::Unwritable } else { SourceHealth::Unreadable }
+        } else if self.problems().any(|it| matches!(it, Problem::SourceControllersSilent { .. })) {
+            SourceHealth::NoControllers
+        } else {
+            SourceHealth::Healthy
+        }
     }
 
     /// The names of the mirror's topics.
@@ -130,10 +180,17 @@ impl Standby {
         if working.is_empty() {
             unavailable.append(&mut deleted);
         }
+        let is_readable = !working.is_empty();
+        let below = observed.status.partitions.iter().filter(|it| it.is_below_min_isr);
+        let below = BTreeSet::from_iter(below.map(|it| (&it.topic_name, it.partition_index)));
+        unavailable.extend(working.extract_if(.., |row| {
+            row.source.is_unavailable || below.contains(&(&row.topic, row.partition))
+        }));
+        let source = self.source_health(is_readable, unavailable.is_empty());
         let names = |rows: Vec<&PartitionRow>| {
             Vec::from_iter(rows.iter().map(|row| TopicPartition::new(&row.topic, row.partition)))
         };
-        Assessment { working: names(working), unavailable: names(unavailable), preview }
+        Assessment { working: names(working), unavailable: names(unavailable), source, preview }
     }
 
     /// Removes and returns those of the `silent` partitions for which the source has responded to

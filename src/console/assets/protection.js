@@ -14,6 +14,12 @@ const NAMES_SHOWN = 8;
 // These follow from a command, and not from a fault.
 const DELIBERATE_CAUSES = ["no-topics", "stopping", "paused", "partly-stopped", "catching-up"];
 
+const PROBLEM_LABELS = {
+  "not-ready": "NOT READY",
+  "kafka-unavailable": "KAFKA UNAVAILABLE",
+  "kafka-lost-data": "KAFKA LOST DATA",
+};
+
 const BACKFILL_PHASES = {
   writable: "Applications can still write to the standby, while its new records go to Kafka.",
   "read-only": "The standby is read-only, while the last records and the groups go to Kafka.",
@@ -41,6 +47,10 @@ export function watchMirror(name) {
 
 export function hasLostSource(mirror) {
   return ["source-down", "source-silent"].includes(mirror?.protection?.cause);
+}
+
+export function hasProblems(mirror) {
+  return Object.hasOwn(PROBLEM_LABELS, mirror.protection?.state);
 }
 
 export function hasFailedOver(mirror) {
@@ -90,10 +100,12 @@ export function stateOf(mirror) {
   if (state === "failed-over") {
     return { label: "FAILED OVER", text: headline, tone: "info", symbol: "check" };
   }
-  const tone = DELIBERATE_CAUSES.includes(cause) ? "warn" : "bad";
+  const tone = state === "not-ready" && DELIBERATE_CAUSES.includes(cause) ? "warn" : "bad";
   const when = !headline && since_ms !== null && `since ${dateTime(since_ms)}`;
-  const text = headline ? `${headline} You can still fail over.` : sentence(reason);
-  return { label: "NOT READY", when, text, tone, symbol: "alert" };
+  const text = state === "kafka-unavailable"
+    ? `${headline} You can still fail over.`
+    : headline ?? sentence(reason);
+  return { label: PROBLEM_LABELS[state], when, text, tone, symbol: "alert" };
 }
 
 /** The states of a cluster's mirrors, the worst first, each with the name of its `mirror`. */

@@ -214,7 +214,16 @@ codes! {
         KafkaHasNoTopics { servers: String } = "kafka-has-no-topics",
         NothingMatches { topics: Vec<String> } = "nothing-matches",
         KafkaLacksTopics { topics: Vec<String> } = "kafka-lacks-topics",
+        ExclusionLeavesNothing = "exclusion-leaves-nothing",
         ExclusionWouldStop { topics: Vec<String> } = "exclusion-would-stop",
+        /// `fatal`: nothing was changed, because the topics could not be copied.
+        PermissionsMissing { fatal: bool } = "permissions-missing",
+        ApplicationsStillWrite { topics: Vec<String>, seconds: i64 } = "applications-still-write",
+        ApplicationsWroteEarlier { topics: Vec<String>, minutes: i64 }
+            = "applications-wrote-earlier",
+        RemovalClosesPort { port: i32 } = "removal-closes-port",
+        RemovalEndsFailback = "removal-ends-failback",
+        RemovalExpiresLastCopy { topics: Vec<String> } = "removal-expires-last-copy",
         /// `logins` and `acls` are set if only Kafka has that protection.
         StandbyUnprotected { logins: bool, acls: bool, forwards: bool } = "standby-unprotected",
         StartRequestFailed { message: String } = "start-request-failed",
@@ -226,9 +235,14 @@ codes! {
         SkippedDuringOutage { message: String } = "skipped-during-outage",
         StandbyEmpty = "standby-empty",
         KafkaStillWorks = "kafka-still-works",
+        FailoverLacksQuorum { cause: Box<Problem> } = "failover-lacks-quorum",
         FailoverAwaitsCoordinator = "failover-awaits-coordinator",
         /// `failback`: a failback has begun.
+        SwitchoverNeedsKafka = "switchover-needs-kafka",
         StandbyNotReady { failback: bool } = "standby-not-ready",
+        NothingToDrop { topics: Vec<String> } = "nothing-to-drop",
+        DropOfWritableTopics { topics: Vec<String> } = "drop-of-writable-topics",
+        DropPending = "drop-pending",
         NothingToDisarm = "nothing-to-disarm",
         NoAutomaticFailover = "no-automatic-failover",
     }
@@ -243,6 +257,7 @@ impl Notice {
             Notice::GroupsRewound { .. }
                 | Notice::RewindsUnknown { .. }
                 | Notice::RareWrites { .. }
+                | Notice::ApplicationsWroteEarlier { .. }
                 | Notice::SourceStillWritten { .. }
                 | Notice::TransactionTorn { .. }
                 | Notice::RemovalsUnknown { .. }

@@ -11,7 +11,7 @@ use super::remedy::Remedy;
 use super::*;
 use crate::DesiredState::{self, Active, Paused, Stopped};
 use crate::problem::{Item, List, Subject};
-use crate::protection::Verdict::{FailedOver, NotReady, Ready};
+use crate::protection::Verdict::{FailedOver, KafkaUnavailable, NotReady, Ready};
 use crate::sync_step::SyncStep;
 
 const NOW: i64 = 1_000_000;
@@ -32,12 +32,39 @@ const CASES: &[Case] = &[
     (|m| m.partition(Paused, "PAUSED"), NotReady, &["topics-paused"]),
     (|m| m.partition(Stopped, "STOPPING"), NotReady, &["failover-in-progress"]),
     (|m| m.partition(Active, "PREPARING"), NotReady, &["catching-up"]),
-    (|m| m.failed(Problem::TopicDeleted), NotReady, &["partitions-failed"]),
+    (|m| m.failed(Problem::TopicDeleted), NotReady, &["partitions-blocked"]),
+    (|m| m.failed(Problem::OldFormat), NotReady, &["partitions-blocked"]),
+    (|m| m.failed(Problem::CopyOutdated), NotReady, &["partitions-blocked"]),
     (|m| m.failed(denial()), NotReady, &["reading-denied"]),
     (|m| m.failed(Problem::other(denial())), NotReady, &["partitions-failed"]),
-    (|m| m.failed(denial()).reports(DOWN), NotReady, &["source-down"]),
+    (|m| m.failed(denial()).reports(DOWN), KafkaUnavailable, &["source-down"]),
     (|m| m.reports(Problem::other(DOWN)), Ready, &[]),
     (|m| m.empty().partition(Stopped, "STOPPED").reports(DOWN), FailedOver, &["all-stopped"]),
+    // Outages of the source.
+    (|m| m.unavailable().writes_fail(), KafkaUnavailable, &["partitions-unavailable"]),
+    (
+        |m| m.failed(Problem::SourceElecting).unavailable(),
+        KafkaUnavailable,
+        &["partitions-unavailable"],
+    ),
+    (|m| m.unavailable().reports(DOWN), KafkaUnavailable, &["source-down"]),
+    (|m| m.partition(Paused, "PAUSED").unavailable(), NotReady, &["topics-paused"]),
+    (
+        |m| m.reports(Problem::SourceUnusable { cause: denial().into() }),
+        NotReady,
+        &["source-unusable"],
+    ),
+    (
+        |m| m.reports(Problem::SourceControllersSilent { seconds: 9 }),
+        Ready,
+        &["source-controllers-silent"],
+    ),
+    (
+        |m| m.reports(DOWN).with(|f| f.cluster.topics_below_min_isr.push("t")),
+        KafkaUnavailable,
+        &["source-down", "too-few-replicas"],
+    ),
+    (|m| m.reports(DOWN).without_quorum(), NotReady, &["source-down", "quorum-lost"]),
     // The destination.
     (|m| m.with(|f| f.cluster.lacks_controller = true), NotReady, &["no-controller"]),
     (
@@ -63,7 +90,7 @@ const CASES: &[Case] = &[
     (|m| m.compared(Problem::AclsNeeded { locked: true }), NotReady, &["acls-needed"]),
     (
         |m| m.compared(Problem::UsersMissing).reports(DOWN),
-        NotReady,
+        KafkaUnavailable,
         &["source-down", "users-missing"],
     ),
     (|m| m.compared(Problem::UsersMissing).with(|f| f.created_users.push(alice())), Ready, &[]),
@@ -138,6 +165,17 @@ impl Mirror {
         let (_, row) = self.partition(Active, "FAILED").rows.last_mut().unwrap();
         row.reason = Some(reason.encode());
         self
+    }
+
+    fn unavailable(&mut self) -> &mut Mirror {
+        let (_, row) = self.rows.last_mut().unwrap();
+        row.outage.cause = Some(Problem::SourceReplicasMissing.encode());
+        self
+    }
+
+    fn without_quorum(&mut self) -> &mut Mirror {
+        self.facts.cluster.lacks_controller = true;
+        self.reports(Problem::QuorumLost { nodes: List::complete([2, 3]), needed: 1 })
     }
 
     fn reports(&mut self, problem: Problem) -> &mut Mirror {

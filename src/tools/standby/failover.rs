@@ -4,16 +4,19 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
+use client::mirrors::admin::MirrorAdmin;
 use client::mirrors::check::{Finding, Subject, Verdict};
 use client::mirrors::stop::{self, Stopped};
 use client::standby::failover::{Assessment, Standby};
 use mirror::problem::Notice;
 use tokio::time::{Instant, sleep, timeout};
 use wording::failover::{REQUESTED_EARLIER, question};
+use wording::remedy::{Command, Side};
 
 use super::connection::{self, Connection};
 use super::dialog::{self, Dialog, DialogResult, Halt};
 use super::machine::Machine;
+use super::paste::Paste;
 use super::report;
 use super::status::Status;
 use crate::progress::with_spinner;
@@ -26,6 +29,8 @@ const ADVICE_TIMEOUT: Duration = Duration::from_secs(2);
 const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(10);
 const COORDINATOR_POLL_PAUSE: Duration = Duration::from_secs(2);
 
+const QUORUM_POLL_PAUSE: Duration = Duration::from_secs(5);
+
 const HELP: &str = "\
 Examples:
   heliograph standby failover
@@ -33,7 +38,7 @@ Examples:
 
 The command shows what the standby is missing, and asks for confirmation. It
 works without Kafka, and even if the status is NOT READY. It refuses to run
-while Kafka still serves every partition. In that case, use
+while Kafka is healthy and can take writes. In that case, use
 `heliograph standby switchover`, which loses nothing.
 
 Afterwards, restart your applications with the standby's address. Do not let
@@ -87,7 +92,7 @@ async fn fail_over(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
     Box::pin(conclude(dialog, connection, &standby, &stopped)).await
 }
 
-/// Describes a standby that has topics.
+/// Describes a standby that has topics, and a quorum to stop them.
 pub(super) async fn describe(dialog: &Dialog, connection: &Connection) -> DialogResult<Standby> {
     let standby = Standby::describe(&connection.admin, &connection.mirror).await?;
     if standby.rows.is_empty() {
@@ -95,7 +100,12 @@ pub(super) async fn describe(dialog: &Dialog, connection: &Connection) -> Dialog
         let error = dialog.record_errors(&[Notice::StandbyEmpty]);
         return Err(Halt::failed(&[format!("{error} Run:"), create]));
     }
-    Ok(standby)
+    match standby.lost_quorum() {
+        Some(error) if standby.changed_by_stop().next().is_some() => {
+            Err(Halt::failed(&[dialog.record_errors(&[error])]))
+        }
+        Some(_) | None => Ok(standby),
+    }
 }
 
 fn refusal(dialog: &Dialog, connection: &Connection, standby: &Standby) -> String {
@@ -153,7 +163,8 @@ async fn stop_all(
     unless_blocked(dialog, connection, stop::run(&connection.admin, &request, options)).await
 }
 
-/// Waits for a stop, but fails with the remedy if a transaction coordinator stays away.
+/// Waits for a stop, but fails with the remedy if a transaction coordinator or the quorum stays
+/// away.
 pub(super) async fn unless_blocked(
     dialog: &Dialog,
     connection: &Connection,
@@ -171,10 +182,28 @@ pub(super) async fn unless_blocked(
     tokio::select! {
         biased;
         stopped = Box::pin(stop) => return Ok(stopped?),
+        error = Box::pin(wait_for_lost_quorum(connection)) => {
+            return Err(Halt::failed(&[dialog.record_errors(&[error])]));
+        }
         () = Box::pin(blocked) => {}
     }
     show_problems(dialog, connection, Finding::is_missing_coordinator).await;
     Err(Halt::failed(&[dialog.record_errors(&[Notice::FailoverAwaitsCoordinator])]))
+}
+
+/// Returns once two descriptions in a row have found no quorum. Nodes may only be restarting.
+async fn wait_for_lost_quorum(connection: &Connection) -> Notice {
+    // On the stop's connection, a request would wait behind the stop.
+    let admin = MirrorAdmin::new(connection.admin.client().with_own_connections());
+    let mut was_lost = false;
+    loop {
+        sleep(QUORUM_POLL_PAUSE).await;
+        let standby = Standby::describe(&admin, &connection.mirror).await;
+        match standby.ok().and_then(|standby| standby.lost_quorum()) {
+            Some(error) if was_lost => return error,
+            error => was_lost = error.is_some(),
+        }
+    }
 }
 
 async fn lacks_coordinator(connection: &Connection) -> bool {
@@ -211,6 +240,7 @@ pub(super) async fn conclude(
     let next_step = wording::failover::next_step(standby, report, &connection.servers);
     dialog.say(&format!("\nFAILED OVER. {next_step}"));
     dialog.say_all(wording::failover::precautions(standby, report));
+    show_deleted_topics(dialog, connection, standby);
     // The other problems would be fixed on Kafka, or by copying more.
     let is_local = |problem: &Finding| matches!(problem.subject, Subject::Logins | Subject::Disks);
     show_problems(dialog, connection, is_local).await;
@@ -220,4 +250,15 @@ pub(super) async fn conclude(
         connection.command("failback")
     ));
     Ok(())
+}
+
+fn show_deleted_topics(dialog: &Dialog, connection: &Connection, standby: &Standby) {
+    let Some(first) = standby.deleted_topics.first() else { return };
+    dialog.set("readOnlyTopics", Vec::from_iter(standby.deleted_topics.iter().cloned()));
+    dialog.say_all(wording::failover::deleted_topics(standby));
+    let stop = Command::new(Side::Standby, "kafka-mirrors --stop")
+        .with("--mirror", &connection.mirror)
+        .with("--topics", first);
+    dialog.say("If applications must write to such a topic, name it in this command:");
+    dialog.say(&Paste { connection, is_kafka_secured: false }.line(&stop));
 }

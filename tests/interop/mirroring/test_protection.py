@@ -6,7 +6,7 @@ import signal
 import harness
 import pytest
 from harness.clusters import servers
-from harness.clusters.metrics import RULES, Scrape, promtool
+from harness.clusters.metrics import Scrape, assert_alerts
 from harness.clusters.topics import create_topic, produce
 
 pytestmark = pytest.mark.mirroring
@@ -65,25 +65,6 @@ def test_state_and_check_are_kept_although_nobody_has_asked_for_them():
         assert reach(standby, "failed-over") == failed_over and failed_over["sinceMs"] > paused_at
 
 
-def assert_alerts(cluster, *names, before=None):
-    """Checks which alerts fire if the metrics stay as they are for half an hour. Counters grow
-    each minute by as much as since the scrape `before`."""
-    def by_series(scrape):
-        return {it.name + "{" + ",".join(f'{key}="{value}"' for key, value in it.labels.items())
-                + ',job="dr"}': it.value for it in scrape.samples if "_mirror_" in it.name}
-    now, earlier = by_series(Scrape(cluster)), by_series(before) if before else {}
-    series = []
-    for name, value in now.items():
-        step = value - earlier.get(name, value) if "_total{" in name else 0
-        series.append({"series": name, "values": f"{value:f}+{step:f}x30"})
-    firing = {"expr": 'group by (alertname) (ALERTS{alertstate="firing"})', "eval_time": "30m",
-              "exp_samples": [{"labels": f'{{alertname="{it}"}}', "value": 1} for it in names]}
-    file = cluster.directory / "alerts_test.json"
-    file.write_text(json.dumps({"rule_files": [str(RULES)], "tests": [
-        {"interval": "1m", "input_series": series, "promql_expr_test": [firing]}]}))
-    promtool("test", "rules", file)
-
-
 def before_a_failed_sync(cluster):
     def errors(scrape):
         return sum(scrape.values("mirror_sync_errors_total"))
@@ -129,15 +110,15 @@ def test_alerts_fire_on_the_metrics_of_a_real_run():
         reach(standby, "ready")
 
         source.signal(signal.SIGSTOP, 1)
-        harness.eventually(lambda: Scrape(standby).of("mirror_state", state="not-ready"),
+        harness.eventually(lambda: Scrape(standby).of("mirror_state", state="kafka-unavailable"),
                            what="a frozen source to be noticed", interval=0.3)
         source.kill(1)
-        reach(standby, "not-ready", "source-down")
+        reach(standby, "kafka-unavailable", "source-down")
         for topic in "ab":
             cli.wait_state("dr", topic, "FAILED", timeout=90)
         harness.eventually(lambda: max(Scrape(standby).values(
             "mirror_source_offset_age_seconds")) > 60, 90, interval=2)
-        assert_alerts(standby, "MirrorNotReady", "MirrorSourceDown", "MirrorSyncFailing",
+        assert_alerts(standby, "MirrorKafkaUnavailable", "MirrorSourceDown", "MirrorSyncFailing",
                       "MirrorPartitionsFailed", "MirrorLagUnknown",
                       before=before_a_failed_sync(standby))
         cli.stop("dr", "a", "b")

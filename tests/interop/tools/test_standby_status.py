@@ -27,7 +27,8 @@ def words(text):
 
 
 def test_help_fits_80_columns(run):
-    for command in "", "create", "status", "drill", "failover", "switchover", "failback", "arm":
+    for command in ("", "create", "status", "drill", "failover", "switchover", "failback", "arm",
+                    "remove"):
         text = run(*command.split(), "--help").finish()
         assert "Exit codes:" in text and not too_wide(text), text
 
@@ -35,6 +36,21 @@ def test_help_fits_80_columns(run):
 def test_help_points_to_the_page_for_an_outage(run):
     for command in [], ["failover"]:
         assert "`heliograph guide kafka-is-down`" in run(*command, "--help").finish()
+
+
+def test_lower_min_isr_is_said_once_and_a_terminal_without_a_size_has_80_columns(run, tmp_path):
+    with harness.Heliograph(3) as kafka, harness.Heliograph(1) as standby:
+        topic = NewTopic("orders", 1, 3, config={"min.insync.replicas": "2"})
+        admin = harness.admin(kafka.bootstrap)
+        admin.create_topics([topic])["orders"].result(30)
+        created = run("create", "--from", kafka.bootstrap, "--on", standby.bootstrap, "--yes")
+        assert created.finish().count("min.insync.replicas") == 1
+        for command in ["status"], ["switchover", "--dry-run"]:
+            assert "min.insync.replicas" not in run(*command).finish()
+        text = Terminal(harness.heliograph_binary(), "standby", "status", "--all", columns=0,
+                        XDG_CONFIG_HOME=str(tmp_path)).finish()
+        assert "Note: min.insync.replicas is lower on the standby" in text and not too_wide(text)
+        assert "Kafka 2.1" not in words(text)
 
 
 def test_line_break_in_a_name_neither_fakes_a_command_nor_escapes_the_mirror(run):
@@ -91,7 +107,8 @@ def test_status_of_1000_topics_fits_one_screen_whatever_their_problems(run):
 
         mirrors.must("--resume", "--mirror", "main", "--topics", ".*0")
         kafka.kill()
-        status(NOT_READY, "Kafka is down", "paused", "stopped", "standby failover")
+        status(NOT_READY, "KAFKA UNAVAILABLE", "Kafka is down", "paused", "stopped",
+               "standby failover")
         run("failover", "--yes").finish()
         status(NOT_READY, "FAILED OVER")
 

@@ -2,6 +2,7 @@
 //! something, and repeated on a machine that knows nothing of the earlier run. `drill` only reads.
 
 mod failback_checks;
+mod incidents;
 mod new_topic;
 mod promises;
 mod round_trip;

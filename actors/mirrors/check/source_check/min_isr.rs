@@ -16,7 +16,7 @@ use crate::mirrors::source::{TopicSettings, topic_configs};
 
 /// What is known of a partition that is, or may be, below its minimum ISR.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Shortfall {
+pub(in crate::mirrors) enum Shortfall {
     /// It is below the minimum.
     Certain,
     /// It lacks replicas, and the minimum could not be read.
@@ -28,7 +28,7 @@ pub(super) enum Shortfall {
 impl SourceChecker<'_> {
     /// Reads the settings only of topics that lack replicas, so a healthy source gets no request.
     /// Adds to `errors` if a minimum is unknown.
-    pub(super) async fn below_min_isr(
+    pub(in crate::mirrors) async fn below_min_isr(
         &self,
         topics: &[(TopicName, &MetadataResponseTopic)],
         errors: &mut Vec<Bytes>,

@@ -1,6 +1,7 @@
 //! Reads a partition from DescribeMirrorDetails, where a negative number means "unknown".
 
 use mirror::backfill::BackfillPhase;
+use mirror::loss::TopicLoss;
 use mirror::problem::Problem;
 use protocol::ids::TopicId;
 use protocol::messages::describe_mirror_details_response::DescribedMirrorPartition;
@@ -30,6 +31,7 @@ impl From<DescribedMirrorPartition> for PartitionRow {
             lag_ms: known(partition.lag_ms),
             is_offset_topic: partition.is_offset_topic,
             backfill: BackfillPhase::from_code(partition.backfill_phase),
+            loss: TopicLoss::decode(partition.source_loss),
             forwarding: Some(partition.forwarding).filter(|status| status.is_enabled),
             ..PartitionRow::default()
         }
@@ -41,6 +43,7 @@ fn source_log(partition: &DescribedMirrorPartition) -> SourceLog {
         end_offset: known(partition.source_offset),
         age_ms: known(partition.source_offset_age_ms),
         heard_ms: known(partition.source_heard_ms),
+        is_unavailable: partition.outage.cause.is_some(),
         round_trip_ms: partition.round_trip_ms.try_into().ok(),
         topic_id: partition.has_own_topic_id.then_some(TopicId(partition.source_topic_id)),
         ..SourceLog::default()

@@ -1,6 +1,7 @@
 """Reads the metrics of a cluster's nodes, with Prometheus's own parser."""
 
 import http.client
+import json
 import shutil
 import subprocess
 
@@ -78,3 +79,23 @@ class Scrape:
         found = self.of("mirror_partition_state", topic=topic)
         assert all(sample.value == 1 for sample in found)
         return sorted((sample.labels["partition"], sample.labels["state"]) for sample in found)
+
+
+def assert_alerts(cluster, *names, before=None, among=".*"):
+    """Checks which alerts fire if the metrics stay as they are for half an hour. Counters grow
+    each minute by as much as since the scrape `before`. `among` is a pattern of alerts."""
+    def by_series(scrape):
+        return {it.name + "{" + ",".join(f'{key}="{value}"' for key, value in it.labels.items())
+                + ',job="dr"}': it.value for it in scrape.samples if "_mirror_" in it.name}
+    now, earlier = by_series(Scrape(cluster)), by_series(before) if before else {}
+    series = []
+    for name, value in now.items():
+        step = value - earlier.get(name, value) if "_total{" in name else 0
+        series.append({"series": name, "values": f"{value:f}+{step:f}x30"})
+    alerts = f'ALERTS{{alertstate="firing", alertname=~"{among}"}}'
+    firing = {"expr": f"group by (alertname) ({alerts})", "eval_time": "30m",
+              "exp_samples": [{"labels": f'{{alertname="{it}"}}', "value": 1} for it in names]}
+    file = cluster.directory / "alerts_test.json"
+    file.write_text(json.dumps({"rule_files": [str(RULES)], "tests": [
+        {"interval": "1m", "input_series": series, "promql_expr_test": [firing]}]}))
+    promtool("test", "rules", file)

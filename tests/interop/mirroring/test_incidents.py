@@ -1,0 +1,369 @@
+"""Causes each incident in the table of the page "Incidents" on a real Kafka of three brokers.
+
+Two forwarding standbys watch it, each with its own topic and producer. One waits for a person,
+and so shows the status and the alert. The other has automatic failover.
+"""
+
+import contextlib
+import os
+import re
+import signal
+import socketserver
+import ssl
+import subprocess
+import sys
+import threading
+import time
+
+import harness
+import pytest
+from harness.clients.running_clients import LOOPS
+from harness.clients.steady_producers import (
+    PARTITIONS,
+    SteadyProducer,
+    assert_stored_once_in_order,
+)
+from harness.clusters.metrics import Scrape, assert_alerts
+from harness.hosts import namespaces
+from harness.security.certificates import Issuer
+from harness.security.scram_kafka import SCRAM, at_source
+
+pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(900)]
+
+PAGE = harness.ROOT / "src" / "guides" / "reference" / "incidents.md"
+BROKERS, CONTROLLER = (1, 2, 3), 4
+CAN_MOUNT = namespaces.available()
+
+# The alerts that name a situation. Exactly those in the table must fire.
+MAIN_ALERTS = "MirrorKafka.*|MirrorNotReady"
+
+
+def table():
+    """{incident: [status, alert, automatic failover]}"""
+    lines = re.findall(r"^\| (.*) \|$", PAGE.read_text().replace("`", ""), re.MULTILINE)
+    return {name: cells for name, *cells in (line.split(" | ") for line in lines[1:])}
+
+
+class Kafka(harness.Kafka):
+    """Three brokers, and a separate controller. Sessions with SCRAM last only a few seconds."""
+
+    def __init__(self, directory):
+        super().__init__(len(BROKERS) + 1, directory=directory)
+        self.issuer = Issuer(directory)
+        self.identity = self.issuer.identity("broker", "subjectAltName=IP:127.0.0.1")
+        self.ports = self.ports[:len(BROKERS)]
+        self.listeners = {"PLAINTEXT": self.ports, "SSL": harness.free_ports(3),
+                          "SASL_PLAINTEXT": harness.free_ports(3)}
+
+    def _settings(self, node):
+        controller = f"127.0.0.1:{self.controllers[0]}"
+        listeners = f"CONTROLLER://{controller}" if node == CONTROLLER else ",".join(
+            f"{name}://127.0.0.1:{ports[node - 1]}" for name, ports in self.listeners.items())
+        self.overrides = {
+            "node.id": node, "log.dirs": self.data(node),
+            "process.roles": "controller" if node == CONTROLLER else "broker",
+            "controller.quorum.voters": f"{CONTROLLER}@{controller}",
+            "listeners": listeners, "advertised.listeners": listeners,
+            "listener.security.protocol.map":
+                "CONTROLLER:PLAINTEXT," + ",".join(f"{name}:{name}" for name in self.listeners),
+            "default.replication.factor": 3, "min.insync.replicas": 2,
+            "ssl.keystore.type": "PEM", "ssl.keystore.location": self.identity,
+            "sasl.enabled.mechanisms": "SCRAM-SHA-256", "connections.max.reauth.ms": 10_000,
+            "listener.name.sasl_plaintext.scram-sha-256.sasl.jaas.config": f"{SCRAM};",
+        }
+        return super()._settings(BROKERS[0])
+
+    def wait_ready(self):
+        super().wait_ready(len(BROKERS))
+        addresses = self.bootstrap.split(",")
+        harness.eventually(lambda: all(map(harness.accepts_connections, addresses)),
+                           180, "all brokers to listen", interval=1)
+
+    def set_password(self, password):
+        at_source(self, "configs --alter --entity-type users --entity-name standby --add-config "
+                        f"SCRAM-SHA-256=[password={password}]")
+
+    def client_settings(self, protocol):
+        addresses = ",".join(f"127.0.0.1:{port}" for port in self.listeners[protocol])
+        lines = [f"bootstrap.servers={addresses}", f"security.protocol={protocol}"]
+        if protocol == "SSL":
+            lines += ["ssl.truststore.type=PEM", f"ssl.truststore.location={self.issuer.file}"]
+        if protocol == "SASL_PLAINTEXT":
+            self.set_password("old")
+            lines += ["sasl.mechanism=SCRAM-SHA-256",
+                      f'sasl.jaas.config={SCRAM} username="standby" password="old";']
+        return "\n".join(lines)
+
+
+@pytest.fixture(scope="module")
+def shared_kafka(tmp_path_factory):
+    kafka = Kafka(tmp_path_factory.mktemp("kafka"))
+    with contextlib.ExitStack() as stack:
+        for disk in map(kafka.data, BROKERS if CAN_MOUNT else ()):
+            disk.mkdir(parents=True)
+            subprocess.run(["mount", "-t", "tmpfs", "-o", "size=64m", "tmpfs", disk], check=True)
+            stack.callback(subprocess.run, ["umount", "--lazy", disk])
+        yield stack.enter_context(kafka)
+
+
+class Standby:
+    def __init__(self, cluster, topic):
+        self.cluster, self.topic, self.producer = cluster, topic, None
+
+    def run(self, *arguments):
+        directory = self.cluster.directory
+        done = subprocess.run([harness.heliograph_binary(), "standby", *arguments], text=True,
+                              stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=180,
+                              cwd=directory, env={**os.environ, "XDG_CONFIG_HOME": str(directory)})
+        print(f"{self.topic}$ heliograph standby {' '.join(arguments)}\n{done.stdout}")
+        return done
+
+    def state(self, metric="mirror_state"):
+        return [sample.labels["state"] for sample in Scrape(self.cluster).of(metric)]
+
+    def reach(self, state, metric="mirror_state"):
+        def is_reached():
+            assert self.state(metric) == [state]
+            return True
+        harness.eventually(is_reached, 200, state, interval=1)
+
+    def status(self, verdict, *phrases):
+        def is_shown():
+            text = " ".join(self.run("status").stdout.split())
+            return text.startswith(verdict) and all(phrase in text for phrase in phrases)
+        harness.eventually(is_shown, 120, f"{verdict} with {phrases}", interval=3)
+
+
+class Incident:
+    """The clusters of one row. Each subclass causes an incident, and says what differs for it."""
+
+    protocol = "PLAINTEXT"
+    standby_nodes = 1
+    failover_after_seconds = 20
+    # What the status must say, and the exit code of a failover without --force.
+    phrases = ("A failover would work now", "heliograph standby failover")
+    exit_code = 0
+
+    def __init__(self, kafka, stack):
+        self.kafka, self.stack = kafka, stack
+        kafka.restart()
+        self.clear_kafka()
+        self.manual = self.standby("orders")
+        self.automatic = self.standby(
+            "payments", "--failover-after", f"{self.failover_after_seconds}s")
+        self.manual.reach("ready")
+        self.automatic.reach("armed", "mirror_automatic_failover")
+
+    def clear_kafka(self):
+        def is_empty():
+            topics = list(client.list_topics(timeout=10).topics)
+            for topic in topics:
+                client.delete_topics([topic])[topic].result(30)
+            return not topics
+        client = harness.admin(self.kafka.bootstrap)
+        harness.eventually(is_empty, 120, interval=1)
+
+    def create_topics(self, topic):
+        harness.create_topic(self.kafka, topic, PARTITIONS)
+
+    def standby(self, topic, *options):
+        self.create_topics(topic)
+        cluster = self.stack.enter_context(harness.Heliograph(self.standby_nodes))
+        standby = Standby(cluster, topic)
+        file = cluster.directory / "kafka.properties"
+        file.write_text(self.kafka.client_settings(self.protocol))
+        created = standby.run("create", "--from", str(file), "--on", cluster.bootstrap, "--yes",
+                              "--force", "--topics", f"{topic}.*", "--forward", *options)
+        assert created.returncode == 0
+        at_source(cluster, "configs --alter --entity-type mirrors --entity-name main --add-config "
+                           f"mirror.check.exclude=[{self.protocol},standby,orders.*,payments.*]")
+        standby.producer = SteadyProducer([sys.executable, LOOPS / "steady_producer.py"],
+                                          cluster.bootstrap, topic, cluster.directory)
+        self.stack.callback(standby.producer.kill)
+        standby.producer.write_to(topic)
+        standby.producer.wait_for_more()
+        return standby
+
+    def kill(self, *nodes):
+        for node in nodes:
+            self.kafka.kill(node)
+
+
+class OneBroker(Incident):
+    phrases, exit_code = (), 3
+
+    def cause(self):
+        self.kill(3)
+        harness.eventually(lambda: harness.lists_brokers(self.kafka.bootstrap, 2), 90, interval=1)
+        self.manual.producer.wait_for_more()
+
+
+class OnePartition(Incident):
+    phrases = ("in 1 of its 4", "No leader", ": orders-audit", "It moves all topics")
+
+    def create_topics(self, topic):
+        super().create_topics(topic)
+        harness.create_topic(self.kafka, f"{topic}-audit", 1, replicas=[[3]])
+
+    def cause(self):
+        self.kill(3)
+
+
+class TwoBrokers(Incident):
+    phrases = ("3 of 3", "min.insync.replicas", *Incident.phrases)
+
+    def cause(self):
+        self.kill(2, 3)
+
+
+class AllBrokers(Incident):
+    phrases = ("Kafka is down", *Incident.phrases)
+
+    def cause(self):
+        self.kill(*BROKERS)
+
+
+class FrozenBrokers(Incident):
+    def cause(self):
+        for node in BROKERS:
+            os.kill(self.kafka.processes[node].pid, signal.SIGSTOP)
+            self.stack.callback(os.kill, self.kafka.processes[node].pid, signal.SIGCONT)
+
+
+class FullDisks(Incident):
+    def cause(self):
+        if not CAN_MOUNT:
+            pytest.skip(namespaces.NEEDS_ROOT)
+        self.stack.callback(self.kill, *BROKERS)
+        fillers = [self.kafka.data(node) / "filler" for node in BROKERS]
+        for filler in fillers:
+            self.stack.callback(filler.unlink)
+
+        # Kafka frees some space when it removes the topics of earlier incidents. A broker ends
+        # when its only disk refuses a write.
+        def fill():
+            for filler in fillers:
+                with contextlib.suppress(OSError), open(filler, "ab") as file:
+                    file.write(bytes(8 << 20))
+            return sum(self.kafka.processes[node].alive() for node in BROKERS) < 2
+        harness.eventually(fill, 120, "the brokers to run out of space", interval=0.2)
+
+
+class Ingress(socketserver.ThreadingTCPServer):
+    """A proxy without a backend, which then presents a default certificate of its own."""
+
+    allow_reuse_address = daemon_threads = True
+
+    def __init__(self, port, identity):
+        super().__init__(("127.0.0.1", port), None)
+        self.context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        self.context.load_cert_chain(identity)
+        threading.Thread(target=self.serve_forever, daemon=True).start()
+
+    def finish_request(self, client, _address):
+        with contextlib.suppress(OSError):
+            self.context.wrap_socket(client, server_side=True).close()
+
+
+class Proxy(Incident):
+    protocol = "SSL"
+    phrases = ("certificate", *Incident.phrases)
+
+    def cause(self):
+        identity = Issuer(self.kafka.directory, "ingress").identity("default")
+        for node, port in zip(BROKERS, self.kafka.listeners["SSL"]):
+            self.kill(node)
+            self.stack.callback(self.stack.enter_context(Ingress(port, identity)).shutdown)
+
+
+class Controllers(Incident):
+    phrases = ("controllers have not responded", "heliograph standby failover")
+
+    def cause(self):
+        self.kill(CONTROLLER)
+
+
+class ControllersAndBroker(Incident):
+    phrases = ("3 of 3", "leader does not respond", "writes keep failing", "controllers")
+
+    def cause(self):
+        self.kill(CONTROLLER, 3)
+
+
+class LostTail(Incident):
+    # Kafka must be back before its silence causes the failover.
+    failover_after_seconds = 120
+    phrases = ("heliograph standby restore", "heliograph standby failover")
+
+    def cause(self):
+        self.kill(*BROKERS)
+        for topic in self.manual.topic, self.automatic.topic:
+            for segment in self.kafka.directory.glob(f"node-*/data/{topic}-?/*.log"):
+                os.truncate(segment, 500)
+        self.kafka.restart()
+        self.automatic.reach("kafka-lost-data")
+
+
+class Password(Incident):
+    protocol = "SASL_PLAINTEXT"
+    phrases = ("If the login has changed", "heliograph standby create")
+
+    def cause(self):
+        self.kafka.set_password("new")
+
+
+class StandbyQuorum(Incident):
+    standby_nodes = 3
+    phrases, exit_code = ("lost its quorum", "nodes 2, 3 do not respond"), 1
+
+    def cause(self):
+        for standby in self.manual, self.automatic:
+            for node in 2, 3:
+                standby.cluster.chaos("crash", node=node)
+            del standby.cluster.ready["nodes"][1:]
+
+
+INCIDENTS = {
+    "One broker is dead": OneBroker,
+    "One partition has no leader": OnePartition,
+    "Two brokers are dead": TwoBrokers,
+    "All brokers are dead": AllBrokers,
+    "All brokers are frozen": FrozenBrokers,
+    "The disks are full": FullDisks,
+    "A proxy outlives Kafka": Proxy,
+    "The controllers are dead": Controllers,
+    "The controllers and one broker are dead": ControllersAndBroker,
+    "Kafka has lost its newest records": LostTail,
+    "The password has changed": Password,
+    "The standby has lost two of three nodes": StandbyQuorum,
+}
+
+
+def test_every_row_of_the_table_has_an_incident():
+    assert list(table()) == list(INCIDENTS)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("name", INCIDENTS, ids=lambda name: INCIDENTS[name].__name__)
+def test_incident_has_the_status_alert_and_automatic_failover_of_its_row(shared_kafka, name):
+    status, alerts, reaction = table()[name]
+    with contextlib.ExitStack() as stack:
+        incident = INCIDENTS[name](shared_kafka, stack)
+        manual, automatic = incident.manual, incident.automatic
+        stack.callback(automatic.run, "status")
+        incident.cause()
+        verdict = status.split(",")[0]
+        manual.status(verdict, *incident.phrases)
+        assert_alerts(manual.cluster, *re.findall(r"Mirror\w+", alerts), among=MAIN_ALERTS)
+        assert manual.run("failover", "--yes").returncode == incident.exit_code
+        writable = [manual] if incident.exit_code == 0 else []
+        if reaction == "Fails over":
+            automatic.reach("failed-over")
+            writable.append(automatic)
+        else:
+            assert reaction == "Does not act"
+            time.sleep(2 * incident.failover_after_seconds)
+            automatic.status(verdict)
+        for standby in writable:
+            standby.producer.flush()
+            assert_stored_once_in_order(standby.cluster, standby.topic, [standby.producer])
