@@ -98,6 +98,11 @@ impl PartitionReader {
         PartitionReader { slot: slot.clone(), ..self }
     }
 
+    /// Its part of a number of bytes that all readers with a slot share.
+    pub fn share_of(&self, bytes: i32) -> i32 {
+        self.slot.share_of(bytes)
+    }
+
     /// The topic that it reads.
     pub fn topic(&self) -> &Topic {
         &self.topic

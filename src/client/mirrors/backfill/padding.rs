@@ -125,6 +125,7 @@ impl PaddingWriter<'_> {
             self.partition.topic.source.refresh().await;
         }
         self.partition.checkpoint.finish_padding();
+        self.partition.totals.padding = 0;
         self.store.save_one(self.partition).await
     }
 
@@ -154,10 +155,10 @@ impl PaddingWriter<'_> {
 
     /// Applications may have deleted records here since the plan was made.
     fn update_target(&mut self, log_start: i64, source_end: i64) -> i64 {
-        let Partition { checkpoint, mirrored_end, .. } = &mut *self.partition;
+        let checkpoint = &mut self.partition.checkpoint;
         let keeps_offsets = checkpoint.pending_padding == checkpoint.restored_from;
         let target = if keeps_offsets { log_start.max(source_end) } else { source_end };
-        checkpoint.restore_from(log_start, *mirrored_end);
+        checkpoint.restore_from(log_start);
         checkpoint.pending_padding = Some(target);
         target
     }

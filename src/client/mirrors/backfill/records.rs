@@ -28,6 +28,8 @@ use crate::topic::{Isolation, LogMark, PartitionReader, ReadSlot, Topic};
 /// Limits of a chunk: its uncompressed bytes, and the gaps that its checkpoint has to list.
 const CHUNK_BYTES: usize = 4 << 20;
 const CHUNK_GAPS: usize = 128;
+/// The limit for the chunks of all partitions together.
+const ALL_CHUNKS_BYTES: i32 = 36 << 20;
 /// Upper limits for the lengths and deltas of an encoded record, and of one of its headers.
 const RECORD_OVERHEAD: usize = 36;
 const HEADER_OVERHEAD: usize = 10;
@@ -152,7 +154,8 @@ impl Chunks {
         let mut chunk: Vec<LocalRecord> = Vec::new();
         let mut bytes = 0;
         let mut gaps = 0;
-        while bytes < CHUNK_BYTES
+        let bytes_max = CHUNK_BYTES.min(self.reader.share_of(ALL_CHUNKS_BYTES).try_into()?);
+        while bytes < bytes_max
             && gaps < CHUNK_GAPS
             && let Some(record) = self.next_record().await?
         {

@@ -63,7 +63,7 @@ impl Report {
         self.partitions.iter().any(|partition| partition.totals.is_estimate)
     }
 
-    /// The number of empty records in front of the restored logs.
+    /// The number of empty records that have yet to be written in front of the restored logs.
     pub fn padding(&self) -> i64 {
         self.partitions.iter().map(|partition| partition.totals.padding).sum()
     }
@@ -205,8 +205,10 @@ pub struct PartitionReport {
 impl PartitionReport {
     pub(crate) fn new(partition: &Partition) -> PartitionReport {
         let checkpoint = &partition.checkpoint;
-        let (mapping, has_equal_offsets) = if partition.has_newer_records_at_source() {
-            (mapping::ranges_before_newer_records(checkpoint), checkpoint.next <= checkpoint.start)
+        let (mapping, has_equal_offsets) = if let Some(first) = partition.newer_records_start() {
+            let ranges = mapping::ranges_before_newer_records(checkpoint, first);
+            let are_equal = ranges.is_empty();
+            (ranges, are_equal)
         } else {
             (mapping::ranges(checkpoint), checkpoint.has_equal_offsets())
         };

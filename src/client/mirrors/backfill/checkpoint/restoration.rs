@@ -3,11 +3,16 @@
 //! Such logs diverge at offset 0. Once the padding is deleted, the source looks like one that has
 //! written and deleted records of its own, so all other rules apply unchanged.
 
+use std::collections::BTreeMap;
+
 use protocol::ids::TopicId;
 use serde::{Deserialize, Serialize};
 
 use super::Checkpoint;
 use super::rewind::Fingerprint;
+
+/// New values for a topic, by key. `None` stands for the brokers' default.
+pub type SettingChanges = BTreeMap<String, Option<String>>;
 
 /// Tells a topic of the source from an earlier or later one with the same name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,13 +30,11 @@ impl SourceIdentity {
 }
 
 impl Checkpoint {
-    /// Begins with the record at `log_start`. Older ones count as expired only if they were
-    /// written here, at or above `mirrored_end`, so that the source never had them.
-    pub fn restore_from(&mut self, log_start: i64, mirrored_end: i64) {
+    /// Begins with the record at `log_start`.
+    pub fn restore_from(&mut self, log_start: i64) {
         debug_assert!(self.start == 0 && self.records == 0, "nothing was backfilled");
         self.restored_from = Some(log_start);
         self.next = log_start;
-        self.expired = (log_start - mirrored_end).max(0);
     }
 
     /// Whether it restores a whole log, and nothing but padding can have been sent so far.
@@ -63,7 +66,7 @@ mod tests {
     fn with_two_records() -> Checkpoint {
         let mut checkpoint =
             Checkpoint { pending_padding: Some(BILLION), ..Checkpoint::new(0, 0) };
-        checkpoint.restore_from(BILLION, BILLION + 2);
+        checkpoint.restore_from(BILLION);
         checkpoint.finish_padding();
         assert!(checkpoint.has_sent_only_padding() && checkpoint.has_equal_offsets());
         checkpoint.plan([BILLION, BILLION + 1]);

@@ -9,21 +9,8 @@ use crate::mirrors::backfill::checkpoint::{Fillers, Shift};
 use crate::mirrors::backfill::error::Result;
 use crate::mirrors::backfill::padding::{self, Content};
 use crate::mirrors::backfill::records::steps;
-use crate::mirrors::backfill::topics::partition::Partition;
+use crate::mirrors::backfill::topics::partition::{Partition, RestorationObstacle};
 use crate::mirrors::backfill::{Blocker, Permission};
-
-/// Why lost records cannot be restored.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum RestorationObstacle {
-    /// Somebody else has written to the partition that was to get the whole log.
-    OtherRecords,
-    /// The lost end of the log would follow newer records.
-    NewerRecords,
-    /// The same in a compacted topic, where old values would replace newer ones.
-    NewerValues,
-    /// The login at the source could not delete the padding.
-    DeletionDenied,
-}
 
 /// Whether the padding must be planned again: it is unfinished, or the log here now begins later.
 pub async fn must_begin_again(partition: &Partition, source_end: i64) -> Result<bool> {
@@ -56,7 +43,10 @@ pub async fn begin(partition: &mut Partition, seen: Fingerprint) -> Result<bool>
     }
     let checkpoint = &mut partition.checkpoint;
     checkpoint.restart(0, seen);
-    checkpoint.restore_from(log_start, partition.mirrored_end);
+    checkpoint.restore_from(log_start);
+    if !topic.is_lost {
+        checkpoint.expired = (log_start - partition.mirrored_end).max(0);
+    }
     if has_records {
         partition.obstacle = Some(RestorationObstacle::OtherRecords);
         return Ok(true);

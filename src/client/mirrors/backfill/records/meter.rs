@@ -39,6 +39,8 @@ impl<'a> Meter<'a> {
         if offsets > 0 {
             let mut progress = self.progress.get();
             progress.offsets_done += offsets;
+            // The padding grows if applications delete records meanwhile.
+            progress.offsets_total = progress.offsets_total.max(progress.offsets_done);
             progress.bytes += bytes;
             self.progress.set(progress);
             self.events.send(Event::Progress(progress));

@@ -14,7 +14,6 @@ use crate::mirrors::backfill::checkpoint::{Checkpoint, Fillers, ProducerIds};
 use crate::mirrors::backfill::error::{Error, Result};
 use crate::mirrors::backfill::groups::translate::Lookups;
 use crate::mirrors::backfill::plan::outcomes::Disagreement;
-use crate::mirrors::backfill::plan::restoration::RestorationObstacle;
 use crate::mirrors::backfill::plan::retried::RetrySearch;
 use crate::mirrors::backfill::plan::stranded::SpanningTransactions;
 use crate::mirrors::backfill::records::meter::Meter;
@@ -28,7 +27,7 @@ pub struct Totals {
     /// The size of the records' keys, values and headers.
     pub bytes: usize,
     pub fillers: i64,
-    /// The empty records that are written and deleted in front of a restored log.
+    /// The empty records that have yet to be written and deleted in front of a restored log.
     pub padding: i64,
     /// Whether a dry run has read only the first records, and has extrapolated from them.
     pub is_estimate: bool,
@@ -43,6 +42,19 @@ pub struct Totals {
     pub stranded: usize,
     /// Backfilled records that the source has lost.
     pub lost_at_source: i64,
+}
+
+/// Why lost records cannot be restored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum RestorationObstacle {
+    /// Somebody else has written to the partition that was to get the whole log.
+    OtherRecords,
+    /// The lost end of the log would follow newer records.
+    NewerRecords,
+    /// The same in a compacted topic, where old values would replace newer ones.
+    NewerValues,
+    /// The login at the source could not delete the padding.
+    DeletionDenied,
 }
 
 /// A stopped or frozen partition on both clusters.
@@ -136,10 +148,13 @@ impl Partition {
         self.checkpoint.start < self.mirrored_end
     }
 
-    /// Whether groups have to read the records that only the source has. Without a failover, those
-    /// are ordinary records that were not copied yet.
-    pub fn has_newer_records_at_source(&self) -> bool {
-        self.is_frozen && self.checkpoint.exported_end > 0
+    /// Where the records that only the source has may begin, if groups have to read them. Without
+    /// a failover, those are ordinary records that were not copied yet.
+    pub fn newer_records_start(&self) -> Option<i64> {
+        let Checkpoint { start, after_last, exported_end, .. } = self.checkpoint;
+        // A lost topic is refused unless they follow all restored records.
+        let first = if self.topic.is_lost { after_last } else { start };
+        (self.is_frozen && exported_end > 0).then_some(first)
     }
 
     pub fn records_to_export(&self) -> u64 {
