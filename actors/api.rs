@@ -431,6 +431,12 @@ apis! {
         AttachMirrorTopics, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
         also_needs(mirror_permissions::attach):
             mirrors::backfill::attach(&context, request).await;
+        BindMirrorSource, MirrorAdmins, Mirror(Alter),
+        also_needs(mirror_permissions::bind):
+            Box::pin(mirrors::binding::bind(&context, request)).await;
+        FreezeMirrorTopics, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
+        also_needs(mirror_permissions::nothing):
+            mirrors::backfill::freeze(&context, request).await;
         UpdateBackfill, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
         also_needs(mirror_permissions::nothing), audit_if(mirrors::backfill::changes_phase):
             mirrors::backfill::update(&context, request).await;
@@ -628,7 +634,7 @@ mod tests {
     async fn mirrors_are_administered_only_where_the_settings_say() {
         let nodes = TestNodes::start(1, "mirror.admin.listeners=CONTROLLER").await;
         let reads = [ApiKey::ListMirrors, ApiKey::DescribeMirrors, ApiKey::DescribeMirrorDetails];
-        let changes: [Request; 16] = [
+        let changes: [Request; 18] = [
             CreateMirrorRequest::default().into(),
             DeleteMirrorRequest::default().into(),
             StartMirrorTopicsRequest::default().into(),
@@ -641,6 +647,8 @@ mod tests {
             messages::PreviewMirrorStopRequest::default().into(),
             messages::LeaseMirrorDrainRequest::default().into(),
             messages::AttachMirrorTopicsRequest::default().into(),
+            messages::BindMirrorSourceRequest::default().into(),
+            messages::FreezeMirrorTopicsRequest::default().into(),
             messages::UpdateBackfillRequest::default().into(),
             messages::StageMirrorTopicsRequest::default().into(),
             messages::DescribeStagedTopicsRequest::default().into(),

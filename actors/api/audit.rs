@@ -24,7 +24,8 @@ const LIST_BYTES_MAX: usize = 16 << 10;
 const TEXT_CHARS_MAX: usize = 255;
 
 /// The text of a field is shown if its name ends with one of these words.
-const NAME_WORDS: [&str; 14] = [
+const NAME_WORDS: [&str; 15] = [
+    "address",
     "feature",
     "filter",
     "host",

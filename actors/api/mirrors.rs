@@ -7,7 +7,9 @@
 pub(crate) mod admin_listener;
 pub(crate) mod automatic_failover;
 pub(crate) mod backfill;
+pub(crate) mod binding;
 pub(crate) mod bootstrap_ports;
+mod certificates;
 pub(crate) mod copies;
 pub(crate) mod describe;
 pub(crate) mod descriptions;

@@ -253,6 +253,12 @@ fn decide_request(
         Decidable::AttachMirrorTopics(request) => {
             to_response(whole, image.decide_attach_mirror_topics(request))
         }
+        Decidable::BindMirrorSource(request) => {
+            to_response(whole, image.decide_bind_mirror_source(request))
+        }
+        Decidable::FreezeMirrorTopics(request) => {
+            to_response(whole, image.decide_freeze_mirror_topics(request))
+        }
         Decidable::UpdateBackfill(request) => {
             to_response(whole, image.decide_update_backfill(request))
         }

@@ -70,4 +70,6 @@ decidable! {
     UpdateBackfill(UpdateBackfillRequest),
     StageMirrorTopics(StageMirrorTopicsRequest),
     SwapMirrorTopics(SwapMirrorTopicsRequest),
+    BindMirrorSource(BindMirrorSourceRequest),
+    FreezeMirrorTopics(FreezeMirrorTopicsRequest),
 }

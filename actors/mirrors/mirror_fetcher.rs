@@ -391,7 +391,7 @@ impl MirrorFetcherState {
 
     fn on_release(&mut self, id: TopicIdPartition, reply: RpcReplyPort<()>) {
         if let Some(assigned) = self.partitions.remove(&id) {
-            self.release_if_staging(&assigned);
+            self.prepare_for_successor(&assigned);
             self.unchecked.remove(&id);
             self.sizing.set_behind(id, false);
             self.session.remove(id);

@@ -228,7 +228,7 @@ impl MirrorRunner {
             Demands::of(&partition.host, role, &partition.lease.view)?;
         let (image, id) = (partition.host.image(), partition.shared.id());
         Some(Box::new(MirrorRunner {
-            source: SourcePartition::of(image.topics.by_id(id.topic_id)?, id.partition),
+            source: SourcePartition::of(&image, image.topics.by_id(id.topic_id)?, id.partition),
             host: Arc::clone(&partition.host),
             services: Arc::clone(&partition.mirror_services),
             shared: Arc::clone(&partition.shared),

@@ -100,6 +100,7 @@ impl MetadataDelta {
             | MetadataRecord::ClientQuota(_)
             | MetadataRecord::MirrorQuota(_)
             | MetadataRecord::MirrorStatus(_)
+            | MetadataRecord::MirrorTopicLoss(_)
             | MetadataRecord::MirrorSourceTopicId(_)
             | MetadataRecord::Scram(_)
             | MetadataRecord::RequestCompleted(_)
@@ -130,6 +131,9 @@ impl MetadataDelta {
                 self.note_partition(r.topic_id, r.partition);
             }
             MetadataRecord::MirrorPartitionStarted(r) => {
+                self.note_partition(r.topic_id, r.partition);
+            }
+            MetadataRecord::MirrorPartitionRestore(r) => {
                 self.note_partition(r.topic_id, r.partition);
             }
             MetadataRecord::MirrorPartitionHistory(r) => {

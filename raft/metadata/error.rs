@@ -53,7 +53,7 @@ pub enum Error {
     #[error(
         "Topic '{topic}' exists on this cluster with id {destination_id}, but the source's has id \
          {source_id}. This cluster may have the only copy of its records, so keep the topic. \
-         It cannot be failed back to the source's topic, or mirror that topic."
+         It cannot mirror the source's topic."
     )]
     InconsistentTopicId { topic: String, destination_id: TopicId, source_id: TopicId },
     /// A name that no topic can have.
@@ -169,6 +169,12 @@ pub enum Error {
     /// Only a paused topic can be resumed.
     #[error("Topic '{topic}' is stopped, not paused: start it to mirror it again.")]
     MirrorTopicNotPaused { topic: TopicName },
+    /// A resume or a start names a frozen topic.
+    #[error(
+        "Topic '{topic}' is being restored to its source. Finish that with `heliograph standby \
+         restore`, or give it up with `heliograph standby drop`."
+    )]
+    MirrorTopicFrozen { topic: TopicName },
     /// A partition is in a state that does not allow the command.
     #[error("Partition {partition} of topic '{topic}' is {state}: {remedy}.")]
     InvalidMirrorStates {
@@ -255,7 +261,9 @@ impl Error {
             Self::MirrorNotEmpty { .. } => MirrorErrorCode::MirrorNotEmpty.code(),
             Self::TopicAlreadyInMirror { .. } => MirrorErrorCode::TopicAlreadyInMirror.code(),
             Self::TopicNotInMirror { .. } => MirrorErrorCode::TopicNotInMirror.code(),
-            Self::InvalidMirrorStates { .. } => MirrorErrorCode::InvalidMirrorStates.code(),
+            Self::InvalidMirrorStates { .. } | Self::MirrorTopicFrozen { .. } => {
+                MirrorErrorCode::InvalidMirrorStates.code()
+            }
             Self::ProducerIdsExhausted { .. } => ErrorCode::UnknownServerError.code(),
         }
     }

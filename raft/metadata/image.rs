@@ -93,6 +93,7 @@ impl MetadataImage {
             MetadataRecord::RemoveTopic(r) => {
                 self.replay_remove_topic(r)?;
                 self.mirrors.forget_source_topic_id(r.topic_id);
+                self.mirrors.forget_loss(r.topic_id);
             }
             MetadataRecord::Partition(r) => self.replay_partition(r)?,
             MetadataRecord::PartitionChange(r) => self.replay_partition_change(r)?,
@@ -106,6 +107,7 @@ impl MetadataImage {
             }
             MetadataRecord::ClientQuota(r) => self.quotas.replay(r),
             MetadataRecord::MirrorQuota(r) => self.quotas.replay_copy(r),
+            MetadataRecord::MirrorTopicLoss(r) => self.mirrors.replay_loss(r),
             MetadataRecord::MirrorHold(r) => self.replay_mirror_hold(r),
             MetadataRecord::MirrorStoppedPatterns(r) => self.replay_stopped_patterns(r),
             MetadataRecord::MirrorStatus(r) => self.replay_mirror_status(r),
@@ -115,15 +117,22 @@ impl MetadataImage {
             MetadataRecord::MirrorSourceClusterId(r) => self.replay_source_cluster_id(r),
             MetadataRecord::MirrorSourceTopicId(r) => self.mirrors.replay_source_topic_id(r),
             MetadataRecord::MirrorTopicState(r) => self.replay_mirror_topic_state(r)?,
-            MetadataRecord::MirrorTopicRemoved(r) => self.replay_mirror_topic_removed(r)?,
+            MetadataRecord::MirrorTopicRemoved(r) => {
+                self.replay_mirror_topic_removed(r)?;
+                self.mirrors.forget_loss(r.topic_id);
+            }
             MetadataRecord::MirrorPartitionStopped(r) => self.replay_partition_stopped(r)?,
             MetadataRecord::MirrorPartitionStarted(r) => self.replay_partition_started(r)?,
+            MetadataRecord::MirrorPartitionRestore(r) => self.replay_partition_restore(r)?,
             MetadataRecord::MirrorPartitionHistory(r) => self.replay_partition_history(r)?,
             MetadataRecord::MirrorTopicListing(r) => self.replay_topic_listing(r),
             MetadataRecord::RequestCompleted(r) => self.replay_request_completed(r),
             MetadataRecord::DeletedMirrorTopics(r) => self.mirrors.note_deleted(*r),
             MetadataRecord::Staging(r) => self.replay_staging(r)?,
-            MetadataRecord::Swap(r) => self.replay_swap(r)?,
+            MetadataRecord::Swap(r) => {
+                self.replay_swap(r)?;
+                self.mirrors.forget_loss(r.topic_id);
+            }
         }
         Ok(())
     }

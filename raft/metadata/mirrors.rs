@@ -5,9 +5,12 @@
 mod attach;
 mod automatic_failover;
 mod backfill;
+mod binding;
 mod bootstrap;
+mod freeze;
 mod history;
 mod hold;
+mod loss;
 pub(crate) mod patterns;
 mod source_ids;
 mod staging;

@@ -17,8 +17,10 @@ pub use eligibility::{
     Eligibility, LastKnownReplica, LogEnd, ReplicaFault, SurvivorElection, TruncationCause,
 };
 pub use mirror_history::{LogSwap, MirrorHistory, MirrorPartitionHistory, Truncation};
-pub use mirror_status::{MirrorHold, MirrorSourceTopicId, MirrorStatus, MirrorStoppedPatterns};
-pub use mirror_stop::{Backfill, Failover, MirrorStop};
+pub use mirror_status::{
+    MirrorHold, MirrorSourceTopicId, MirrorStatus, MirrorStoppedPatterns, MirrorTopicLoss,
+};
+pub use mirror_stop::{Backfill, Failover, MirrorPartitionRestore, MirrorStop};
 pub use staging::{Staging, StagingRecord, StagingStart, Swap, SwapRecord};
 
 #[cfg(test)]
@@ -87,6 +89,8 @@ pub enum MetadataRecord {
     MirrorStatus(MirrorStatus),
     /// A rebuild of the quorum holds a mirror, or an operator has released it.
     MirrorHold(MirrorHold),
+    /// What the source has lost of a topic.
+    MirrorTopicLoss(MirrorTopicLoss),
     /// The patterns that stops have removed from a mirror.
     MirrorStoppedPatterns(MirrorStoppedPatterns),
     /// A quota that a mirror has copied.
@@ -112,6 +116,8 @@ pub enum MetadataRecord {
     Staging(StagingRecord),
     /// A topic has taken over the logs of its staging topic.
     Swap(SwapRecord),
+    /// How far a frozen partition has been restored to its source.
+    MirrorPartitionRestore(MirrorPartitionRestore),
 }
 
 /// The identity of the cluster.

@@ -3,6 +3,7 @@
 
 pub mod admin;
 pub mod backfill;
+pub mod binding;
 pub mod bootstrap;
 pub mod catch_up;
 pub mod check;

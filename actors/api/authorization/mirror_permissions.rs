@@ -15,7 +15,7 @@ use protocol::messages::incremental_alter_configs_request::{
 };
 use protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use protocol::messages::{
-    AttachMirrorTopicsRequest, CreateMirrorRequest, DeleteMirrorRequest,
+    AttachMirrorTopicsRequest, BindMirrorSourceRequest, CreateMirrorRequest, DeleteMirrorRequest,
     DescribeStagedTopicsRequest, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
     LeaseMirrorDrainRequest, PreviewMirrorStartRequest, PreviewMirrorStopRequest,
     StageMirrorTopicsRequest, StartMirrorTopicsRequest, StartMirroringRequest,
@@ -124,6 +124,12 @@ pub(crate) fn preview_start(access: &Access<'_>, request: PreviewMirrorStartRequ
 /// The records of an attached topic can be replaced with those of any topic of the source.
 pub(crate) fn attach(access: &Access<'_>, request: AttachMirrorTopicsRequest) -> Divided {
     let checked = check_admin(access, "The mirror would take over topics of this cluster.");
+    all_or_nothing(request.into(), checked)
+}
+
+/// Even a check sends the mirror's password to an address of the caller's choice.
+pub(crate) fn bind(access: &Access<'_>, request: BindMirrorSourceRequest) -> Divided {
+    let checked = check_admin(access, "Another cluster would become the mirror's source.");
     all_or_nothing(request.into(), checked)
 }
 

@@ -1,13 +1,13 @@
-//! AttachMirrorTopics and UpdateBackfill: the controller stores the new topics and the checkpoints
-//! of a backfill.
+//! AttachMirrorTopics, FreezeMirrorTopics and UpdateBackfill: the controller stores the topics and
+//! the checkpoints of a backfill.
 
 use protocol::ids::PartitionIndex;
 use protocol::messages::update_backfill_request::BackfillUpdate;
 use protocol::messages::{
-    AttachMirrorTopicsRequest, AttachMirrorTopicsResponse, UpdateBackfillRequest,
-    UpdateBackfillResponse,
+    AttachMirrorTopicsRequest, AttachMirrorTopicsResponse, FreezeMirrorTopicsRequest,
+    FreezeMirrorTopicsResponse, UpdateBackfillRequest, UpdateBackfillResponse,
 };
-use raft::{MetadataImage, StopState};
+use raft::MetadataImage;
 
 use crate::api::admin;
 use crate::request::context::RequestContext;
@@ -17,6 +17,14 @@ pub async fn attach(
     context: &RequestContext,
     request: AttachMirrorTopicsRequest,
 ) -> AttachMirrorTopicsResponse {
+    admin::forward(context, request).await
+}
+
+/// Handles a FreezeMirrorTopics request.
+pub async fn freeze(
+    context: &RequestContext,
+    request: FreezeMirrorTopicsRequest,
+) -> FreezeMirrorTopicsResponse {
     admin::forward(context, request).await
 }
 
@@ -40,10 +48,7 @@ pub fn changes_phase(context: &RequestContext, request: &UpdateBackfillRequest) 
 fn is_new_phase(image: &MetadataImage, topic: &str, update: &BackfillUpdate) -> bool {
     let index = PartitionIndex(update.partition_index);
     let partition = image.topics.by_name(topic).and_then(|topic| topic.partitions.get(&index));
-    let stored = partition.and_then(|partition| {
-        let StopState::Stopped(stop) = &partition.stop else { return None };
-        stop.backfill.as_ref()
-    });
+    let stored = partition.and_then(|partition| partition.backfill());
     // An update with an old version only reads.
     match stored {
         Some(stored) => update.version > stored.version && update.phase != stored.phase.code(),

@@ -71,11 +71,19 @@ pub async fn run(context: &SyncContext, until: Instant) -> Result<Comparison, Er
     context.client.refresh(time_left()).await?;
     let listing = timeout_at(until, list_source(context));
     let (config, scan) = listing.await.map_err(|_| Problem::SourceTimedOut)??;
-    let dialect = context.client.dialect(time_left()).await?;
+    let versions = context.client.versions(time_left()).await?;
+    let dialect = versions.dialect();
     let source_can_mirror = [Dialect::Heliograph, Dialect::Kip1279].contains(&dialect);
     let image = &context.host.image();
     let ignored = patterns(image, context.mirror(), CHECK_EXCLUDE);
     let comparer = Comparer { context, image, config, ignored };
+    if image.has_lost_data(context.mirror())
+        && let Some(earlier) = stored(image, context.mirror())
+    {
+        let revocations = timeout_at(until, Box::pin(comparer.revocations())).await;
+        let findings = earlier.after_loss(revocations.ok().and_then(Result::ok));
+        return Ok(Comparison { time_ms, source_can_mirror, findings });
+    }
     let listing = scan.listing();
     let parts: [Vec<Finding>; 8] = tokio::join!(
         comparer.part(Subject::Topics, until, Box::pin(comparer.topics(&listing))),
@@ -88,7 +96,9 @@ pub async fn run(context: &SyncContext, until: Instant) -> Result<Comparison, Er
         comparer.part(Subject::Transactions, until, Box::pin(comparer.transactions())),
     )
     .into();
-    Ok(Comparison { time_ms, source_can_mirror, findings: parts.concat() })
+    let mut findings = parts.concat();
+    findings.extend(versions.accepts_older_clients().then(|| Problem::OlderClientsRefused.into()));
+    Ok(Comparison { time_ms, source_can_mirror, findings })
 }
 
 impl Comparer<'_> {
@@ -172,14 +182,15 @@ impl Comparer<'_> {
             groups_exclude: Vec::new(),
             ..config.clone()
         };
-        let topics = self.image.mirror_topics(self.context.mirror());
+        let topics = self.image.protected_topics(self.context.mirror());
         let topics: BTreeMap<_, _> = topics.map(|topic| (topic.name.as_str(), topic.id)).collect();
-        let at_source = match groups::read(&self.context.client, &all, &topics, None).await {
-            Err(Error::Problem(Problem::GroupsHidden)) if !copied.include.is_empty() => {
-                return Ok(Differences::Groups(None));
-            }
-            result => result?,
-        };
+        let at_source =
+            match groups::read(&self.context.client, self.image, &all, &topics, None).await {
+                Err(Error::Problem(Problem::GroupsHidden)) if !copied.include.is_empty() => {
+                    return Ok(Differences::Groups(None));
+                }
+                result => result?,
+            };
         // The errors may name groups, which not every caller may see.
         if at_source.errors.len() > at_source.denied.len() {
             return Err(Problem::SourceOffsetsIncomplete.into());
@@ -216,7 +227,7 @@ impl Comparer<'_> {
     async fn settings(&self) -> Compared {
         let SyncContext { host, client, .. } = self.context;
         let names =
-            self.image.mirror_topics(self.context.mirror()).map(|topic| topic.name.clone());
+            self.image.protected_topics(self.context.mirror()).map(|topic| topic.name.clone());
         let names = names.filter(|name| !self.ignored.matches(name)).collect();
         let found = source::topic_configs(client.clone(), names, SOURCE_TIMEOUT).await?;
         let mut topics = Vec::new();
@@ -249,7 +260,9 @@ impl Comparer<'_> {
         at_source: &SourceSettings,
     ) -> TopicSettings {
         let is_checked = |key: &str| {
-            key != DELETE_DELAY && !config::is_never_mirrored(key) && !self.ignored.matches(key)
+            ![DELETE_DELAY, settings::MIN_ISR].contains(&key)
+                && !config::is_never_mirrored(key)
+                && !self.ignored.matches(key)
         };
         let is_read_only =
             self.image.topics.by_name(name).is_some_and(|topic| topic.is_read_only());
@@ -262,7 +275,9 @@ impl Comparer<'_> {
                 others.push(Item::UnsupportedSetting { key: key.clone(), value: value.clone() });
             }
         }
+        let min_isr = |all: &ExplicitSettings| all.get(settings::MIN_ISR)?.parse::<i32>().ok();
         TopicSettings {
+            has_lower_min_isr: min_isr(local) < min_isr(&at_source.effective),
             topic: name.to_owned(),
             is_read_only,
             stricter: settings::differences(local, &stricter, false),

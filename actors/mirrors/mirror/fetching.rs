@@ -82,6 +82,11 @@ impl Fetching {
         }
     }
 
+    /// The source's broker from which a partition is fetched, and its topic's id there.
+    pub(super) fn origin_of(&self, id: TopicIdPartition) -> Option<(i32, TopicId)> {
+        Some((self.fetcher_of(id)?.broker, self.partitions.get(&id)?.partition.source_id))
+    }
+
     /// A fetcher without partitions sends nothing, so it never reports that its broker responds
     /// again.
     fn forget_unused_brokers(&mut self) {
@@ -224,7 +229,8 @@ impl MirrorState {
     /// Assigns a partition to the fetcher of its leader. `restart` starts over at the log end even
     /// if nothing changed.
     fn reassign(&mut self, id: TopicIdPartition, restart: bool) {
-        let (Some(fetched), Some(scan)) = (self.fetching.partitions.get(&id), &self.scans.latest)
+        let (Some(fetched), Some(scan)) =
+            (self.fetching.partitions.get_mut(&id), &self.scans.latest)
         else {
             return;
         };
@@ -236,6 +242,7 @@ impl MirrorState {
             }
             Err(TopicFault::Missing) => return self.recheck_missing_topics(),
         };
+        fetched.partition.source_id = scan.source_id(&fetched.partition);
         match fetched.placement {
             // A fetcher has seen a newer leader than this scan.
             Placement::At(at, epoch) if leader.epoch < epoch => {

@@ -341,9 +341,12 @@ impl MirrorState {
                 Ok(facts) => respond(reply, Ok(facts)),
                 Err(fault) => self.respond_with_fault(fault, Query::Facts { partition, reply }),
             },
-            Query::EpochEnd(query) => match scan.leader(&query.partition) {
+            Query::EpochEnd(mut query) => match scan.leader(&query.partition) {
                 Ok(leader) => match leader.broker {
-                    Some(broker) => self.query_epoch_end(broker, query),
+                    Some(broker) => {
+                        query.partition.source_id = scan.source_id(&query.partition);
+                        self.query_epoch_end(broker, query);
+                    }
                     None => respond(query.reply, Err(SourceError::NotLeader)),
                 },
                 Err(fault) => self.respond_with_fault(fault, Query::EpochEnd(query)),

@@ -115,7 +115,7 @@ impl MirrorFetcherState {
             BTreeMap::new()
         } else {
             let named = self.partitions.values().map(|assigned| &assigned.partition);
-            named.map(|partition| (partition.topic.to_string(), partition.topic_id)).collect()
+            named.map(|partition| (partition.topic.to_string(), partition.source_id)).collect()
         };
         for topic in response.body.responses {
             let topic_id = if response.by_id {

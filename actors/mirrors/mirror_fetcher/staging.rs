@@ -1,5 +1,5 @@
-//! Fetches for staging topics, which go by the ids of their live topics at the source. The mirror
-//! never assigns a live topic and its staging topic at the same time.
+//! Fetches for topics that have another id at the source: staging topics, and restored ones. The
+//! mirror never assigns a live topic and its staging topic at the same time.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use crate::replicas::fetch_session::FetchLimits;
 /// What a fetcher remembers about staging topics.
 #[derive(Debug, Default)]
 pub(super) struct StagingTopics {
-    /// The ids of staging topics, by those of their live topics.
+    /// The ids of the topics that receive records, by the source's ids, where the two differ.
     ids: BTreeMap<TopicId, TopicId>,
     /// The staging logs that were following the source when they were released, by live partition.
     checked: BTreeMap<(TopicId, PartitionIndex), CheckedLog>,
@@ -48,11 +48,15 @@ impl StagingTopics {
     ) -> HistoryCheck {
         let live_id = partition.topic_id;
         let checked = self.checked.remove(&(live_id, partition.partition));
-        if let Some(staging_id) = partition.staging_id {
-            self.ids.insert(live_id, staging_id);
+        let receiver = partition.id().topic_id;
+        if receiver == partition.source_id {
+            self.ids.remove(&partition.source_id);
+        } else {
+            self.ids.insert(partition.source_id, receiver);
+        }
+        if partition.staging_id.is_some() {
             return HistoryCheck::Due;
         }
-        self.ids.remove(&live_id);
         let swap = image.topics.by_id(live_id).and_then(|topic| topic.swap.as_ref());
         let is_checked = checked.zip(swap).is_some_and(|(checked, swap)| {
             checked.staging_id == swap.staging_id
@@ -69,11 +73,12 @@ impl MirrorFetcherState {
     }
 
     /// Prepares for the successor of a partition that has just been released.
-    pub(super) fn release_if_staging(&mut self, assigned: &AssignedPartition) {
+    pub(super) fn prepare_for_successor(&mut self, assigned: &AssignedPartition) {
         let AssignedPartition { partition, source_epoch, history, parked, .. } = assigned;
+        // The session would ask the source to forget an id that it does not know, or one that the
+        // successor uses too.
+        self.renew |= partition.id().topic_id != partition.source_id;
         let Some(staging_id) = partition.staging_id else { return };
-        // Within a session, the source would forget the successor together with this partition.
-        self.renew = true;
         let link = self.client.reconnecting(self.id.broker, self.lane());
         if *history == HistoryCheck::Done
             && !parked
@@ -94,7 +99,7 @@ impl MirrorFetcherState {
             let topic_id = TopicId(*id);
             let at = |index| TopicIdPartition { topic_id, partition: PartitionIndex(index) };
             if let Some((_, assigned)) = self.partitions.range(at(0)..=at(i32::MAX)).next() {
-                *id = assigned.partition.topic_id.0;
+                *id = assigned.partition.source_id.0;
             }
         }
         request

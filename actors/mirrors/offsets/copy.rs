@@ -47,14 +47,14 @@ pub async fn copy_offsets(
     let _permit = context.shared.offset_copies.acquire().await;
     let image = context.host.image();
     let syncs = &context.shared.syncs;
-    if image.active_topics(context.mirror()).next().is_none() {
+    if image.followed_topics(context.mirror()).next().is_none() {
         // A success would be reported as the age of offsets that were never copied.
         syncs.skip(SyncStep::Groups);
         return Ok(UncopiedOffsets::default());
     }
     let began_at = context.host.clock.wall_time();
     let copied = Box::pin(copy(context, &image, began_at, purpose)).await;
-    let covers_all = image.active_topics(context.mirror()).all(|one| purpose.covers(&one.name));
+    let covers_all = image.followed_topics(context.mirror()).all(|one| purpose.covers(&one.name));
     match &copied {
         // A drain of some topics says nothing about the age of the offsets in the others.
         Ok(_) if !covers_all => {}
@@ -130,7 +130,7 @@ fn begin(
     let mut partitions = BTreeSet::new();
     let mut first_copies = FirstCopies::new();
     let syncs = &context.shared.syncs;
-    for topic in image.active_topics(context.mirror()) {
+    for topic in image.followed_topics(context.mirror()) {
         for (index, partition) in &topic.partitions {
             let id = TopicIdPartition { topic_id: topic.id, partition: *index };
             let was_writable = topic.adopted_after_start() || partition.stop.last().is_some();
@@ -159,9 +159,9 @@ async fn read(
     let cluster = cluster.map_err(CallError::from)?;
     check_cluster(&context.host, context.mirror(), cluster.cluster_id.as_deref())?;
     let topics: BTreeMap<&str, TopicId> =
-        image.active_topics(context.mirror()).map(|topic| (&*topic.name, topic.id)).collect();
+        image.followed_topics(context.mirror()).map(|topic| (&*topic.name, topic.id)).collect();
     let floors = Some(&context.shared.syncs.share_floors);
-    let groups = groups::read(&context.client, config, &topics, floors).await;
+    let groups = groups::read(&context.client, image, config, &topics, floors).await;
     Ok(groups.unwrap_or_else(|error| SourceGroups { errors: vec![error], ..Default::default() }))
 }
 
@@ -172,7 +172,7 @@ fn note_groups_at_log_start(
     committed: &Committed,
     has_all_groups: bool,
 ) {
-    for id in image.active_topics(context.mirror()).map(|topic| topic.id) {
+    for id in image.followed_topics(context.mirror()).map(|topic| topic.id) {
         context.shared.syncs.edit_topic(id, |topic| {
             if has_all_groups && committed.errors.is_empty() {
                 topic.groups_at_log_start.clear();
@@ -232,7 +232,7 @@ fn note_topics(
         committed.incomplete.iter().map(|id| id.topic_id).collect();
     let consumed: BTreeSet<TopicId> =
         source.offsets.values().flatten().map(|(id, _)| id.topic_id).collect();
-    for mirrored in image.active_topics(context.mirror()) {
+    for mirrored in image.followed_topics(context.mirror()) {
         let id = mirrored.id;
         let as_of = as_of.filter(|_| purpose.covers(&mirrored.name));
         let time = if consumed.contains(&id) { as_of } else { Some(NO_GROUPS) };

@@ -28,7 +28,7 @@ use super::{groups, rewinds};
 use crate::mirrors::error::Error;
 use crate::mirrors::source::allowance::Allowance;
 use crate::mirrors::source::scan::MetadataScan;
-use crate::mirrors::sync::{SyncContext, join_errors};
+use crate::mirrors::sync::{SyncContext, join_errors, loss};
 
 /// Each check writes the missing offsets again, so there are at most this many per retention time.
 const CHECKS_PER_RETENTION: u32 = 100;
@@ -113,7 +113,7 @@ async fn check(
     if copies.is_empty() {
         return join_errors(results.errors);
     }
-    let at_source = read_source(&context.client, config, &visible_topics, &copies).await;
+    let at_source = read_source(&context.client, &image, config, &visible_topics, &copies).await;
     let elapsed_ms = i64::try_from(previous.reachable_for.as_millis()).unwrap_or(0);
     let mut missing = MissingOffsets::new();
     let mut commits = Vec::new();
@@ -138,6 +138,9 @@ async fn check(
                 OffsetCommitRequest { group_id, topics, missing_ms, ..Default::default() };
             commits.push((group, request));
         }
+    }
+    if !missing.is_empty() {
+        loss::rule_out(context).await?;
     }
     context.shared.syncs.expiry.lock().missing = missing;
     stored::send_all(context, commits, &BTreeSet::new(), &mut results).await;
@@ -170,11 +173,12 @@ async fn load_copies(
 /// The source's offsets of the groups in `copies`. A group is left out if they are not certain.
 async fn read_source(
     client: &Client,
+    image: &MetadataImage,
     config: &MirrorConfig,
     topics: &BTreeMap<&str, TopicId>,
     copies: &Copies,
 ) -> GroupOffsets {
-    let listed = groups::read(client, config, topics, None).await;
+    let listed = groups::read(client, image, config, topics, None).await;
     let mut found = listed.map(|listed| listed.offsets).unwrap_or_default();
     let mut to_query = Vec::new();
     for (group, origins) in copies {
@@ -186,6 +190,7 @@ async fn read_source(
     }
     // No broker lists a group that is gone, so each is tried until one is the group's coordinator.
     let allowance = Allowance::of(client);
+    let ids = image.by_source_id(topics.values().copied());
     for broker in client.view().brokers.into_keys() {
         let fetched = groups::fetch(client, broker, &to_query, &|_| true, &allowance).await;
         let Ok(fetched) = fetched else { continue };
@@ -195,7 +200,7 @@ async fn read_source(
             if group.error_code == ErrorCode::NotCoordinator.code() {
                 to_query.push(group.group_id);
             } else if group.error_code == 0 && partitions.all(|offset| offset.error_code == 0) {
-                found.insert(group.group_id, groups::mirrored(group.topics, topics));
+                found.insert(group.group_id, groups::mirrored(group.topics, topics, &ids));
             }
         }
     }

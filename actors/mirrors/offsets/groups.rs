@@ -23,6 +23,7 @@ use protocol::messages::offset_fetch_response::{
 use protocol::messages::{
     ListGroupsRequest, ListGroupsResponse, OffsetFetchRequest, OffsetFetchResponse,
 };
+use raft::MetadataImage;
 
 use super::group_parts::{Parts, count_offsets, keep_listed, keep_requested};
 use super::share_groups;
@@ -68,6 +69,7 @@ pub(in crate::mirrors) struct SourceGroups {
 /// Reads what the groups have committed in these topics.
 pub(in crate::mirrors) async fn read(
     client: &Client,
+    image: &MetadataImage,
     config: &MirrorConfig,
     topics: &BTreeMap<&str, TopicId>,
     floors: Option<&share_groups::Floors>,
@@ -82,9 +84,10 @@ pub(in crate::mirrors) async fn read(
     let allowance = &Allowance::of(client);
     let lists = brokers.iter().map(|broker| list(client, *broker, &patterns, allowance));
     let lists = in_turns(lists.collect()).await;
-    let ids: BTreeSet<_> = topics.values().map(|id| id.0).collect();
-    let is_wanted: TopicFilter<'_> =
-        &|topic| topics.contains_key(topic.name.as_str()) || ids.contains(&topic.topic_id);
+    let ids = image.by_source_id(topics.values().copied());
+    let is_wanted: TopicFilter<'_> = &|topic| {
+        topics.contains_key(topic.name.as_str()) || ids.contains_key(&TopicId(topic.topic_id))
+    };
     let mut fetches = Vec::new();
     for (broker, listed) in brokers.into_iter().zip(lists) {
         let listed = groups.or_note(listed);
@@ -120,7 +123,7 @@ pub(in crate::mirrors) async fn read(
                     if groups.shares.contains(&group.group_id) && !group.topics.is_empty() {
                         groups.share_readers.insert(group.group_id.clone());
                     }
-                    groups.offsets.insert(group.group_id, mirrored(group.topics, topics));
+                    groups.offsets.insert(group.group_id, mirrored(group.topics, topics, &ids));
                 }
                 code => {
                     groups.errors.push(group_error(group.group_id.clone(), code));
@@ -255,11 +258,12 @@ async fn fetch_part(
 pub(super) fn mirrored(
     found: Vec<OffsetFetchResponseTopics>,
     topics: &BTreeMap<&str, TopicId>,
+    by_source_id: &BTreeMap<TopicId, TopicId>,
 ) -> BTreeMap<TopicIdPartition, SourceOffset> {
     let mut offsets = BTreeMap::new();
     for topic in found {
-        // Newer sources name topics by their ids, which are the same here.
-        let by_id = || topics.values().find(|id| id.0 == topic.topic_id).copied();
+        // Newer sources name topics by their ids.
+        let by_id = || by_source_id.get(&TopicId(topic.topic_id)).copied();
         let Some(topic_id) = topics.get(topic.name.as_str()).copied().or_else(by_id) else {
             continue;
         };
@@ -314,7 +318,8 @@ mod tests {
         let orders = TopicId(Uuid::from_u128(1));
         let payments = TopicId(Uuid::from_u128(9));
         let topics = BTreeMap::from([("orders", orders), ("payments", payments)]);
-        let offsets: Vec<(TopicId, i32, i64)> = mirrored(found, &topics)
+        let ids = MetadataImage::default().by_source_id([orders, payments]);
+        let offsets: Vec<(TopicId, i32, i64)> = mirrored(found, &topics, &ids)
             .into_iter()
             .map(|(id, found)| (id.topic_id, id.partition.0, found.offset))
             .collect();

@@ -152,7 +152,7 @@ async fn source_offsets(
     context.client.refresh(SOURCE_TIMEOUT).await.map_err(CallError::from)?;
     let topics = start.topics.iter().filter_map(|id| image.topics.by_id(*id));
     let topics: BTreeMap<&str, TopicId> = topics.map(|topic| (&*topic.name, topic.id)).collect();
-    let source = groups::read(&context.client, &config, &topics, None).await?;
+    let source = groups::read(&context.client, image, &config, &topics, None).await?;
     if !source.errors.is_empty() {
         return Err(Problem::SourceOffsetsIncomplete.into());
     }

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mirror::loss::Presence;
 use mirror::truncation::Stop;
 use mirror::{MirroringState, SourceError, SourceFacts};
 use protocol::error_code::{ErrorCode, MirrorErrorCode};
@@ -36,6 +37,8 @@ pub struct MetadataScan {
 enum SourceTopic {
     Found {
         topic_id: TopicId,
+        /// The id as the source reports it, also after [`MetadataScan::with_local_ids`].
+        source_id: TopicId,
         internal: bool,
         leaders: BTreeMap<PartitionIndex, SourceLeader>,
     },
@@ -207,6 +210,23 @@ impl MetadataScan {
         }
     }
 
+    /// Whether a source with this many brokers has the topic. Two brokers must agree that it is
+    /// missing, unless there is only one.
+    pub fn presence(&self, topic: &TopicName, id: TopicId, broker_count: usize) -> Presence {
+        match self.topics.get(topic) {
+            Some(SourceTopic::Found { topic_id, .. }) if topic_id.is_zero() || *topic_id == id => {
+                Presence::Listed
+            }
+            Some(SourceTopic::Found { .. }) => Presence::Replaced,
+            Some(SourceTopic::Missing { brokers }) if *brokers >= broker_count.clamp(1, 2) => {
+                Presence::Missing
+            }
+            Some(SourceTopic::Missing { .. } | SourceTopic::Refused(_)) | None => {
+                Presence::Unknown
+            }
+        }
+    }
+
     /// The missing topics that need confirmation by another broker.
     pub fn unconfirmed(&self) -> Vec<TopicName> {
         let missing = self
@@ -245,7 +265,7 @@ impl MetadataScan {
             None | Some(SourceTopic::Missing { .. }) => Err(TopicFault::Missing),
             Some(SourceTopic::Refused(error)) => Err(TopicFault::Failed(error.clone())),
             Some(SourceTopic::Found { topic_id, leaders, .. }) => {
-                if !topic_id.is_zero() && *topic_id != partition.topic_id {
+                if !topic_id.is_zero() && !self.is_same_topic(partition) {
                     let error = SourceError::TopicRecreated { found: *topic_id };
                     return Err(TopicFault::Failed(error));
                 }
@@ -259,6 +279,25 @@ impl MetadataScan {
                     TopicFault::Failed(SourceError::Other { reason })
                 })
             }
+        }
+    }
+
+    /// Whether the ids show that the source's topic is the one that the partition copies.
+    fn is_same_topic(&self, partition: &SourcePartition) -> bool {
+        let Some(SourceTopic::Found { topic_id, source_id, .. }) =
+            self.topics.get(&partition.topic)
+        else {
+            return false;
+        };
+        *topic_id == partition.topic_id
+            || (*source_id == partition.source_id && !source_id.is_zero())
+    }
+
+    /// The id for requests about a partition that [`MetadataScan::leader`] has accepted.
+    pub fn source_id(&self, partition: &SourcePartition) -> TopicId {
+        match self.topics.get(&partition.topic) {
+            Some(SourceTopic::Found { source_id, .. }) if !source_id.is_zero() => *source_id,
+            Some(_) | None => partition.topic_id,
         }
     }
 
@@ -282,10 +321,7 @@ impl MetadataScan {
             last_stop: row.and_then(|row| row.last_stop),
             has_copied_topic: of_topic.any(|(_, row)| row.last_stop.is_some()),
             mirroring_from_us: row.and_then(|row| row.active.clone()),
-            is_same_topic: matches!(
-                self.topics.get(&partition.topic),
-                Some(SourceTopic::Found { topic_id, .. }) if *topic_id == partition.topic_id
-            ),
+            is_same_topic: self.is_same_topic(partition),
         })
     }
 
@@ -319,7 +355,7 @@ impl MetadataScan {
         let mut listing = TopicListing::default();
         for (name, topic) in &self.topics {
             match topic {
-                SourceTopic::Found { topic_id, internal, leaders } => {
+                SourceTopic::Found { topic_id, internal, leaders, .. } => {
                     let listed = ListedTopic {
                         topic_id: *topic_id,
                         partitions: i32::try_from(leaders.len()).unwrap_or(i32::MAX),
@@ -349,6 +385,7 @@ impl SourceTopic {
             // A topic exists even while its leaders are being elected.
             ErrorCode::None | ErrorCode::LeaderNotAvailable => SourceTopic::Found {
                 topic_id: TopicId(topic.topic_id),
+                source_id: TopicId(topic.topic_id),
                 internal: topic.is_internal,
                 leaders: topic
                     .partitions

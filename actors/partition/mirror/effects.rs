@@ -22,6 +22,7 @@ impl MirrorRunner {
     pub(super) fn follows_truncation(&self) -> bool {
         let image = self.host.image();
         config::follows_truncation(image.configs.settings(ResourceKind::Mirror, &self.mirror))
+            && !image.topics.by_id(self.shared.topic_id).is_some_and(|topic| topic.is_frozen())
     }
 
     /// Carries out one effect. If the result is known at once, returns it as the next event.

@@ -15,7 +15,7 @@ use protocol::ids::{
     LeaderEpoch, Offset, PartitionIndex, TopicId, TopicIdPartition, TopicName, TopicPartition,
 };
 use protocol::messages::record_mirror_events_request::PartitionEvent;
-use raft::{MirrorName, TopicImage};
+use raft::{MetadataImage, MirrorName, TopicImage};
 use storage::ReadView;
 
 use crate::error::Error;
@@ -25,8 +25,11 @@ use crate::error::Error;
 pub struct SourcePartition {
     /// The topic's name, the same on both sides.
     pub topic: TopicName,
-    /// Its id here; the source's too, unless the source had none when the topic was started.
+    /// Its id here.
     pub topic_id: TopicId,
+    /// Its id in requests to the source. That differs if the source's topic was created by a
+    /// failback or a restore, or had no id at first. The mirror corrects it by its scans.
+    pub source_id: TopicId,
     /// The partition's index.
     pub partition: PartitionIndex,
     /// The staging topic that receives the records instead. The source never sees this id.
@@ -36,13 +39,19 @@ pub struct SourcePartition {
 impl SourcePartition {
     /// A partition that is copied into the topic of the same name.
     pub fn new(topic: TopicName, topic_id: TopicId, partition: PartitionIndex) -> SourcePartition {
-        SourcePartition { topic, topic_id, partition, staging_id: None }
+        SourcePartition { topic, topic_id, source_id: topic_id, partition, staging_id: None }
     }
 
     /// What a partition of `topic` copies. A staging topic goes by its live topic's name and id.
-    pub fn of(topic: &TopicImage, partition: PartitionIndex) -> SourcePartition {
+    pub fn of(
+        image: &MetadataImage,
+        topic: &TopicImage,
+        partition: PartitionIndex,
+    ) -> SourcePartition {
         let live = SourcePartition::new(topic.live_name().clone(), topic.live_id(), partition);
-        SourcePartition { staging_id: topic.is_staging().then_some(topic.id), ..live }
+        let recorded = image.mirrors.source_topic_id(topic.live_id());
+        let source_id = topic.staging.as_ref().map_or(recorded, |staging| staging.source_id);
+        SourcePartition { source_id, staging_id: topic.is_staging().then_some(topic.id), ..live }
     }
 
     /// The partition here that receives its records.

@@ -90,20 +90,27 @@ impl Part<'_> {
     /// The state at the log's end; `None` while copying may still change it.
     async fn state(&self, first: Offset) -> Option<PartState> {
         let shared = self.handle.shared();
-        let role = self.host.image().mirror_of(shared.topic_id, shared.partition)?;
+        let image = self.host.image();
+        let role = image.mirror_of(shared.topic_id, shared.partition)?;
+        // It gets no marker from the source, and a failover must not wait for its stop.
+        let is_deleted = image.is_deleted_copy(image.topics.by_id(shared.topic_id)?);
         // Read before the log, which may get the marker until then.
         let has_copy_ended = shared.has_copy_ended.load(Ordering::Acquire) || !role.is_read_only();
+        let is_swapped = self.host.image().topics.partition(shared.id())?.history.is_swapped;
         let has_first = first < self.view.log_end();
         let Producer { id, epoch } = self.producer;
         match self.view.last_transaction(id) {
             Some(last) if last.is_open && last.producer_epoch == epoch => {
-                has_copy_ended.then_some(PartState::Open)
+                let removed = is_deleted.then_some(PartState::Removed);
+                has_copy_ended.then_some(PartState::Open).or(removed)
             }
             Some(last) if !last.is_open && last.producer_epoch.0 == epoch.0.saturating_add(1) => {
                 Some(if last.is_committed { PartState::Committed } else { PartState::Aborted })
             }
             Some(last) if last.producer_epoch > epoch => self.search(first).await,
             None if has_first => self.search(first).await,
+            // A restore leaves out the transactions that were open in the copy.
+            None if is_swapped => Some(PartState::Aborted),
             // A gap or a stop has aborted it in its own epoch, or the log has lost its records.
             Some(_) | None => (has_first || has_copy_ended).then_some(PartState::Aborted),
         }

@@ -5,7 +5,7 @@ use mirror::epochs;
 use protocol::ids::{NodeId, PartitionIndex};
 
 use super::{MetadataImage, MirrorRole, PartitionImage, TopicImage};
-use crate::metadata::records::{MetadataRecord, ResourceKind};
+use crate::metadata::records::{MetadataRecord, MirrorDesired, ResourceKind};
 
 impl MetadataImage {
     /// Checks the whole image:
@@ -15,7 +15,8 @@ impl MetadataImage {
     /// - eligible replicas are outside the ISR, and exist only while nothing can be committed;
     /// - a reassignment names only replicas, and leaves some whether it completes or not;
     /// - a mirror topic's mirror exists;
-    /// - a staging topic has a stopped live topic in the same mirror, with as many partitions.
+    /// - a staging topic has a stopped or frozen live topic in the same mirror, with as many
+    ///   partitions.
     ///
     /// # Panics
     /// If any of them is violated.
@@ -70,10 +71,10 @@ impl MetadataImage {
         if let Some(staged) = self.topics.staging_of(topic.live_id()) {
             let live = self.topics.by_id(topic.live_id()).expect("a live topic exists");
             assert!(
-                !live.is_read_only()
+                (!live.is_read_only() || live.is_frozen())
                     && live.mirror.as_ref().is_some_and(|it| staged.is_active_in(&it.mirror))
                     && live.partitions.len() == staged.partitions.len(),
-                "{name}: a staging topic matches a stopped topic of its mirror"
+                "{name}: a staging topic matches a stopped or frozen topic of its mirror"
             );
         }
         if let Some(membership) = &topic.mirror {
@@ -102,6 +103,12 @@ impl MetadataImage {
         assert!(
             elr.is_empty() || !self.may_commit(topic, partition),
             "{at}: replicas are eligible only while the high watermark stands still"
+        );
+        assert!(
+            partition.restore.is_none()
+                || matches!(topic.mirror_role(partition), MirrorRole::Mirroring { desired, .. }
+                    if desired != MirrorDesired::Active),
+            "{at}: a partition that is being restored neither copies nor accepts records"
         );
         if let Some(reassignment) = &partition.reassignment {
             let mut moving = reassignment.adding.iter().chain(&reassignment.removing);

@@ -101,6 +101,7 @@ impl MetadataImage {
             }
         }
         records.extend(self.mirrors.source_topic_ids().map(MetadataRecord::MirrorSourceTopicId));
+        records.extend(self.mirrors.loss_records().map(MetadataRecord::MirrorTopicLoss));
         let deleted = self.mirrors.deleted_topics();
         if deleted != DeletedMirrorTopics::default() {
             records.push(MetadataRecord::DeletedMirrorTopics(deleted));
@@ -132,6 +133,9 @@ fn push_topic(records: &mut Vec<MetadataRecord>, topic: &TopicImage) {
         }));
         if *image.history != MirrorHistory::default() {
             records.push((*image.history).clone().into_record(topic_id, partition));
+        }
+        if image.restore.is_some() {
+            records.push(topic.restore_record(partition, image.restore.clone()));
         }
         if let Some(stop) = image.stop.last() {
             let stop = (**stop).clone();

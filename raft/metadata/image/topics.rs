@@ -13,10 +13,10 @@ use super::MetadataImage;
 use crate::metadata::error::{Error, ReplayError};
 use crate::metadata::mirror_name::MirrorName;
 use crate::metadata::records::{
-    DeletedMirrorTopics, Eligibility, MirrorDesired, MirrorHistory, MirrorPartitionHistory,
-    MirrorPartitionStarted, MirrorPartitionStopped, MirrorStop, MirrorTopicRemoved,
-    MirrorTopicState, PartitionChange, PartitionRecord, Reassignment, RemoveTopic, Staging, Swap,
-    TopicRecord,
+    Backfill, DeletedMirrorTopics, Eligibility, MirrorDesired, MirrorHistory,
+    MirrorPartitionHistory, MirrorPartitionRestore, MirrorPartitionStarted,
+    MirrorPartitionStopped, MirrorStop, MirrorTopicRemoved, MirrorTopicState, PartitionChange,
+    PartitionRecord, Reassignment, RemoveTopic, Staging, Swap, TopicRecord,
 };
 
 /// Every topic, by id and by name. Only lookups by id find staging topics; see `staging.rs`.
@@ -112,6 +112,8 @@ pub struct PartitionImage {
     pub stop: StopState,
     /// What mirroring has done to it.
     pub history: Arc<MirrorHistory>,
+    /// Its backfill while it is frozen. A stop takes that over.
+    pub restore: Option<Box<Backfill>>,
 }
 
 /// The state of a partition's failover, according to the controller log.
@@ -485,6 +487,7 @@ impl MetadataImage {
             reassignment: record.reassignment.clone(),
             stop: StopState::Never,
             history: Arc::default(),
+            restore: None,
         };
         let topic = self.topics.topic_mut(record.topic_id)?;
         topic.partitions.insert(record.partition, Arc::new(partition));
@@ -543,6 +546,15 @@ impl MetadataImage {
     ) -> Result<(), ReplayError> {
         self.topics.edit_partition(record.topic_id, record.partition, |image| {
             image.history = Arc::new(record.history.clone());
+        })
+    }
+
+    pub(super) fn replay_partition_restore(
+        &mut self,
+        record: &MirrorPartitionRestore,
+    ) -> Result<(), ReplayError> {
+        self.topics.edit_partition(record.topic_id, record.partition, |image| {
+            image.restore.clone_from(&record.restore);
         })
     }
 

@@ -2,15 +2,15 @@
 //!
 //! Such a topic joins the mirror as a stopped topic of which nothing was ever mirrored, just like
 //! a partition that is added after a stop. The topic that is created for it at the source has
-//! another id, which is recorded as its source id.
+//! another id, which the swap records as its source id.
 
 use std::collections::BTreeSet;
 
-use protocol::ids::TopicId;
 use protocol::messages::attach_mirror_topics_request::AttachedTopic;
 use protocol::messages::start_mirror_topics_response::MirrorTopicResult;
 use protocol::messages::{AttachMirrorTopicsRequest, AttachMirrorTopicsResponse};
 
+use super::source_ids::no_source_id;
 use super::topic_name;
 use crate::metadata::decision::Decision;
 use crate::metadata::error::Error;
@@ -18,8 +18,7 @@ use crate::metadata::image::{MetadataImage, MirrorRole, TopicImage};
 use crate::metadata::internal_topics::is_internal;
 use crate::metadata::mirror_name::MirrorName;
 use crate::metadata::records::{
-    Failover, MetadataRecord, MirrorDesired, MirrorPartitionStopped, MirrorSourceTopicId,
-    MirrorStop, MirrorTopicState,
+    Failover, MetadataRecord, MirrorDesired, MirrorPartitionStopped, MirrorStop, MirrorTopicState,
 };
 use crate::metadata::topics::check_room;
 
@@ -70,14 +69,8 @@ impl MetadataImage {
         let name = topic_name(&requested.topic_name)?;
         let unknown = || Error::UnknownTopic { topic: name.to_string() };
         let topic = self.topics.by_name(&name).ok_or_else(unknown)?;
-        let source_id = TopicId(requested.source_topic_id);
-        let source_record = MetadataRecord::MirrorSourceTopicId(MirrorSourceTopicId {
-            topic_id: topic.id,
-            source_id,
-        });
         if topic.is_attached(mirror) {
-            // A late request must not erase the id.
-            return Ok(Vec::from_iter((!source_id.is_zero()).then_some(source_record)));
+            return Ok(Vec::new());
         }
         if is_internal(&name) || topic.was_mirrored() {
             let reason = format!("topic '{name}' is internal, or has been in a mirror before");
@@ -101,6 +94,6 @@ impl MetadataImage {
                 stop: MirrorStop::never_mirrored(mirror),
             })
         });
-        Ok([membership, source_record].into_iter().chain(stops).collect())
+        Ok([membership, no_source_id(topic.id)].into_iter().chain(stops).collect())
     }
 }

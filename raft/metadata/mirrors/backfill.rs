@@ -158,6 +158,10 @@ impl MetadataImage {
                 stored.extend(current.map(|current| current.describe(partition)));
                 continue;
             }
+            // A failover must also end a restore that has not stored a checkpoint yet.
+            if update.is_restore && !topic.is_frozen() {
+                return Err(Error::StagingFenced);
+            }
             let updated = Box::new(Backfill::parse(update, current)?);
             stored.push(updated.describe(partition));
             if let StopState::Stopped(stop) = &image.stop {

@@ -261,7 +261,8 @@ impl MetadataImage {
 
     /// Whether the retention settings of a topic have no effect until it is stopped.
     pub fn suspends_retention(&self, topic_id: TopicId) -> bool {
-        let member = self.topics.visible_by_id(topic_id).and_then(|topic| topic.mirror.as_ref());
+        let topic = self.topics.visible_by_id(topic_id).filter(|topic| !topic.is_frozen());
+        let member = topic.and_then(|topic| topic.mirror.as_ref());
         let settings = member.and_then(|member| self.configs.mirror(&member.mirror));
         !settings.is_some_and(|settings| config::has_local_retention(settings))
     }
@@ -310,6 +311,7 @@ impl MetadataImage {
         let kind = MirrorEventKind::ALL.into_iter().find(|kind| *kind as i8 == event.kind);
         let may_truncate = image.leader == Some(sender)
             && topic.mirror_role(image).is_read_only()
+            && image.restore.is_none()
             && (event.offset >= 0 || kind == Some(MirrorEventKind::CopyAgain));
         let reason = match kind {
             None => format!("{} is not a kind of event", event.kind),

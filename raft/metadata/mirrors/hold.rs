@@ -30,6 +30,11 @@ impl MetadataImage {
         pauses.chain(holds.map(MetadataRecord::MirrorHold)).collect()
     }
 
+    /// For a decision that pauses topics: a hold that a failover has ended must not return then.
+    pub(super) fn release_ended_hold(&self, mirror: &MirrorName) -> Option<MetadataRecord> {
+        self.release_hold(mirror).filter(|_| !self.is_mirror_held(mirror))
+    }
+
     /// The record that removes a mirror's hold, if it has one.
     pub(super) fn release_hold(&self, mirror: &MirrorName) -> Option<MetadataRecord> {
         self.mirrors.get(mirror).filter(|image| image.has_hold)?;

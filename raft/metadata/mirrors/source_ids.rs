@@ -3,6 +3,8 @@
 //! controller stores the first id that is reported. Only a later change of that id shows that the
 //! topic was deleted and recreated.
 
+use std::collections::BTreeMap;
+
 use protocol::ids::TopicId;
 use protocol::messages::record_mirror_status_request::SourceTopicId;
 
@@ -16,11 +18,21 @@ impl MetadataImage {
         reported.is_zero() || known.is_zero() || reported == known || reported == topic_id
     }
 
-    /// Whether a mirror has to request topics by name, because its source may not know their ids.
+    /// Indexes topics by each id that a source may have for them: the recorded one, or their own.
+    pub fn by_source_id(
+        &self,
+        topics: impl IntoIterator<Item = TopicId>,
+    ) -> BTreeMap<TopicId, TopicId> {
+        let pairs =
+            topics.into_iter().flat_map(|id| [(self.mirrors.source_topic_id(id), id), (id, id)]);
+        pairs.filter(|(source_id, _)| !source_id.is_zero()).collect()
+    }
+
+    /// Whether a mirror has to request topics by name, because its source has no ids for some.
     /// Topics that belong to no mirror are considered too, because the dry run of a start reads
     /// them at the source.
     pub fn requires_topic_names(&self, mirror: &str) -> bool {
-        let records = self.mirrors.source_topic_ids();
+        let records = self.mirrors.source_topic_ids().filter(|record| record.source_id.is_zero());
         let mut topics = records.filter_map(|record| self.topics.by_id(record.topic_id));
         topics.any(|topic| topic.mirror.as_ref().is_none_or(|member| *member.mirror == *mirror))
     }

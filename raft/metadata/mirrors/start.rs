@@ -261,6 +261,7 @@ impl MetadataImage {
         requested: &StartMirrorTopic,
         seed: u64,
     ) -> Result<StartedTopic, Error> {
+        topic.check_not_frozen()?;
         let mirror = start.mirror;
         let source_id = TopicId(requested.topic_id);
         if !self.may_be_same_topic(topic.id, source_id) {

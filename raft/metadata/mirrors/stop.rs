@@ -41,6 +41,7 @@ impl MetadataImage {
     /// Stops the named topics of a mirror and those that match a pattern; one result per topic. A
     /// topic that is stopping or stopped already succeeds, and is writable again if it was
     /// backfilled . The patterns are removed from `mirror.topics.include`.
+    /// The copy of a topic that the source has deleted is stopped only by name.
     ///
     /// # Errors
     /// No such mirror (137); an invalid pattern (40); a redirect without a bootstrap port, or
@@ -54,8 +55,11 @@ impl MetadataImage {
         patterns::check_length(&request.patterns)?;
         let patterns = Patterns::new(&request.patterns)?;
         let named = request.topics.iter().map(|t| (t.topic_name.clone(), TopicId(t.topic_id)));
+        // After a disaster, nobody knows which of the missing topics were deleted on purpose.
+        let has_lost_data = self.has_lost_data(&mirror);
         let matching = self
             .mirror_topics(&mirror)
+            .filter(|topic| has_lost_data || !self.is_deleted_copy(topic))
             .filter(|topic| patterns.matches(&topic.name))
             .map(|topic| (topic.name.to_string(), topic.id));
         let (mut records, outcomes) =
@@ -71,6 +75,7 @@ impl MetadataImage {
         for topic in stopped {
             records.extend(self.staging_removal(topic.id));
             records.extend(topic.reopening_records());
+            records.extend(topic.records_interrupting_restore());
             records.extend(topic.records_confirming_survivors());
         }
         records.extend(match moves_transactions {
@@ -117,10 +122,7 @@ impl MetadataImage {
                     Err(Error::MirrorTopicStopped { topic: topic.name.clone() })
                 }
             });
-        // A hold that a failover has ended must not return with this pause.
-        if !self.is_mirror_held(&mirror) {
-            records.extend(self.release_hold(&mirror));
-        }
+        records.extend(self.release_ended_hold(&mirror));
         let topics = results!(outcomes, pause_mirror_topics_response);
         let mirror_name = mirror.to_string();
         let response = PauseMirrorTopicsResponse { mirror_name, topics, ..Default::default() };
@@ -140,7 +142,9 @@ impl MetadataImage {
         let named = request.topics.iter().map(|t| (t.topic_name.clone(), TopicId(t.topic_id)));
         let (mut records, outcomes) =
             self.change_topics(&mirror, named, |topic, member| match member.desired {
-                MirrorDesired::Active | MirrorDesired::Paused => Ok(MirrorDesired::Active),
+                MirrorDesired::Active | MirrorDesired::Paused => {
+                    topic.check_not_frozen().map(|()| MirrorDesired::Active)
+                }
                 MirrorDesired::Stopped => {
                     Err(Error::MirrorTopicNotPaused { topic: topic.name.clone() })
                 }

@@ -98,8 +98,9 @@ impl MetadataImage {
         let unchanged = repeated.or(image.stop.last().filter(|_| is_uncompared));
         let (log_start, log_end) = (Offset(stopped.log_start), Offset(stopped.log_end));
         let earlier = unchanged.map(|last| last.failover).filter(|last| last.log_end < log_end);
+        let reopened = unchanged.and_then(|last| Some(last.backfill.as_ref()?.reopened()));
         let stop = MirrorStop {
-            backfill: unchanged.and_then(|last| Some(last.backfill.as_ref()?.reopened())),
+            backfill: image.restore.clone().or(reopened),
             mirror: repeated.map_or(mirror, |last| &last.mirror).clone(),
             source_cluster_id: source.map(str::to_owned),
             leader_epoch: repeated.map_or(request, |last| last.leader_epoch),
@@ -115,7 +116,9 @@ impl MetadataImage {
         let history = image.history.after_stop(stop.log_end, now).into_record(topic_id, partition);
         let record = MirrorPartitionStopped { topic_id, partition, stop };
         let raised = open_for_writes(topic_id, partition, image);
-        Ok(vec![raised, history, MetadataRecord::MirrorPartitionStopped(record)])
+        let mut records = vec![raised, history, MetadataRecord::MirrorPartitionStopped(record)];
+        records.extend(image.restore.is_some().then(|| topic.restore_record(partition, None)));
+        Ok(records)
     }
 }
 

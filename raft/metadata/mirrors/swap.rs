@@ -141,6 +141,7 @@ impl MetadataImage {
         let mut records = Vec::from_iter(self.staging_removal(topic_id));
         records.push(MetadataRecord::Swap(SwapRecord { topic_id, swap }));
         records.push(MetadataRecord::MirrorTopicState(state));
+        records.extend(live.records_ending_restore());
         if source_id != self.mirrors.source_topic_id(topic_id) {
             records.push(MetadataRecord::MirrorSourceTopicId(MirrorSourceTopicId {
                 topic_id,
@@ -148,13 +149,16 @@ impl MetadataImage {
             }));
         }
         for ((&partition, old), requested) in live.partitions.iter().zip(&requested.partitions) {
-            let stop = old.stop.last().expect("a partition with a checkpoint has a stop");
-            let stop = MirrorStop { backfill: None, ..MirrorStop::clone(stop) };
             records.extend([
                 topic
                     .history_after_swap(partition, requested, now)?
                     .into_record(topic_id, partition),
                 MetadataRecord::PartitionChange(self.swap_replicas(topic, partition, requested)?),
+            ]);
+            // A frozen partition may never have been stopped.
+            let Some(stop) = old.stop.last() else { continue };
+            let stop = MirrorStop { backfill: None, ..MirrorStop::clone(stop) };
+            records.extend([
                 MetadataRecord::MirrorPartitionStopped(MirrorPartitionStopped {
                     topic_id,
                     partition,

@@ -1,7 +1,7 @@
 //! What is recorded of a partition's stop, and of the backfill that may follow it.
 
 use mirror::backfill::{BackfillPhase, BackfilledRange};
-use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
+use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
 use protocol::messages::describe_mirror_details_response::FailoverPoint;
 use serde::{Deserialize, Serialize};
 
@@ -102,7 +102,7 @@ impl Failover {
 /// The backfill of one partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backfill {
-    /// Counts the updates, from 1.
+    /// Counts the updates, from 1. A frozen partition has 0 until its first checkpoint.
     pub version: i32,
     /// Whether clients may still write.
     pub phase: BackfillPhase,
@@ -113,4 +113,12 @@ pub struct Backfill {
     pub backfilled: BackfilledRange,
     /// What else the tool needs to continue.
     pub checkpoint: String,
+}
+
+/// The backfill of a partition that is not stopped has begun, advanced or ended.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MirrorPartitionRestore {
+    pub topic_id: TopicId,
+    pub partition: PartitionIndex,
+    pub restore: Option<Box<Backfill>>,
 }

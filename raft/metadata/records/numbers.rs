@@ -40,6 +40,8 @@ numbered!(MetadataRecord {
     38 => MirrorStoppedPatterns(record),
     39 => Staging(record),
     40 => Swap(record),
+    41 => MirrorPartitionRestore(record),
+    60 => MirrorTopicLoss(record),
 });
 
 numbered!(ResourceKind {

@@ -12,7 +12,7 @@ pub struct StagingRecord {
 }
 
 /// What distinguishes a staging topic: a hidden mirror topic that copies the source during a
-/// failback, while clients still use the stopped *live* topic.
+/// failback or a restore, while clients still see the stopped or frozen *live* topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Staging {
     /// The topic that will get its logs.

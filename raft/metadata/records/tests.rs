@@ -101,6 +101,7 @@ pub(crate) fn one_of_each() -> Vec<MetadataRecord> {
             next_producer_id: ProducerId(1000),
         }),
         MetadataRecord::MirrorHold(MirrorHold { mirror: mirror.clone(), is_held: true }),
+        MetadataRecord::MirrorTopicLoss(MirrorTopicLoss { topic_id, loss: 3 }),
         MetadataRecord::MirrorStoppedPatterns(MirrorStoppedPatterns {
             mirror: mirror.clone(),
             patterns: vec![".*".to_owned()],
@@ -224,6 +225,11 @@ pub(crate) fn one_of_each() -> Vec<MetadataRecord> {
                 verified_end: Offset(90),
                 has_truncated_swap: true,
             },
+        }),
+        MetadataRecord::MirrorPartitionRestore(MirrorPartitionRestore {
+            topic_id,
+            partition,
+            restore: None,
         }),
         MetadataRecord::Staging(StagingRecord {
             topic_id,

@@ -700,12 +700,10 @@ fn stop(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
     })
 }
 
-/// `attach MIRROR NAME SOURCE-ID`.
+/// `attach MIRROR NAME`.
 fn attach(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
-    let topics = vec![attach_mirror_topics_request::AttachedTopic {
-        topic_name: args.word(1).to_owned(),
-        source_topic_id: Uuid::from_u128(parse(args.word(2))),
-    }];
+    let topics =
+        vec![attach_mirror_topics_request::AttachedTopic { topic_name: args.word(1).to_owned() }];
     let request = AttachMirrorTopicsRequest { mirror_name: args.word(0).to_owned(), topics };
     let decision = script.image.decide_attach_mirror_topics(&request);
     finish(script, decision, |response| {

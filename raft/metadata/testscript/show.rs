@@ -56,6 +56,7 @@ pub(super) fn record(image: &MetadataImage, record: &MetadataRecord) -> String {
         }
         MetadataRecord::Scram(r) => format!("{r:?}"),
         MetadataRecord::MirrorStoppedPatterns(r) => format!("{r:?}"),
+        MetadataRecord::MirrorTopicLoss(r) => format!("{r:?}"),
         MetadataRecord::MirrorHold(r) => format!("{r:?}"),
         MetadataRecord::MirrorClientsRedirected(r) => format!("{r:?}"),
         MetadataRecord::MirrorSourceClusterId(r) => {
@@ -79,6 +80,10 @@ pub(super) fn record(image: &MetadataImage, record: &MetadataRecord) -> String {
         ),
         MetadataRecord::MirrorPartitionStarted(r) => {
             format!("MirrorPartitionStarted {}-{}", topic(r.topic_id), r.partition)
+        }
+        MetadataRecord::MirrorPartitionRestore(r) => {
+            let state = r.restore.as_ref().map(|restore| (restore.version, restore.phase));
+            format!("MirrorPartitionRestore {}-{} {state:?}", topic(r.topic_id), r.partition)
         }
         MetadataRecord::MirrorPartitionHistory(r) => history(&topic(r.topic_id), r),
         MetadataRecord::MirrorTopicListing(r) => {

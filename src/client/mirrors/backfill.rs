@@ -156,7 +156,7 @@ impl<'a> Backfill<'a> {
         let destination = Admin::new(admin.client().clone(), TIMEOUT);
         let mut partitions =
             Box::pin(topics::open(&destination, &source, &rows, options, now)).await?;
-        let store = Store::new(admin, &options.mirror);
+        let store = Store::new(admin, &options.mirror, options.is_restore);
         store.load(&mut partitions).await?;
         let mirror = Resource { kind: MIRROR, name: options.mirror.clone() };
         let settings = destination.settings(&mirror, &[config::TRANSACTIONAL_IDS]).await?;

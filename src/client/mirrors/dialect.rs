@@ -125,7 +125,8 @@ fn checked(response: Response) -> Result<Response> {
     check_codes!(
         CreateMirror, DeleteMirror, ListMirrors, DescribeMirrorDetails, CheckMirror,
         CheckMirrorSource, CopyMirrorOffsets, CountStopRemovals, UpdateBackfill,
-        StageMirrorTopics, DescribeStagedTopics, SwapMirrorTopics;
+        StageMirrorTopics, DescribeStagedTopics, SwapMirrorTopics, BindMirrorSource,
+        FreezeMirrorTopics;
         StartMirrorTopics, StopMirrorTopics, PauseMirrorTopics, ResumeMirrorTopics,
         StartMirroring, PreviewMirrorStart, StopMirroring, PreviewMirrorStop, LeaseMirrorDrain,
         AttachMirrorTopics

@@ -29,7 +29,8 @@ public final class WordCount {
         // Streams does not leave its group when it ends, so a restart waits this long.
         settings.put("session.timeout.ms", 6000);
         for (String setting : Arrays.copyOfRange(args, 2, args.length)) {
-            settings.put(setting.split("=")[0], setting.split("=")[1]);
+            String[] parts = setting.split("=", 2);
+            settings.put(parts[0], parts[1]);
         }
         StreamsBuilder builder = new StreamsBuilder();
         KStream<String, String> lines = builder.stream("lines");

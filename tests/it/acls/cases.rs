@@ -521,6 +521,11 @@ fn mirror_extensions(of: &Inputs) -> Vec<Case> {
         request.mirror_name = name();
         each(&mut request.topics, [TOPIC], |topic, name| topic.topic_name = name.to_owned());
     });
+    let freeze = build(|request: &mut FreezeMirrorTopicsRequest| {
+        request.mirror_name = name();
+        each(&mut request.topics, [TOPIC], |topic, name| topic.topic_name = name.to_owned());
+    });
+    let bind = BindMirrorSourceRequest { mirror_name: name(), ..Default::default() };
     let backfill = build(|request: &mut UpdateBackfillRequest| {
         request.mirror_name = name();
         each(&mut request.topics, [TOPIC], |topic, name| topic.topic_name = name.to_owned());
@@ -544,6 +549,8 @@ fn mirror_extensions(of: &Inputs) -> Vec<Case> {
         case(&to_start, describe_staged),
         case(&[&to_start[..], &[(Group, Read)]].concat(), moving_a_group(swap.clone(), of)),
         case(&to_start, swap),
+        case(&to_stop, freeze),
+        case(&[(ClusterMirror, Alter), (Cluster, Alter)], bind),
     ]
 }
 

@@ -1,12 +1,13 @@
 //! Builds a partition's row of DescribeMirrorDetails from its role, its state and its lag.
 
+use mirror::backfill::BackfillPhase;
 use mirror::describe::{Lag, LagTracker};
 use mirror::problem::Problem;
 use mirror::{MirroringState, NEVER_COMPARED, StoredState};
 use protocol::error_code::ErrorCode;
 use protocol::ids::{Offset, PartitionIndex, TopicIdPartition};
 use protocol::messages::describe_mirror_details_response::DescribedMirrorPartition;
-use raft::{MirrorDesired, MirrorRole, MirrorStop};
+use raft::{MetadataImage, MirrorDesired, MirrorRole, MirrorStop};
 
 /// Builds a partition's row from its stored state and the offsets that its leader has reported.
 pub(super) fn stored_row(
@@ -97,6 +98,11 @@ pub(super) fn row_of(
         copy_incomplete: lag.copy_incomplete,
         ..DescribedMirrorPartition::default()
     }
+}
+
+/// The backfill phase that shows a partition to be frozen, if it is.
+pub(super) fn frozen_phase(image: &MetadataImage, id: TopicIdPartition) -> Option<i8> {
+    image.topics.by_id(id.topic_id)?.is_frozen().then_some(BackfillPhase::ReadOnly.code())
 }
 
 /// Fills in the lag from the controller's record of the stop, because a leader that has restarted

@@ -92,7 +92,7 @@ impl SourceChecker<'_> {
             share_groups::fetch(&self.client, broker, &shares, &is_selected, None, allowance)
                 .await?,
         );
-        let ids: BTreeSet<TopicId> = topics.values().copied().collect();
+        let ids = self.host.image().by_source_id(topics.values().copied()).into_keys().collect();
         statuses.extend(committed.into_iter().filter_map(|group| {
             let subscribed = subscribed.get(&group.group_id).copied().unwrap_or(Some(false));
             let has_pending_offsets = pending.contains(&group.group_id);

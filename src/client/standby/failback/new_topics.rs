@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use mirror::MirroringState;
 use mirror::patterns::PatternSet;
-use protocol::ids::TopicId;
 use tokio::time::Instant;
 
 use crate::admin::offsets::topic_names;
@@ -101,7 +100,7 @@ impl NewTopics {
     /// Makes the returning topics stopped topics of the mirror.
     pub(super) async fn attach(&self, admin: &MirrorAdmin, mirror: &str) -> Result<()> {
         for (name, _) in self.returning.iter().filter(|(_, is_attached)| !**is_attached) {
-            admin.attach(mirror, name, TopicId::ZERO).await?;
+            admin.attach(mirror, name).await?;
         }
         let mut awaited = self.names();
         let deadline = Instant::now() + TIMEOUT;

@@ -15,8 +15,12 @@ KAFKA_SETTINGS = {**FEW_PARTITIONS, "broker.session.timeout.ms": 6000,
 class ForwardingStandby(harness.Heliograph):
     """The commands run in the cluster's directory, and remember both clusters there."""
 
-    def __init__(self, nodes):
-        super().__init__(nodes, {**FEW_PARTITIONS, "mirror.topic.num.partitions": 2})
+    # The words with which a failback makes the operator stop the applications.
+    requests_to_stop = ("Stop your applications",)
+
+    def __init__(self, nodes, arguments=()):
+        super().__init__(nodes, {**FEW_PARTITIONS, "mirror.topic.num.partitions": 2},
+                         arguments=arguments)
 
     def _start_command(self, *arguments):
         log = self.directory / "command.log"
@@ -25,12 +29,12 @@ class ForwardingStandby(harness.Heliograph):
         environment = {**os.environ, "XDG_CONFIG_HOME": str(self.directory)}
         return harness.Process(command, log, environment)
 
-    def run(self, *arguments, meanwhile=lambda _: None):
-        """Runs a command that must succeed, and returns its output."""
+    def run(self, *arguments, meanwhile=lambda _: None, code=0):
+        """Runs a command that must exit with this code, and returns its output."""
         process = self._start_command(*arguments)
         try:
             meanwhile(process)
-            assert process.child.wait(TIMEOUT_S) == 0, process.tail()
+            assert process.child.wait(TIMEOUT_S) == code, process.tail()
         finally:
             process.kill()
             print(f"$ heliograph standby {' '.join(arguments)}\n{process.log.read_text()}")
@@ -55,13 +59,14 @@ class ForwardingStandby(harness.Heliograph):
             return True
         harness.eventually(is_armed, TIMEOUT_S, "an armed failover", interval=1)
 
-    def fail_back(self, stop_applications):
+    def fail_back(self, stop_applications, *options):
         """Stops the applications only when the command asks for that. Returns its output."""
         def asks_to_stop(process):
-            return "Stop your applications" in process.log.read_text() or not process.alive()
+            printed = process.log.read_text()
+            return any(words in printed for words in self.requests_to_stop) or not process.alive()
 
         def obey(process):
             harness.eventually(lambda: asks_to_stop(process), TIMEOUT_S,
                                "the request to stop the applications", interval=0.2)
             stop_applications()
-        return self.run("failback", "--yes", meanwhile=obey)
+        return self.run("failback", "--yes", *options, meanwhile=obey)

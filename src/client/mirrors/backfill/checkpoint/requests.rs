@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use protocol::ids::{TopicId, TopicPartition};
+use protocol::ids::TopicPartition;
 use protocol::messages::attach_mirror_topics_request::AttachedTopic;
 use protocol::messages::update_backfill_request::{BackfillTopic, BackfillUpdate};
 use protocol::messages::update_backfill_response::StoredBackfill;
@@ -22,10 +22,8 @@ pub const PARTITIONS_MAX: usize = 128;
 
 impl MirrorAdmin {
     /// Adds a topic that was created on this cluster to the mirror, as a stopped topic.
-    /// `source_id` is zero as long as the source has no such topic.
-    pub async fn attach(&self, mirror: &str, topic: &str, source_id: TopicId) -> Result<()> {
-        let attached =
-            AttachedTopic { topic_name: topic.to_owned(), source_topic_id: source_id.0 };
+    pub async fn attach(&self, mirror: &str, topic: &str) -> Result<()> {
+        let attached = AttachedTopic { topic_name: topic.to_owned() };
         let request =
             AttachMirrorTopicsRequest { mirror_name: mirror.to_owned(), topics: vec![attached] };
         let patient = Admin::new(self.client().clone(), TIMEOUT);

@@ -1,5 +1,6 @@
 //! Keeps the checkpoints in this cluster's metadata log, where a run on any machine finds them.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use mirror::backfill::BackfillPhase;
@@ -15,6 +16,7 @@ use crate::mirrors::admin::MirrorAdmin;
 use crate::mirrors::backfill::concurrency::{CONCURRENCY, concurrently};
 use crate::mirrors::backfill::error::{Error, Result};
 use crate::mirrors::backfill::topics::partition::Partition;
+use crate::mirrors::staging::is_fenced;
 use crate::topic::Isolation;
 
 /// A run writes to the source only for this long after it has stored a checkpoint. This timing
@@ -38,12 +40,13 @@ type Update = (TopicPartition, BackfillUpdate);
 pub struct Store<'a> {
     admin: &'a MirrorAdmin,
     mirror: &'a str,
+    is_restore: bool,
     saves: Batcher<Update, StoredBackfill>,
 }
 
 impl<'a> Store<'a> {
-    pub fn new(admin: &'a MirrorAdmin, mirror: &'a str) -> Store<'a> {
-        Store { admin, mirror, saves: Batcher::new(PARTITIONS_MAX) }
+    pub fn new(admin: &'a MirrorAdmin, mirror: &'a str, is_restore: bool) -> Store<'a> {
+        Store { admin, mirror, is_restore, saves: Batcher::new(PARTITIONS_MAX) }
     }
 
     /// Reads what earlier runs have stored.
@@ -70,7 +73,7 @@ impl<'a> Store<'a> {
                 partition.checkpoint.run = run_id;
                 updates.push(next_update(partition));
             }
-            let stored = self.admin.update_backfill(self.mirror, &updates).await?;
+            let stored = self.update(&updates).await?;
             for partition in of_other_runs {
                 adopt(stored.get(&partition.id), partition)?;
             }
@@ -81,7 +84,7 @@ impl<'a> Store<'a> {
     /// Stores the checkpoints and phases. Fails if this run has been fenced.
     pub async fn save(&self, partitions: &mut [Partition]) -> Result<()> {
         let updates = Vec::from_iter(partitions.iter().map(next_update));
-        let stored = self.admin.update_backfill(self.mirror, &updates).await?;
+        let stored = self.update(&updates).await?;
         for (partition, (id, sent)) in partitions.iter_mut().zip(&updates) {
             confirm(sent, stored.get(id).ok_or(Error::Fenced)?, partition)?;
         }
@@ -107,8 +110,20 @@ impl<'a> Store<'a> {
         self.save_one(partition).await
     }
 
+    async fn update(
+        &self,
+        updates: &[Update],
+    ) -> Result<BTreeMap<TopicPartition, StoredBackfill>> {
+        let mut updates = updates.to_vec();
+        updates.iter_mut().for_each(|(_, update)| update.is_restore = self.is_restore);
+        match Box::pin(self.admin.update_backfill(self.mirror, &updates)).await {
+            Err(error) if is_fenced(&error) => Err(Error::Fenced),
+            stored => Ok(stored?),
+        }
+    }
+
     async fn send_batch(&self, updates: Vec<Update>) -> Result<Vec<Option<StoredBackfill>>> {
-        let mut stored = self.admin.update_backfill(self.mirror, &updates).await?;
+        let mut stored = self.update(&updates).await?;
         Ok(updates.iter().map(|(id, _)| stored.remove(id)).collect())
     }
 }
@@ -152,6 +167,7 @@ fn next_update(partition: &Partition) -> Update {
         source_end_offset: checkpoint.verified.map_or(0, |verified| verified.source_end),
         source_epoch: checkpoint.verified.map_or(-1, |verified| verified.source_epoch),
         checkpoint: serde_json::to_string(checkpoint).expect("numbers always serialize"),
+        ..BackfillUpdate::default()
     };
     (partition.id.clone(), update)
 }
