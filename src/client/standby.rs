@@ -4,8 +4,11 @@
 
 pub mod applications;
 pub mod create;
+pub mod drop;
 pub mod failback;
 pub mod failover;
 pub mod inventory;
+pub mod remove;
 pub mod settings;
 pub mod switchover;
+pub mod writers;

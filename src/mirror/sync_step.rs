@@ -29,6 +29,13 @@ impl SyncStep {
         SyncStep::Epochs,
     ];
 
+    /// Also knows the optional steps. Returns `None` for a step of a newer version.
+    #[must_use]
+    pub fn from_name(name: &str) -> Option<SyncStep> {
+        let mut steps = SyncStep::ALL.into_iter().chain([SyncStep::Acls, SyncStep::Quotas]);
+        steps.find(|step| step.name() == name)
+    }
+
     /// The name that identifies it on the wire and in JSON, and therefore never changes.
     #[must_use]
     pub const fn name(self) -> &'static str {

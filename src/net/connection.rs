@@ -415,8 +415,7 @@ async fn shake_hands<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
     let request = Request::ApiVersions(crate::versions::request());
     let invalid = |source| Error::Protocol { peer: peer.to_owned(), source };
     let closed = || {
-        let reason = "the peer closed it during the handshake, so the port may need TLS or a \
-                      login, or have no broker behind it";
+        let reason = "the peer closed it at once: it may need TLS or a login, or have no broker";
         Error::Disconnected { peer: peer.to_owned(), reason: reason.to_owned() }
     };
     let mut version = *ApiKey::ApiVersions.versions().end();

@@ -119,15 +119,16 @@ pub struct Arguments {
 
 /// Validates the arguments, runs the action, prints the result, and returns the exit code.
 pub fn run(arguments: &Arguments) -> ExitCode {
-    cluster::run_tool("Error while executing ACL command: ", execute(arguments))
+    let work = async { execute(&arguments.connection.admin("kafka-acls")?, arguments).await };
+    cluster::run_tool("Error while executing ACL command: ", work)
 }
 
-async fn execute(arguments: &Arguments) -> Result<()> {
-    let admin = arguments.connection.admin("kafka-acls")?;
+/// Runs the tool with this client, whatever the arguments say about the connection.
+pub async fn execute(admin: &Admin, arguments: &Arguments) -> Result<()> {
     match plan::action(arguments)? {
-        Action::Add(acls) => add(&admin, acls).await,
-        Action::Remove(acls) => remove(&admin, acls, arguments.force).await,
-        Action::List(filters) => list(&admin, &filters, &arguments.principal).await,
+        Action::Add(acls) => add(admin, acls).await,
+        Action::Remove(acls) => remove(admin, acls, arguments.force).await,
+        Action::List(filters) => list(admin, &filters, &arguments.principal).await,
     }
 }
 

@@ -135,43 +135,48 @@ pub fn run(arguments: &Arguments) -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    cluster::run_tool("Error while executing config command : ", execute(arguments, action))
+    let work = async { perform(&arguments.connection.admin("kafka-configs")?, action).await };
+    cluster::run_tool("Error while executing config command : ", work)
 }
 
-async fn execute(arguments: &Arguments, action: Action) -> Result<()> {
-    let admin = arguments.connection.admin("kafka-configs")?;
+/// Runs the tool with this client, whatever the arguments say about the connection.
+pub async fn execute(admin: &Admin, arguments: &Arguments) -> Result<()> {
+    perform(admin, plan::action(arguments)?).await
+}
+
+async fn perform(admin: &Admin, action: Action) -> Result<()> {
     match action {
         Action::Alter { entity, add, delete } => {
-            entities::alter(&admin, &entity, add, delete).await?;
+            entities::alter(admin, &entity, add, delete).await?;
             say(&altered(entity.kind.plural(), &entity.name));
         }
         Action::AlterQuotas { parts, add, delete } => {
-            quotas::alter(&admin, &parts, add, delete).await?;
+            quotas::alter(admin, &parts, add, delete).await?;
             let (kind, name) = &parts[0];
             say(&altered(kind.plural, name.as_deref().unwrap_or_default()));
         }
         Action::AlterCredentials { user, add, delete } => {
-            credentials::alter(&admin, &user, &add, &delete).await?;
+            credentials::alter(admin, &user, &add, &delete).await?;
             say(&altered(quotas::USERS.plural, &user));
         }
         Action::DescribeQuotas { parts } => {
-            say(&quotas::describe(&admin, &parts).await?);
+            say(&quotas::describe(admin, &parts).await?);
             if let [(quotas::USERS, user)] = parts.as_slice()
                 && user.as_deref() != Some("")
             {
-                say(&credentials::describe(&admin, user.as_deref()).await?);
+                say(&credentials::describe(admin, user.as_deref()).await?);
             }
         }
         Action::Describe { kind, name: Some(name), all } => {
-            describe(&admin, &Entity { kind, name }, all).await?;
+            describe(admin, &Entity { kind, name }, all).await?;
         }
         Action::Describe { kind, name: None, all } => {
-            let entities = entities::list(&admin, kind).await?;
+            let entities = entities::list(admin, kind).await?;
             if entities.is_empty() {
                 say(&format!("No {} found\n", kind.plural()));
             }
             for entity in entities {
-                describe(&admin, &entity, all).await?;
+                describe(admin, &entity, all).await?;
             }
         }
     }

@@ -132,14 +132,15 @@ struct Change<'a> {
 
 /// Runs the action, prints the result, and returns the exit code.
 pub fn run(arguments: &Arguments) -> ExitCode {
-    cluster::run_tool("", execute(arguments))
+    let work = async { execute(&arguments.connection.admin("kafka-features")?, arguments).await };
+    cluster::run_tool("", work)
 }
 
-async fn execute(arguments: &Arguments) -> Result<()> {
-    let admin = arguments.connection.admin("kafka-features")?;
+/// Runs the tool with this client, whatever the arguments say about the connection.
+pub async fn execute(admin: &Admin, arguments: &Arguments) -> Result<()> {
     let change = match &arguments.action {
         Action::Describe => {
-            let features = describe(&admin).await?;
+            let features = describe(admin).await?;
             say(&match terminal_width() {
                 None => lines(&features),
                 terminal => table(&features, terminal),
@@ -165,7 +166,7 @@ async fn execute(arguments: &Arguments) -> Result<()> {
             dry_run: *dry_run,
         },
     };
-    let refusals = update(&admin, &change).await?;
+    let refusals = update(admin, &change).await?;
     let (text, refused) = change.outcome(&refusals);
     say(&text);
     match refused {

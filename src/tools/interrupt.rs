@@ -10,6 +10,15 @@ use tokio::sync::watch;
 /// The exit code that shells expect after Ctrl-C.
 const EXIT_AT_ONCE: i32 = 130;
 
+tokio::task_local! {
+    static WITHOUT_SIGNALS: ();
+}
+
+/// Runs a tool on a runtime that cannot handle signals, such as the simulation's.
+pub(crate) async fn without_signals<T>(tool: impl Future<Output = T>) -> T {
+    WITHOUT_SIGNALS.scope((), tool).await
+}
+
 /// Shows whether the process should stop. Clones share the state.
 #[derive(Clone, Debug)]
 pub struct Interrupt {
@@ -20,6 +29,9 @@ impl Interrupt {
     /// Installs the signal handlers on the current runtime. `before_exit` runs before an immediate
     /// exit.
     pub fn listen(before_exit: impl FnOnce() + Send + 'static) -> Result<Interrupt> {
+        if WITHOUT_SIGNALS.try_with(|()| ()).is_ok() {
+            return Ok(Interrupt::never());
+        }
         let signal = |kind| signal(kind).context("cannot install the signal handlers");
         let mut signals = Signals {
             interrupts: signal(SignalKind::interrupt())?,

@@ -6,6 +6,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result};
 use clap::ArgGroup;
+use client::admin::Admin;
 use client::check;
 use protocol::error_code::ErrorCode;
 use protocol::messages::ElectLeadersRequest;
@@ -74,17 +75,32 @@ struct Partition {
 
 /// Runs the tool.
 pub fn run(arguments: &Arguments) -> ExitCode {
-    cluster::run_tool("Error: ", execute(arguments))
+    cluster::run_tool("Error: ", async {
+        let request = request(arguments)?;
+        let admin = arguments.connection.connect("kafka-leader-election", None).await?;
+        elect(&admin, arguments, &request).await
+    })
 }
 
-async fn execute(arguments: &Arguments) -> Result<ExitCode> {
-    let request = ElectLeadersRequest {
+/// Runs the tool with this client, whatever the arguments say about the connection.
+pub async fn execute(admin: &Admin, arguments: &Arguments) -> Result<ExitCode> {
+    elect(admin, arguments, &request(arguments)?).await
+}
+
+fn request(arguments: &Arguments) -> Result<ElectLeadersRequest> {
+    Ok(ElectLeadersRequest {
         election_type: arguments.election_type as i8,
         topic_partitions: partitions(arguments)?,
         timeout_ms: 30_000,
-    };
-    let admin = arguments.connection.connect("kafka-leader-election", None).await?;
-    let response = admin.elect_leaders(&request).await?;
+    })
+}
+
+async fn elect(
+    admin: &Admin,
+    arguments: &Arguments,
+    request: &ElectLeadersRequest,
+) -> Result<ExitCode> {
+    let response = admin.elect_leaders(request).await?;
     let kind = format!("{:?}", arguments.election_type).to_uppercase();
     let (mut elected, mut unchanged, mut code) = (Vec::new(), Vec::new(), ExitCode::SUCCESS);
     for topic in &response.replica_election_results {

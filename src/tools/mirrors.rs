@@ -32,7 +32,7 @@ use wording::{problems, syncs};
 pub use self::arguments::Arguments;
 use self::plan::{Action, Plan, StartMode, UsageError};
 use self::printout::{Messages, Printout, success};
-use crate::interrupt::Interrupt;
+use crate::interrupt::{Interrupt, without_signals};
 use crate::layout::{fit, paragraph};
 use crate::{cluster, terminal_width};
 
@@ -45,7 +45,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         Ok(plan) => plan,
         Err(refusal) => return refuse(&refusal),
     };
-    match cluster::block_on(execute(arguments, &plan)) {
+    match cluster::block_on(connect_and_perform(arguments, &plan)) {
         // The JSON of --describe is the array that KIP-1279 defines.
         Ok(outcome) if arguments.json && !arguments.describe => report(&outcome.into_json()),
         Ok(outcome) => report(&outcome),
@@ -87,34 +87,47 @@ fn report(outcome: &Printout) -> ExitCode {
     }
 }
 
-async fn execute(arguments: &Arguments, plan: &Plan) -> Result<Printout> {
+/// Runs the tool with this client, whatever the arguments say about the connection. It installs
+/// no signal handlers.
+pub async fn execute(admin: &MirrorAdmin, arguments: &Arguments) -> Result<ExitCode> {
+    Ok(match plan::plan(arguments) {
+        Ok(plan) => report(&without_signals(Box::pin(perform(admin, arguments, &plan))).await?),
+        Err(refusal) => refuse(&refusal),
+    })
+}
+
+async fn connect_and_perform(arguments: &Arguments, plan: &Plan) -> Result<Printout> {
     let settings = cluster::read_settings(arguments.command_config.as_deref(), "kafka-mirrors")?;
     let admin = MirrorAdmin::new(settings.client(&plan.bootstrap.join(",")));
+    perform(&admin, arguments, plan).await
+}
+
+async fn perform(admin: &MirrorAdmin, arguments: &Arguments, plan: &Plan) -> Result<Printout> {
     let redirect_clients = arguments.redirect_clients;
     match &plan.action {
-        Action::Create { mirror, config } => create(&admin, mirror, config).await,
+        Action::Create { mirror, config } => create(admin, mirror, config).await,
         Action::Start { mirror, topics, exclude, mode, wait } => {
             let request =
                 TopicRequest { mirror, topics, exclude, redirect_clients, from: arguments.from };
-            Box::pin(start_topics(&admin, &request, mode, *wait)).await
+            Box::pin(start_topics(admin, &request, mode, *wait)).await
         }
         Action::Stop { mirror, topics, mode } => {
             let request = TopicRequest { redirect_clients, ..TopicRequest::new(mirror, topics) };
-            Box::pin(stop::run(&admin, &request, *mode, arguments.json)).await
+            Box::pin(stop::run(admin, &request, *mode, arguments.json)).await
         }
         Action::Pause { mirror, topics } => {
-            Ok(Printout::new(mirror, pause(&admin, mirror, topics).await?))
+            Ok(Printout::new(mirror, pause(admin, mirror, topics).await?))
         }
         Action::Resume { mirror, topics } => {
-            Ok(Printout::new(mirror, resume(&admin, mirror, topics).await?))
+            Ok(Printout::new(mirror, resume(admin, mirror, topics).await?))
         }
         Action::Recover { mirror, topics } => {
-            Box::pin(recover::run(&admin, mirror, topics.as_ref())).await
+            Box::pin(recover::run(admin, mirror, topics.as_ref())).await
         }
-        Action::Delete { mirror } => delete(&admin, mirror).await,
-        Action::List => list::run(&admin).await,
+        Action::Delete { mirror } => delete(admin, mirror).await,
+        Action::List => list::run(admin).await,
         Action::Export { mirror, config, topics, file } => {
-            Box::pin(export::from_source(&admin, mirror, config, topics.clone(), file)).await
+            Box::pin(export::from_source(admin, mirror, config, topics.clone(), file)).await
         }
         Action::Describe { mirror, topics, json, watch } => {
             let filter = Filter {
@@ -123,12 +136,12 @@ async fn execute(arguments: &Arguments, plan: &Plan) -> Result<Printout> {
                 only_failed: arguments.failed,
             };
             match watch {
-                true => Box::pin(watch::run(&admin, filter, *json)).await,
-                false => describe(&admin, filter, *json).await,
+                true => Box::pin(watch::run(admin, filter, *json)).await,
+                false => describe(admin, filter, *json).await,
             }
         }
         Action::Verify { mirror, config, topics, rate_mb, complete } => {
-            Box::pin(verify::run(&admin, mirror, config, topics, *rate_mb, *complete)).await
+            Box::pin(verify::run(admin, mirror, config, topics, *rate_mb, *complete)).await
         }
     }
 }

@@ -154,7 +154,7 @@ fn backfills(rows: &[PartitionRow]) -> impl Iterator<Item = String> {
         ),
         (
             BackfillPhase::Finished,
-            "backfilled, and read-only; --start makes this cluster the standby again",
+            "backfilled, and read-only; `standby failback` makes this cluster the standby again",
         ),
     ];
     texts.into_iter().filter_map(|(phase, text)| {

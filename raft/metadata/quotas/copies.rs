@@ -42,6 +42,14 @@ impl QuotasImage {
             .is_ok_and(|quota| self.get(&quota.entity, quota.key) == quota.value)
     }
 
+    /// Whether this cluster has a value for a source's quota that `mirror` may not replace.
+    pub fn overrides(&self, mirror: &str, at_source: &SourceQuota) -> bool {
+        ClientQuota::try_from(at_source).is_ok_and(|ClientQuota { entity, key, .. }| {
+            self.get(&entity, key).is_some()
+                && self.copiers.get(&(entity, key)).is_none_or(|copier| **copier != *mirror)
+        })
+    }
+
     pub(crate) fn replay_copy(&mut self, MirrorQuota { mirror, quota }: &MirrorQuota) {
         self.replay(quota);
         self.copiers.insert((quota.entity.clone(), quota.key), mirror.clone());

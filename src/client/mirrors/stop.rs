@@ -233,7 +233,7 @@ fn running(outcomes: &[TopicOutcome]) -> BTreeSet<&str> {
 }
 
 /// Describes the topics once all their partitions are STOPPED.
-async fn await_writable(
+pub(crate) async fn await_writable(
     admin: &MirrorAdmin,
     mirror: &str,
     topics: &[&str],

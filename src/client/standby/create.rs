@@ -13,7 +13,9 @@ use mirror::patterns::{PatternSet, TopicPatterns};
 use self::permissions::{MissingPermissions, Needs};
 use super::applications::Application;
 use super::inventory::has_authorizer;
-use super::settings::{ACL_INCLUDE, Difference, EXCLUDE, INTERNAL_TOPICS, StoredSettings};
+use super::settings::{
+    ACL_INCLUDE, Difference, EXCLUDE, INTERNAL_TOPICS, PROPERTIES_EXCLUDE, StoredSettings,
+};
 use crate::admin::Admin;
 use crate::admin::configs::{MIRROR, Resource};
 use crate::mirrors::admin::{MirrorAdmin, TopicOutcome};
@@ -222,6 +224,11 @@ fn add_defaults(
     let mut defaults: Properties =
         config::standby_settings().map(|(key, value)| (key.into(), value.into())).collect();
     defaults.insert(config::QUOTAS_INCLUDE.to_owned(), ".*".to_owned());
+    // The KIP also excludes `message.timestamp.type`, without which timestamps would change their
+    // meaning after a failover or a restore.
+    let uncopied = "message.timestamp.difference.max.ms,min.insync.replicas,\
+        unclean.leader.election.enable";
+    defaults.insert(PROPERTIES_EXCLUDE.to_owned(), uncopied.to_owned());
     if copies_acls {
         defaults.insert(ACL_INCLUDE.to_owned(), "*".to_owned());
     }
@@ -275,6 +282,23 @@ impl Plan {
 
     fn exclusions(&self) -> Vec<String> {
         split_list(self.settings.get(EXCLUDE).map_or(INTERNAL_TOPICS, String::as_str))
+    }
+
+    /// Whether the standby's clients may get access to more topics, or to the source itself.
+    pub fn widens_access(&self) -> bool {
+        let widens = |change: &Difference| match change.key.as_str() {
+            INCLUDE => true,
+            EXCLUDE => {
+                let old = split_list(change.old.as_deref().unwrap_or(INTERNAL_TOPICS));
+                let new = self.exclusions();
+                old.iter().any(|pattern| !new.contains(pattern))
+            }
+            config::MIRROR_WRITES | config::TRANSACTIONAL_IDS => {
+                config::forwards_writes(&self.settings)
+            }
+            _ => false,
+        };
+        !self.new_topics.is_empty() || self.differences.iter().any(widens)
     }
 
     /// Whether the standby forwards writes now, and will refuse them.

@@ -20,8 +20,11 @@ pub enum Differences {
     /// Only the source has an authorizer.
     NoDestinationAuthorizer,
     Acls(AclFacts),
-    /// The source's quotas that the destination lacks.
-    Quotas(Vec<Item>),
+    /// The source's quotas that the destination lacks, and those for which it has its own value.
+    Quotas {
+        missing: Vec<Item>,
+        overridden: Vec<Item>,
+    },
     /// `probe` is `None` if the mirror forwards no transactions.
     Transactions {
         probe: Option<TransactionProbe>,
@@ -75,6 +78,7 @@ pub struct TopicSettings {
     /// The settings with which the destination refuses writes that the source accepts.
     pub stricter: Vec<Item>,
     pub others: Vec<Item>,
+    pub has_lower_min_isr: bool,
 }
 
 /// The state of the destination's authorizer.
@@ -129,8 +133,10 @@ impl Differences {
             }
             Self::NoDestinationAuthorizer => vec![Problem::NoAuthorizer.into()],
             Self::Acls(facts) => acls(facts),
-            Self::Quotas(missing) => {
-                or_ok([Finding::about(Problem::QuotasDiffer, missing)], Problem::QuotasComplete)
+            Self::Quotas { missing, overridden } => {
+                let missing = Finding::about(Problem::QuotasDiffer, missing);
+                let overridden = Finding::about(Problem::QuotasOverridden, overridden);
+                or_ok([missing, overridden], Problem::QuotasComplete)
             }
             Self::Transactions { probe, unforwarded_ids } => transactions(probe, &unforwarded_ids),
         }
@@ -179,9 +185,11 @@ fn groups(facts: GroupFacts) -> Vec<Finding> {
 }
 
 fn settings(topics: Vec<TopicSettings>) -> Vec<Finding> {
+    let lower = topics.iter().filter(|settings| settings.has_lower_min_isr);
+    let note = Finding::about_topics(Problem::MinIsrLower, lower.map(|it| &it.topic));
     let mut refusing = Vec::new();
     let mut differing = Vec::new();
-    for TopicSettings { topic, is_read_only, mut stricter, mut others } in topics {
+    for TopicSettings { topic, is_read_only, mut stricter, mut others, .. } in topics {
         // A stricter setting is no blocker after a failover, because producers already write.
         if !is_read_only {
             others.append(&mut stricter);
@@ -195,7 +203,7 @@ fn settings(topics: Vec<TopicSettings>) -> Vec<Finding> {
         Finding::about(Problem::SettingsStricter, refusing),
         Finding::about(Problem::SettingsDiffer, differing),
     ];
-    or_ok(faults, Problem::SettingsEqual)
+    or_ok(faults, Problem::SettingsEqual).into_iter().chain(note).collect()
 }
 
 fn acls(facts: AclFacts) -> Vec<Finding> {
@@ -240,6 +248,7 @@ mod tests {
                 is_read_only,
                 stricter: one(),
                 others: Vec::new(),
+                has_lower_min_isr: false,
             }])
         };
         let open_source = |allows_by_default, has_acls| {
@@ -265,7 +274,7 @@ mod tests {
             (without_acls(true), "acls-complete", Ok),
             (Differences::Groups(None), "groups-hidden", Blocker),
             (Differences::Users(one()), "users-missing", Blocker),
-            (Differences::Quotas(one()), "quotas-differ", Warning),
+            (Differences::Quotas { missing: one(), overridden: vec![] }, "quotas-differ", Warning),
         ] {
             let findings = differences.findings();
             let found = findings.iter().map(|finding| (finding.problem.code(), finding.severity));

@@ -1,13 +1,16 @@
 //! What a broker knows about a mirror when it asks for the verdict. All times are wall times.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::ids::NodeId;
-use protocol::messages::describe_mirror_details_response::{DescribedMirrorPartition, MirrorSync};
+use protocol::messages::describe_mirror_details_response::{
+    DescribedMirrorPartition, ExpiringCertificate, MirrorSync,
+};
 
 use super::comparison::Comparison;
 use crate::automatic_failover;
 use crate::backfill::BackfillPhase;
+use crate::loss::TopicLoss;
 use crate::problem::{Item, Problem};
 use crate::protection::Timeline;
 use crate::states::{DesiredState, MirroringState};
@@ -17,7 +20,12 @@ use crate::sync_step::SyncStep;
 #[derive(Clone, Debug, Default)]
 pub struct Facts<'a> {
     pub now_ms: i64,
+    /// Without those of topics that were deleted at the source, which a failover leaves alone.
     pub partitions: Vec<PartitionFacts<'a>>,
+    /// What the source has lost of the topics that are not stopped.
+    pub losses: BTreeMap<&'a str, TopicLoss>,
+    /// The topics whose restore has begun.
+    pub frozen_topics: BTreeSet<&'a str>,
     /// What the mirror's coordinator reports about the mirror as a whole.
     pub mirror_problems: Vec<Problem>,
     /// What it reports about topics, with each topic's name.
@@ -37,6 +45,8 @@ pub struct Facts<'a> {
     pub created_users: Vec<Item>,
 
     pub cluster: ClusterFacts<'a>,
+    /// The brokers' stores that expire soon or have expired.
+    pub certificates: Vec<ExpiringCertificate>,
     /// `None` if the operator has excluded the source's security protocol from the check.
     pub login: Option<LoginFacts<'a>>,
     /// The keys that are recommended for a standby, and that have no value.
@@ -120,7 +130,7 @@ impl From<&MirrorSync> for SyncFacts {
     fn from(sync: &MirrorSync) -> SyncFacts {
         SyncFacts {
             name: sync.name.clone(),
-            step: SyncStep::ALL.into_iter().find(|step| step.name() == sync.name),
+            step: SyncStep::from_name(&sync.name),
             last_success_ms: known(sync.last_success_ms),
             errors: sync.errors,
             problem: sync.last_error.as_ref().map(Problem::decode),

@@ -39,6 +39,7 @@ pub struct Options {
 }
 
 /// A standby cluster, and one of its mirrors.
+#[derive(Clone)]
 pub struct Connection {
     pub(super) admin: MirrorAdmin,
     pub mirror: String,
@@ -50,8 +51,8 @@ pub struct Connection {
     pub(super) listed: Option<ListRow>,
     pub(super) machine: Arc<dyn Machine>,
     pub(super) memory: Memory,
-    /// The options with which the operator has named this standby, each after a space.
-    given_options: String,
+    /// The options with which the operator has named this standby, as unquoted words.
+    pub(super) given_options: Vec<String>,
 }
 
 /// Kafka, as this machine reaches it.
@@ -104,7 +105,7 @@ impl Options {
             if admin.client().dialect(CONNECT_TIMEOUT).await? != net::Dialect::Heliograph {
                 bail!("it is not Heliograph; --on names the standby, and --from names Kafka");
             }
-            Ok(admin.list().await?)
+            Ok(admin.list().await.map_err(|it| with_hint(it, &settings.security, "--on"))?)
         };
         let mirrors = with_spinner("Connecting to the standby", connecting).await;
         let mirrors = mirrors.with_context(|| format!("Cannot use the standby at {servers}"))?;
@@ -123,7 +124,7 @@ impl Options {
             endpoint,
             machine,
             memory,
-            given_options: self.as_text(),
+            given_options: self.as_words(),
         })
     }
 
@@ -144,10 +145,24 @@ impl Options {
         )
     }
 
-    fn as_text(&self) -> String {
-        let on = self.on.iter().map(|on| format!(" --on {}", shell_word(&on.to_string())));
-        on.chain(self.name.iter().map(|name| format!(" --name {}", shell_word(name)))).collect()
+    fn as_words(&self) -> Vec<String> {
+        let on = self.on.iter().flat_map(|on| ["--on".to_owned(), on.to_string()]);
+        on.chain(self.name.iter().flat_map(|name| ["--name".to_owned(), name.clone()])).collect()
     }
+}
+
+/// A port that needs a login closes the connection of a client without one, and gives no reason.
+fn with_hint(mut error: client::Error, security: &SourceSecurity, option: &str) -> client::Error {
+    if let client::Error::Net(net::Error::Disconnected { reason, .. }) = &mut error
+        && security.sasl.is_none()
+    {
+        let missing = if security.tls.is_some() { "a login" } else { "TLS or a login" };
+        *reason = format!(
+            "{reason}. The port may need {missing}. If it does, give {option} a client \
+             properties file with those settings, as `heliograph guide standby` shows"
+        );
+    }
+    error
 }
 
 fn endpoint_in_variable(machine: &dyn Machine, name: &str) -> Result<Option<Endpoint>> {
@@ -168,7 +183,8 @@ impl Connection {
 
     /// A line with another `standby` command for the same standby.
     pub(super) fn command(&self, arguments: &str) -> String {
-        format!("  heliograph standby {arguments}{}", self.given_options)
+        let options = self.given_options.iter().map(|word| format!(" {}", shell_word(word)));
+        format!("  heliograph standby {arguments}{}", String::from_iter(options))
     }
 
     /// The addresses at which the mirror reaches Kafka.
@@ -198,12 +214,20 @@ impl Connection {
         endpoint.client_settings().is_ok_and(|(servers, _)| servers == self.servers)
     }
 
+    /// Forgets this standby, but not another one of the same name.
+    pub(super) fn forget(&self) -> Result<()> {
+        match self.memory.recall(&self.mirror, "--on")? {
+            Some(remembered) if self.is_at(&remembered.on) => self.memory.forget(&self.mirror),
+            Some(_) | None => Ok(()),
+        }
+    }
+
     /// Remembers both clusters, so that later commands need at most `--name`.
     pub(super) fn remember(&mut self, kafka: &Endpoint) -> Result<()> {
         let remembered = Remembered { from: kafka.absolute()?, on: self.endpoint.absolute()? };
         self.memory.remember(&self.mirror, &remembered)?;
         let name = (self.memory.names().len() > 1).then(|| self.mirror.clone());
-        self.given_options = Options { on: None, name }.as_text();
+        self.given_options = Options { on: None, name }.as_words();
         Ok(())
     }
 }
@@ -220,7 +244,7 @@ impl Kafka {
         let client = connection.machine.client(&servers, &settings);
         let first_contact = client.refresh(CONNECT_TIMEOUT);
         let view = with_spinner("Connecting to Kafka", first_contact).await;
-        view.map_err(client::Error::from)
+        view.map_err(|error| with_hint(error.into(), &settings.security, "--from"))
             .with_context(|| format!("Cannot use Kafka at {servers}"))?;
         let admin = Admin::new(client, TIMEOUT);
         Ok(Kafka { admin, servers, security: settings.security, endpoint })

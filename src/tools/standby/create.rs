@@ -188,12 +188,12 @@ async fn apply(
         return if arguments.dialog.dry_run { Err(Halt::DryRun) } else { Ok(Vec::new()) };
     }
     refuse_exposure(dialog, plan, arguments.force)?;
-    let warnings = writers::check(dialog, connection, plan, arguments.force).await?;
+    let warnings = writers::check(dialog, connection, plan, arguments).await?;
     dialog.say_all(wording::line::printed(&warnings, Clusters::STANDBY));
     dialog.confirm(&question(plan, connection)).await?;
     // The answer may have taken a long time.
     if dialog.is_interactive() {
-        writers::check(dialog, connection, plan, arguments.force).await?;
+        writers::check(dialog, connection, plan, arguments).await?;
     }
     let applied = with_spinner("Starting", plan.apply(&connection.admin)).await?;
     show_start(dialog, connection, applied)
@@ -398,10 +398,7 @@ fn difference_lines(plan: &Plan) -> Vec<String> {
 
 /// Refuses a change that may open more topics, or Kafka itself, to everybody.
 fn refuse_exposure(dialog: &Dialog, plan: &Plan, is_forced: bool) -> DialogResult {
-    let widening_keys = [INCLUDE, EXCLUDE, config::MIRROR_WRITES, config::TRANSACTIONAL_IDS];
-    let widens = !plan.new_topics.is_empty()
-        || plan.differences.iter().any(|change| widening_keys.contains(&change.key.as_str()));
-    if plan.exposures.is_empty() || !widens || is_forced {
+    if plan.exposures.is_empty() || !plan.widens_access() || is_forced {
         return Ok(());
     }
     Err(Halt::Refused(dialog.record_errors(&[Notice::StandbyUnprotected {

@@ -20,6 +20,7 @@ pub struct Remembered {
 }
 
 /// What one machine remembers.
+#[derive(Clone)]
 pub struct Memory {
     root: Option<PathBuf>,
 }
@@ -70,6 +71,12 @@ impl Memory {
     /// Stores the connection of a standby.
     pub fn remember(&self, name: &str, connection: &Remembered) -> Result<()> {
         self.save(name, CONNECTION_FILE, &serde_json::to_string_pretty(connection)?).map(drop)
+    }
+
+    /// Deletes the connection of a standby. Its reports stay.
+    pub fn forget(&self, name: &str) -> Result<()> {
+        let Some(path) = self.path(name, CONNECTION_FILE) else { return Ok(()) };
+        std::fs::remove_file(&path).with_context(|| format!("cannot delete {}", path.display()))
     }
 
     /// Replaces a file of a standby in one step, and returns its path.

@@ -20,6 +20,11 @@ pub struct Paste<'a> {
 impl Paste<'_> {
     /// The commands, with a heading wherever the cluster changes.
     pub fn lines(&self, commands: &[Command]) -> Vec<String> {
+        self.lines_at(self.connection.kafka_servers(), commands)
+    }
+
+    /// Like [`Paste::lines`], for a Kafka whose addresses the mirror does not have yet.
+    pub fn lines_at(&self, kafka_servers: &str, commands: &[Command]) -> Vec<String> {
         let mut lines = Vec::new();
         for same_cluster in commands.chunk_by(|a, b| a.cluster == b.cluster) {
             lines.push(match same_cluster[0].cluster {
@@ -29,24 +34,34 @@ impl Paste<'_> {
                 Side::Source => "  On Kafka, run:".to_owned(),
                 Side::Standby => "  On the standby, run:".to_owned(),
             });
-            lines.extend(same_cluster.iter().map(|command| wrap(&self.words(command))));
+            lines.extend(
+                same_cluster.iter().map(|command| wrap(&self.words(kafka_servers, command))),
+            );
         }
         lines
     }
 
-    fn words(&self, command: &Command) -> Vec<String> {
+    /// One command, without a heading.
+    pub fn line(&self, command: &Command) -> String {
+        wrap(&self.words(self.connection.kafka_servers(), command))
+    }
+
+    fn words(&self, kafka_servers: &str, command: &Command) -> Vec<String> {
+        let mut words = vec!["heliograph".to_owned()];
+        words.extend(command.words.iter().cloned());
+        if command.words[0] == "standby" {
+            words.extend(self.connection.given_options.iter().cloned());
+            return words;
+        }
         let (servers, file) = match command.cluster {
-            Side::Source => (
-                self.connection.kafka_servers(),
-                self.is_kafka_secured.then(|| ADMINISTRATOR_FILE.to_owned()),
-            ),
+            Side::Source => {
+                (kafka_servers, self.is_kafka_secured.then(|| ADMINISTRATOR_FILE.to_owned()))
+            }
             Side::Standby => (
                 self.connection.servers.as_str(),
                 self.connection.command_config().map(|path| path.display().to_string()),
             ),
         };
-        let mut words = vec!["heliograph".to_owned()];
-        words.extend(command.words.iter().cloned());
         words.extend(["--bootstrap-server".to_owned(), servers.to_owned()]);
         words.extend(file.into_iter().flat_map(|file| ["--command-config".to_owned(), file]));
         words

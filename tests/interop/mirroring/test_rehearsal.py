@@ -92,7 +92,7 @@ def test_migration_with_downtime_moves_a_group_from_kafka(tmp_path, source):
         reader.expect(create, READY)
         reader.expect(switch_over, "FAILED OVER")
         reader.expect("heliograph standby status --report", r"trial +0 +999 +\d+ +0\n")
-        reader.expect(finish, "Deleted mirror main")
+        reader.expect(finish, "The standby is removed")
         reader.expect("consume $standby 1", "(?m)^601$")
 
 

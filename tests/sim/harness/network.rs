@@ -22,6 +22,7 @@ const BUFFER_BYTES: usize = 16 * 1024;
 pub struct Route {
     target: OnceLock<(Running, Duration)>,
     proxy: OnceLock<Proxy>,
+    listener: OnceLock<&'static str>,
     /// Cancelled while the route is cut.
     closed: Mutex<CancellationToken>,
     /// The same for each address: children of `closed`.
@@ -37,6 +38,11 @@ impl Route {
     /// Sends the requests of all later connections through a proxy.
     pub fn pass_through(&self, proxy: Proxy) {
         self.proxy.get_or_init(|| proxy);
+    }
+
+    /// Makes all later connections arrive at this listener instead of the plain one.
+    pub fn use_listener(&self, name: &'static str) {
+        self.listener.get_or_init(|| name);
     }
 
     /// Closes all connections and refuses new ones.
@@ -76,7 +82,7 @@ impl Route {
         let connection = Connection {
             broker: Arc::clone(broker),
             listener: ListenerPurpose::Client,
-            listener_name: "PLAINTEXT".into(),
+            listener_name: self.listener.get().copied().unwrap_or("PLAINTEXT").into(),
             stream,
             peer: ([127, 0, 0, 1], 1).into(),
             closed,

@@ -98,6 +98,15 @@ fn without_permission<'a>(
     remaining.into_iter().map(str::to_owned).collect()
 }
 
+fn acl_item(acl: &Acl) -> Item {
+    Item::Acl {
+        principal: acl.principal.to_string(),
+        operation: acl.operation.to_string(),
+        resource: acl.resource_type.to_string(),
+        name: acl.name.to_string(),
+    }
+}
+
 impl Comparer<'_> {
     /// Whether a name takes part in the check: it is neither the mirror's user nor excluded.
     fn is_checked(&self, user: &str) -> bool {
@@ -145,7 +154,7 @@ impl Comparer<'_> {
         };
         let all = AclRules::parse(&["*".to_owned()])?;
         let acls::Selection { selected, invalid, .. } = acls::select(described, &all)?;
-        let topics = self.image.mirror_topics(self.context.mirror());
+        let topics = self.image.protected_topics(self.context.mirror());
         let topics: BTreeSet<_> = topics.map(|topic| topic.name.as_str()).collect();
         let mut missing: Vec<_> =
             selected.iter().filter_map(|acl| Acl::try_from(acl).ok()).collect();
@@ -161,12 +170,7 @@ impl Comparer<'_> {
         });
         let is_filtered = !self.image.acl_rules(self.context.mirror()).is_empty();
         let missing_with = |permission| {
-            missing.iter().filter(move |acl| acl.permission == permission).map(|acl| Item::Acl {
-                principal: acl.principal.to_string(),
-                operation: acl.operation.to_string(),
-                resource: acl.resource_type.to_string(),
-                name: acl.name.to_string(),
-            })
+            missing.iter().filter(move |acl| acl.permission == permission).map(acl_item)
         };
         Ok(Differences::Acls(AclFacts {
             missing_allows: missing_with(Permission::Allow).collect(),
@@ -178,20 +182,36 @@ impl Comparer<'_> {
         }))
     }
 
+    /// The permissions that the mirror has copied, and that the source no longer grants.
+    pub(super) async fn revocations(&self) -> Result<Vec<Item>, Error> {
+        let all = AclRules::parse(&["*".to_owned()])?;
+        let selected = acls::select(acls::describe(self.context).await?, &all)?.selected;
+        let at_source =
+            BTreeSet::from_iter(selected.iter().filter_map(|it| Acl::try_from(it).ok()));
+        let copies = self.image.acls.copied_by(self.context.mirror());
+        let permissions = copies.filter(|acl| acl.permission == Permission::Allow);
+        Ok(permissions.filter(|acl| !at_source.contains(*acl)).map(acl_item).collect())
+    }
+
     pub(super) async fn quotas(&self) -> Compared {
         let mut missing = quotas::describe(self.context).await?;
         missing.retain(|quota| {
             quota.entity.iter().all(|part| self.is_checked(quotas::name(part)))
                 && !self.image.quotas.contains(quota)
         });
-        let items = missing.iter().map(|quota| {
+        let (mut absent, mut overridden) = (Vec::new(), Vec::new());
+        for quota in &missing {
             let entities = quota.entity.iter().map(|part| Item::QuotaEntity {
                 kind: part.entity_type.clone(),
                 name: quotas::name(part).to_owned(),
             });
-            Item::Quota { key: quota.key.clone(), entities: List::complete(entities) }
-        });
-        Ok(Differences::Quotas(items.collect()))
+            let item = Item::Quota { key: quota.key.clone(), entities: List::complete(entities) };
+            match self.image.quotas.overrides(self.context.mirror(), quota) {
+                true => overridden.push(item),
+                false => absent.push(item),
+            }
+        }
+        Ok(Differences::Quotas { missing: absent, overridden })
     }
 
     pub(super) async fn transactions(&self) -> Compared {

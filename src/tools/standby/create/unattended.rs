@@ -9,7 +9,7 @@ use mirror::MirroringState;
 use mirror::patterns::PatternSet;
 use mirror::problem::Notice;
 
-use super::{Arguments, apply, explain, request, show_plan};
+use super::{Arguments, apply, explain, request, show_missing_permissions, show_plan};
 use crate::standby::connection::{Connection, Kafka};
 use crate::standby::dialog::{Dialog, DialogResult, Halt};
 use crate::standby::endpoint::Endpoint;
@@ -41,14 +41,19 @@ pub(super) async fn create(
         Err(Error::Source(error)) if is_in_use && error.is_retriable() => {
             return Err(skip_outage(&error.into()));
         }
-        planned => planned.map_err(|error| explain(dialog, error, &kafka))?,
+        planned => planned.map_err(|error| explain(dialog, error, connection, &kafka))?,
     };
     // An operator who stays on the standby for good may have deleted the mirror.
     let writable = Vec::from_iter(topics.into_iter().filter(|it| plan.new_topics.contains(it)));
     if !writable.is_empty() {
         return Err(Halt::Skipped(Notice::SkippedExistingTopics { topics: writable }.into()));
     }
+    if !plan.leaving_topics.is_empty() {
+        let topics = Vec::from_iter(plan.leaving_topics);
+        return Err(Halt::Refused(dialog.record_errors(&[Notice::ExclusionWouldStop { topics }])));
+    }
     Box::pin(show_plan(dialog, &plan, &kafka)).await;
+    show_missing_permissions(dialog, connection, &kafka, &plan);
     Box::pin(apply(dialog, arguments, connection, &plan)).await?;
     let status = connection.command("status");
     dialog.say(&format!("The standby is set up. To see whether it is READY, run:\n{status}"));
@@ -57,14 +62,15 @@ pub(super) async fn create(
 
 /// Single stopped topics are no reason to skip, because no plan starts them again.
 fn skip_after_intervention(rows: &[PartitionRow]) -> DialogResult {
-    let stopped = rows.iter().filter(|row| row.has_left_source()).count();
+    let has_stopped = rows.iter().any(PartitionRow::has_left_source);
+    let is_running = rows.iter().any(PartitionRow::is_running);
     let has_stopped_patterns =
         rows.iter().any(|row| !row.mirror_status.stopped_patterns.is_empty());
     let is_paused =
         |row: &PartitionRow| row.is(MirroringState::Pausing) || row.is(MirroringState::Paused);
     let reason = if rows.iter().any(PartitionRow::is_failing_back) {
         Notice::SkippedDuringFailback
-    } else if stopped > 0 && (stopped == rows.len() || has_stopped_patterns) {
+    } else if has_stopped && (!is_running || has_stopped_patterns) {
         Notice::SkippedAfterFailover
     } else if rows.iter().any(is_paused) {
         Notice::SkippedWhilePaused

@@ -77,7 +77,8 @@ def blocks(language, text):
 
 def confirmed(text):
     """Adds --yes to the commands that would ask, because a test has no terminal to answer on."""
-    return re.sub("heliograph standby (create|failover|switchover|failback)", r"\g<0> --yes", text)
+    return re.sub("heliograph standby (create|failover|switchover|failback|remove)",
+                  r"\g<0> --yes", text)
 
 
 class Ports(dict):

@@ -73,6 +73,7 @@ pub struct RequestFaults {
     trace: Trace,
     remaining: Mutex<u64>,
     writes: Mutex<Writes>,
+    corrupts_fetches: Mutex<bool>,
     late_apis: Mutex<Vec<ApiKey>>,
     /// Each late request holds a read lock until it has been served.
     late_requests: RwLock<()>,
@@ -89,6 +90,7 @@ impl RequestFaults {
             trace: trace.clone(),
             remaining: Mutex::default(),
             writes: Mutex::default(),
+            corrupts_fetches: Mutex::default(),
             late_apis: Mutex::default(),
             late_requests: RwLock::default(),
             kill: Notify::new(),
@@ -112,6 +114,11 @@ impl RequestFaults {
         let mut writes = self.writes.lock().unwrap();
         writes.refused_keys = keys.to_vec();
         writes.refused_numbers = numbers;
+    }
+
+    /// Begins or ends the damaging of all fetched records.
+    pub fn corrupt_fetches(&self, is_on: bool) {
+        *self.corrupts_fetches.lock().unwrap() = is_on;
     }
 
     /// Makes each request with markers take this much longer.
@@ -271,6 +278,9 @@ impl Proxy {
             if self.poses_as_kafka && call.key == ApiKey::ApiVersions {
                 response = versions_of_kafka(&response, call.header.api_version);
             }
+            if self.faults.as_ref().is_some_and(|it| *it.corrupts_fetches.lock().unwrap()) {
+                response = call.with_corrupt_records(response);
+            }
             sleep(response_delay).await;
             client.write_all(&response).await.ok()?;
         }
@@ -308,6 +318,21 @@ impl Call {
     fn decode_response(&self, frame: &Bytes) -> Response {
         let body = frame.slice(PREFIX_BYTES..);
         read_response(body, self.key, self.header.api_version, usize::MAX).unwrap().1
+    }
+
+    /// Flips a bit in the last batch of each partition, if the response is that of a fetch.
+    fn with_corrupt_records(&self, frame: Bytes) -> Bytes {
+        let Response::Fetch(mut body) = self.decode_response(&frame) else { return frame };
+        let partitions = body.responses.iter_mut().flat_map(|topic| &mut topic.partitions);
+        for records in partitions.filter_map(|partition| partition.records.as_mut()) {
+            let mut bytes = records.to_vec();
+            if let Some(last) = bytes.last_mut() {
+                *last ^= 1;
+            }
+            *records = bytes.into();
+        }
+        let RequestHeader { api_version, correlation_id, .. } = self.header;
+        response_frame(&Response::Fetch(body), api_version, correlation_id).unwrap()
     }
 
     fn refusal(&self) -> Bytes {

@@ -14,7 +14,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 use tools::interrupt::Interrupt;
 use tools::standby::machine::Machine;
-use tools::standby::{create, failback, failover, status, switchover};
+use tools::standby::{create, drop, failback, failover, remove, restore, status, switchover};
 
 use super::pair::Pair;
 use super::tool::Tool;
@@ -30,7 +30,10 @@ enum Command {
     Status(status::Arguments),
     Failover(failover::Arguments),
     Switchover(switchover::Arguments),
+    Drop(drop::Arguments),
     Failback(failback::Arguments),
+    Remove(remove::Arguments),
+    Restore(restore::Arguments),
 }
 
 /// It begins without files, and so knows nothing of earlier runs.
@@ -62,7 +65,10 @@ impl Laptop {
             Command::Status(arguments) => status::run(machine, &arguments).await,
             Command::Failover(arguments) => failover::run(machine, &arguments).await,
             Command::Switchover(arguments) => switchover::run(machine, &arguments).await,
+            Command::Restore(arguments) => restore::run(machine, &arguments).await,
+            Command::Drop(arguments) => drop::run(machine, &arguments).await,
             Command::Failback(arguments) => failback::run(machine, &arguments).await,
+            Command::Remove(arguments) => remove::run(machine, &arguments).await,
         };
         let output = std::mem::take(&mut *self.standard_output.lock().unwrap());
         serde_json::from_str(&output).unwrap()
@@ -72,6 +78,11 @@ impl Laptop {
     pub fn has_shown(&self, phrase: &str) -> bool {
         let text = self.standard_error.lock().unwrap();
         Vec::from_iter(text.split_whitespace()).join(" ").contains(phrase)
+    }
+
+    /// Returns the text that the commands have printed, and forgets it.
+    pub fn take_text(&self) -> String {
+        std::mem::take(&mut *self.standard_error.lock().unwrap())
     }
 
     /// The file in which `create` remembers the two clusters.
@@ -95,9 +106,12 @@ impl Laptop {
 }
 
 impl Machine for Laptop {
-    fn client(&self, servers: &str, _: &ClientSettings) -> Client {
+    fn client(&self, servers: &str, settings: &ClientSettings) -> Client {
         match servers {
             STANDBY => self.tool.standby().client().clone(),
+            _ if settings.security.has_login() => {
+                self.tool.source_with_login(servers, &settings.security)
+            }
             _ => self.tool.source().client().clone(),
         }
     }

@@ -29,11 +29,15 @@ pub const FAULTS_MAX: u64 = 4;
 /// broker or a question to the operator.
 pub const RUNS_MAX: u64 = FAULTS_MAX + 5;
 
+/// The listener with SASL, in the stories whose source has one.
+pub const LOGIN_LISTENER: &str = "LOGIN";
+
 /// The tool's routes to both clusters.
 pub struct Tool {
     pub faults: Arc<RequestFaults>,
     standby: Client,
     source: Client,
+    to_login_listener: Arc<Route>,
     trace: Trace,
 }
 
@@ -51,7 +55,11 @@ impl Tool {
         };
         let standby = client(&pair.standby, false);
         let source = client(&pair.source, true);
-        Tool { faults, standby, source, trace }
+        let to_login_listener = Arc::<Route>::default();
+        to_login_listener.lead_to(&pair.source.cluster.running, Duration::from_millis(1));
+        to_login_listener.pass_through(Proxy { poses_as_kafka: true, faults: None });
+        to_login_listener.use_listener(LOGIN_LISTENER);
+        Tool { faults, standby, source, to_login_listener, trace }
     }
 
     /// A client of the standby for a new run.
@@ -62,6 +70,13 @@ impl Tool {
     /// A client of the source for a new run.
     pub fn source(&self) -> Admin {
         Admin::new(self.source.with_own_connections(), TIMEOUT)
+    }
+
+    /// A client of the source that logs in, and meets no faults.
+    pub fn source_with_login(&self, server: &str, security: &config::SourceSecurity) -> Client {
+        let connector = Arc::<Route>::clone(&self.to_login_listener);
+        let options = ClientOptions::new(vec![server.to_owned()], "tool", 1);
+        Client::new(ClientOptions { connector, ..options }.secured(security))
     }
 
     /// Adds a line to the trace.

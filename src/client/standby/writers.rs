@@ -1,0 +1,67 @@
+//! Finds the topics to which applications write through the standby. A command that ends the
+//! forwarding of those topics would break these applications.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use mirror::problem::Notice;
+
+use crate::Result;
+use crate::mirrors::admin::MirrorAdmin;
+
+/// A topic is in use for this long after its last write.
+const IN_USE_FOR_MS: i64 = 60_000;
+
+/// A new leader knows nothing of earlier writes, so it gets this long to see one.
+const OBSERVATION_MIN: Duration = Duration::from_secs(3);
+
+/// For each topic that its leaders have forwarded a write to, the age of the last one in ms.
+#[derive(Debug)]
+pub struct Writers(BTreeMap<String, i64>);
+
+impl Writers {
+    /// Queries the leaders of those topics of a mirror that a change affects.
+    pub async fn find(
+        admin: &MirrorAdmin,
+        mirror: &str,
+        is_affected: impl Fn(&str) -> bool,
+    ) -> Result<Writers> {
+        let describe = async || -> Result<Vec<_>> {
+            let rows = admin.describe(Some(mirror)).await?.into_iter();
+            let affected = rows.filter(|row| is_affected(&row.topic));
+            Ok(affected.filter_map(|row| Some((row.topic, row.forwarding?))).collect())
+        };
+        let mut partitions = describe().await?;
+        let observed = partitions.iter().map(|(_, it)| it.observed_ms.unsigned_abs()).min();
+        let observed = observed.map(Duration::from_millis);
+        if let Some(remaining) = observed.and_then(|time| OBSERVATION_MIN.checked_sub(time)) {
+            tokio::time::sleep(remaining).await;
+            partitions.extend(describe().await?);
+        }
+        let mut ages = BTreeMap::new();
+        for (topic, status) in partitions.into_iter().filter(|(_, it)| it.last_write_age_ms >= 0) {
+            let age_ms = ages.entry(topic).or_insert(i64::MAX);
+            *age_ms = status.last_write_age_ms.min(*age_ms);
+        }
+        Ok(Writers(ages))
+    }
+
+    /// The reason to refuse the change, if some topics are in use.
+    pub fn refusal(&self) -> Option<Notice> {
+        let (topics, age_ms) = self.select(|age_ms| age_ms < IN_USE_FOR_MS)?;
+        Some(Notice::ApplicationsStillWrite { topics, seconds: age_ms / 1_000 })
+    }
+
+    /// A warning about the other topics, whose producers may merely be idle.
+    pub fn warning(&self) -> Option<Notice> {
+        let (topics, age_ms) = self.select(|age_ms| age_ms >= IN_USE_FOR_MS)?;
+        Some(Notice::ApplicationsWroteEarlier { topics, minutes: age_ms / 60_000 })
+    }
+
+    /// Some of the topics, with the age of the latest write to them.
+    fn select(&self, has_age: fn(i64) -> bool) -> Option<(Vec<String>, i64)> {
+        let selected = || self.0.iter().filter(|(_, age_ms)| has_age(**age_ms));
+        let latest = selected().map(|(_, age_ms)| *age_ms).min()?;
+        Some((selected().map(|(topic, _)| topic.clone()).collect(), latest))
+    }
+}
