@@ -111,7 +111,7 @@ tests:
             exp_annotations:
               summary: "Mirror refused has lost Kafka, and needs your decision"
               description: >-
-                Kafka is silent, and the standby will not fail over by itself. Applications cannot
+                Kafka has failed, and the standby will not fail over by itself. Applications cannot
                 write. Run 'heliograph guide kafka-is-down' to see what to do.
       - alertname: MirrorAutomaticFailoverNotArmed
         eval_time: 61m

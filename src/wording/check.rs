@@ -69,8 +69,8 @@ pub fn prospect(readiness: &Readiness) -> &'static str {
 }
 
 /// Whether Kafka responds, but refuses the mirror's login or is another cluster.
-pub fn is_refused_by_kafka(protection: &Protection) -> bool {
-    matches!(protection.reason, Some(Problem::SourceUnusable { .. }))
+pub fn is_refused_by_kafka(readiness: &Readiness) -> bool {
+    readiness.blockers().any(|finding| matches!(finding.problem, Problem::SourceUnusable { .. }))
 }
 
 /// The verdict with its reason, as a phrase.

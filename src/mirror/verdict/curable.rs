@@ -22,6 +22,10 @@ pub(super) fn special_problem(
         return Some(Problem::ReadingDenied);
     }
     let reason = Problem::decode(partition.row.reason.as_ref()?);
+    if matches!(reason, Problem::NotAuthenticated { .. }) {
+        // A fetcher can be refused long before the mirror's coordinator has to log in again.
+        return Some(Problem::SourceUnusable { cause: reason.into() });
+    }
     outlasts_retries(&reason).then(|| Problem::PartitionsBlocked { cause: reason.into() })
 }
 

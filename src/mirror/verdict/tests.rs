@@ -40,6 +40,11 @@ const CASES: &[Case] = &[
     (|m| m.failed(denial()).reports(DOWN), KafkaUnavailable, &["source-down"]),
     (|m| m.reports(Problem::other(DOWN)), Ready, &[]),
     (|m| m.empty().partition(Stopped, "STOPPED").reports(DOWN), FailedOver, &["all-stopped"]),
+    (
+        |m| m.failed(Problem::NotAuthenticated { message: String::new() }),
+        NotReady,
+        &["source-unusable"],
+    ),
     // Outages of the source.
     (|m| m.unavailable().writes_fail(), KafkaUnavailable, &["partitions-unavailable"]),
     (
@@ -266,7 +271,8 @@ fn facts_lead_to_the_verdict_and_problems_of_the_table() {
         let has_rows = found.findings.iter().all(|it| rating::row(&it.problem).is_some());
         assert!(has_rows, "case {index}");
         assert_eq!(found.protection.state, *verdict, "case {index}");
-        assert_eq!(found.protection.reason.is_some(), *verdict == NotReady, "case {index}");
+        let has_reason = [NotReady, KafkaUnavailable].contains(verdict);
+        assert_eq!(found.protection.reason.is_some(), has_reason, "case {index}");
     }
 }
 

@@ -356,9 +356,7 @@ impl Status<'_> {
             Verdict::NotReady if !is_down && cause == Some(Cause::SourceSilent) => {
                 Some(format!("Wait 20 seconds, and check again:\n{}", command("status")))
             }
-            Verdict::NotReady
-                if wording::check::is_refused_by_kafka(&self.readiness.protection) =>
-            {
+            Verdict::NotReady if wording::check::is_refused_by_kafka(&self.readiness) => {
                 Some(format!(
                     "If the login has changed, correct Kafka's properties file, and run:\n{}\n\
                      If Kafka is lost, make the standby writable:\n{}",
