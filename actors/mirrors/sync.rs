@@ -10,6 +10,7 @@ mod context;
 pub(crate) mod delayed_settings;
 mod epochs;
 pub(super) mod group_settings;
+pub(super) mod loss;
 mod partitions;
 pub(super) mod quotas;
 pub(crate) mod settings;
@@ -109,6 +110,8 @@ pub async fn before_stop(
 /// # Errors
 /// Why some of them were not added.
 pub(super) async fn add_scanned(context: &SyncContext, scan: &MetadataScan) -> Result<(), Error> {
+    // With a new topic in the mirror, the loss of all others would look like their deletion.
+    loss::update(context).await?;
     let image = context.host.image();
     let config = image.mirror_config(context.mirror())?;
     let patterns = TopicPatterns::new(&config.topics_include, &config.topics_exclude)?;
@@ -131,6 +134,7 @@ async fn scan_source(context: &SyncContext) -> Result<(MirrorConfig, MetadataSca
     Ok((config, scan))
 }
 
+/// Lists everything that the source has, and records what it has lost.
 pub(super) async fn list_source(
     context: &SyncContext,
 ) -> Result<(MirrorConfig, MetadataScan), Error> {
@@ -138,6 +142,7 @@ pub(super) async fn list_source(
     let config = image.mirror_config(context.mirror())?;
     let everything = ScanPlan { topics: None, mirrors_of: None };
     let scan = source::scan(context.client.clone(), everything, SOURCE_TIMEOUT).await?;
+    loss::update(context).await?;
     check_cluster(&context.host, context.mirror(), scan.cluster_id.as_deref())?;
     Ok((config, scan))
 }

@@ -56,7 +56,7 @@ impl ReservedNames {
 
 /// Whether a mirror forwards writes, and has not failed over.
 pub fn is_forwarding(image: &MetadataImage, mirror: &str) -> bool {
-    let mut topics = image.mirror_topics(mirror).peekable();
+    let mut topics = image.protected_topics(mirror).peekable();
     config::forwards_writes(image.configs.settings(ResourceKind::Mirror, mirror))
         && (topics.peek().is_none() || topics.any(|topic| image.forwards_writes(topic.id)))
 }
@@ -75,7 +75,7 @@ pub fn problems(source: &TopicListing, image: &MetadataImage, mirror: &str) -> V
     let (ordinary, mirrored) = taken(source, image, mirror, &config);
     problems.extend(some_of(mirrored).map(|topics| Problem::NewTopicsInOtherMirrors { topics }));
     problems.extend(some_of(ordinary).map(|topics| Problem::NewTopicNamesTaken { topics }));
-    let lacking = image.active_topics(mirror).filter_map(|topic| {
+    let lacking = image.followed_topics(mirror).filter_map(|topic| {
         let total = source.topics.get(&topic.name)?.partitions;
         let mirrored = topic.partition_count();
         (mirrored < total).then(|| Item::PartitionCount {

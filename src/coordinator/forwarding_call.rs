@@ -76,7 +76,7 @@ pub enum PartState {
     Aborted = 2,
     /// Copying has ended without the source's marker.
     Open = 3,
-    /// The transaction has ended, but retention or compaction has removed its marker.
+    /// The transaction has ended, but its marker or its topic has been removed.
     Removed = 4,
 }
 

@@ -131,7 +131,7 @@ pub fn commands(mirror: &str, finding: &Finding) -> Vec<Command> {
 pub fn drop_command(finding: &Finding) -> Option<Command> {
     let is_offered = match finding.problem {
         Problem::SourceLostTopics => finding.count == 1,
-        Problem::SourceLostRecords | Problem::TopicsDeleted | Problem::TopicsRecreated => true,
+        Problem::SourceLostTail | Problem::TopicsDeleted | Problem::TopicsRecreated => true,
         _ => false,
     };
     on_lost_topics("standby drop", finding).filter(|_| is_offered)

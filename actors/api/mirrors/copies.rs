@@ -1,6 +1,6 @@
 //! Whether the log of a partition that this node leads is a copy of the source's.
 
-use mirror::MirroringState;
+use mirror::{MirroringState, StoredState};
 use protocol::ids::TopicIdPartition;
 
 use super::describe::{holds_copy, leader_report, should_copy};
@@ -16,12 +16,17 @@ pub async fn is_copy(broker: &Broker, at: TopicIdPartition) -> bool {
 
 /// Why a partition led here that was mirroring has to discard records to go on, if it has to.
 pub async fn blockage(broker: &Broker, at: TopicIdPartition) -> Option<Blockage> {
-    let report = leader_report(&broker.partitions.get(&at)?).await?;
-    let row = report.row.filter(|row| should_copy(row.state))?;
+    let row = stored_state(broker, at).await?;
     if row.is_outdated() {
         return Some(Blockage::Outdated);
     }
     row.has_diverged.then_some(Blockage::Diverged)
+}
+
+/// The state of a partition led here, unless it is paused or stopped.
+pub async fn stored_state(broker: &Broker, at: TopicIdPartition) -> Option<StoredState> {
+    let report = leader_report(&broker.partitions.get(&at)?).await?;
+    report.row.filter(|row| should_copy(row.state))
 }
 
 /// The report of a copy, but `None` after a permanent failure: the source's log may be another.

@@ -3,6 +3,7 @@
 
 use futures_util::future::join_all;
 use mirror::MirroringState;
+use mirror::problem::Problem;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicIdPartition};
 use protocol::messages::locate_offsets_request::LocatePartition;
@@ -23,15 +24,26 @@ pub async fn locate_offsets(
         let partitions = topic.partitions.iter().map(async |requested| {
             let partition = PartitionIndex(requested.partition);
             let id = TopicIdPartition { topic_id: TopicId(topic.topic_id), partition };
-            locate_in_partition(broker, id, requested).await.unwrap_or_else(|| LocatedPartition {
-                partition: requested.partition,
-                error_code: ErrorCode::NotLeaderOrFollower.code(),
-                ..LocatedPartition::default()
-            })
+            match locate_in_partition(broker, id, requested).await {
+                Some(located) => located,
+                None => refusal(broker, id).await,
+            }
         });
         LocatedTopic { topic_id: topic.topic_id, partitions: join_all(partitions).await }
     });
     LocateOffsetsResponse { error_code: 0, topics: join_all(topics).await }
+}
+
+async fn refusal(broker: &Broker, id: TopicIdPartition) -> LocatedPartition {
+    let diverged = copies::stored_state(broker, id).await.filter(|row| row.has_diverged);
+    let reason = diverged.as_ref().and_then(|row| row.reason.as_ref());
+    LocatedPartition {
+        partition: id.partition.0,
+        error_code: ErrorCode::NotLeaderOrFollower.code(),
+        has_lost_records: matches!(reason, Some(Problem::Diverged { .. })),
+        may_have_lost_records: diverged.is_some_and(|row| row.attempt >= 0),
+        ..LocatedPartition::default()
+    }
 }
 
 async fn locate_in_partition(
@@ -53,6 +65,7 @@ async fn locate_in_partition(
         is_mirroring,
         last_stable_offset: report.last_stable_offset.0,
         offsets: requested.offsets.iter().map(|offset| locate(&view, *offset)).collect(),
+        ..LocatedPartition::default()
     })
 }
 

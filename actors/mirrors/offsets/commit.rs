@@ -20,7 +20,7 @@ use super::stored::{
     Committed, GroupOffsets, GroupQuery, LocalOffsets, SourceOffset, StoredOffsets, load_stored,
     send_all,
 };
-use crate::mirrors::sync::SyncContext;
+use crate::mirrors::sync::{SyncContext, loss};
 
 /// Commits what has changed. The groups in `shares` are share groups. With a `release`, groups
 /// move forward only as far as that allows.
@@ -51,11 +51,13 @@ pub(super) async fn commit(
     let located = locate_offsets(context, wanted).await;
     committed.errors.extend(located.errors);
     let mut ready = due.clone();
+    Box::pin(guard_rewinds(context, &mut ready, &known)).await;
     let image = context.host.image();
     for offsets in ready.values_mut() {
         // An offset that was read before a stop or a swap would undo what has happened since.
         offsets.retain(|id, found| {
             located.offsets.contains_key(&(*id, found.offset))
+                && !image.is_gone_at_source(id.topic_id)
                 && last_truncation(&image, *id) == last_truncation(image_before_read, *id)
         });
     }
@@ -71,6 +73,21 @@ pub(super) async fn commit(
     ready.retain(|group, _| !failed.contains(group));
     note_results(context, groups, &known, (&due, &ready), &mut committed);
     committed
+}
+
+/// Removes the offsets that would move a group back, if the source may have lost data.
+async fn guard_rewinds(context: &SyncContext, ready: &mut GroupOffsets, known: &LocalOffsets) {
+    let rewinds = |group: &String, id: &TopicIdPartition, found: &SourceOffset| {
+        known[group].get(id).is_some_and(|at_destination| found.offset < *at_destination)
+    };
+    let has_rewinds = ready
+        .iter()
+        .any(|(group, offsets)| offsets.iter().any(|(id, found)| rewinds(group, id, found)));
+    if has_rewinds && loss::rule_out(context).await.is_err() {
+        for (group, offsets) in ready {
+            offsets.retain(|id, found| !rewinds(group, id, found));
+        }
+    }
 }
 
 fn last_truncation(image: &MetadataImage, id: TopicIdPartition) -> Option<i32> {

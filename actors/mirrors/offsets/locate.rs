@@ -31,13 +31,29 @@ pub(super) struct CopyState {
 
 /// The responses of the partitions' leaders.
 #[derive(Default)]
-pub(super) struct Located {
+pub(in crate::mirrors) struct Located {
     /// Where their logs have the source's offsets.
     pub(super) offsets: BTreeMap<(TopicIdPartition, i64), LocatedOffset>,
     /// The partitions that are copies of the source's.
     pub(super) copies: BTreeMap<TopicIdPartition, CopyState>,
     /// Why nodes did not respond.
-    pub(super) errors: Vec<Error>,
+    pub(in crate::mirrors) errors: Vec<Error>,
+    /// The topics that have records which the source has lost.
+    pub(in crate::mirrors) with_lost_records: BTreeSet<TopicId>,
+    /// Whether a log has diverged from the source's, and is still being compared with it.
+    pub(in crate::mirrors) may_have_lost_records: bool,
+}
+
+impl Located {
+    /// Whether all partitions of a topic are MIRRORING.
+    pub(in crate::mirrors) fn is_mirroring(&self, topic: &Arc<TopicImage>) -> bool {
+        ids(topic).iter().all(|id| self.copies.get(id).is_some_and(|copy| copy.is_mirroring))
+    }
+
+    /// The high watermark of a copy, in the result of [`log_bounds`].
+    pub(in crate::mirrors) fn end(&self, id: TopicIdPartition) -> Option<Offset> {
+        self.offsets.get(&(id, END)).map(|end| Offset(end.offset))
+    }
 }
 
 /// Active topics, by what is true of all their partitions.
@@ -67,7 +83,7 @@ pub(in crate::mirrors) async fn copied_topics(context: &SyncContext) -> CopiedTo
 }
 
 /// Locates [`START`] and [`END`] in all partitions of the active topics.
-pub(super) async fn log_bounds(context: &SyncContext) -> Located {
+pub(in crate::mirrors) async fn log_bounds(context: &SyncContext) -> Located {
     let image = context.host.image();
     let wanted = image.active_topics(context.mirror()).flat_map(ids);
     let wanted = wanted.map(|id| (id, vec![START, END])).collect();
@@ -153,6 +169,8 @@ async fn call_leaders(
             for (partition, found) in topic.partitions.into_iter().zip(found.partitions) {
                 let at = PartitionIndex(partition.partition);
                 let id = TopicIdPartition { topic_id, partition: at };
+                located.with_lost_records.extend(found.has_lost_records.then_some(topic_id));
+                located.may_have_lost_records |= found.may_have_lost_records;
                 if found.error_code == 0 {
                     let (is_mirroring, last_stable) =
                         (found.is_mirroring, Offset(found.last_stable_offset));

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use config::MirrorConfig;
 use futures_util::future::join_all;
+use mirror::loss::TopicLoss;
 use mirror::patterns::{PatternSet, TopicPatterns};
 use mirror::problem::Problem;
 use mirror::watermarks::{CopyProgress, PartitionName, Watermark, Watermarks};
@@ -170,7 +171,8 @@ impl Round {
     ) -> Result<Round, Error> {
         let image = context.host.image();
         let offset_topics = PatternSet::new(&config.offset_topics)?;
-        let running = image.mirror_topics(context.mirror()).filter(|topic| !is_stopped(topic));
+        let running =
+            image.mirror_topics(context.mirror()).filter(|topic| is_awaited(&image, topic));
         // Topics in `mirror.offset.topics` hold offsets. Any other topic may hold output.
         let (with_offsets, with_output): (Vec<&TopicImage>, Vec<&TopicImage>) =
             running.map(AsRef::as_ref).partition(|topic| offset_topics.matches(&topic.name));
@@ -244,7 +246,18 @@ impl Round {
     }
 }
 
-fn is_stopped(topic: &TopicImage) -> bool {
+/// Whether the offsets of groups wait for a topic. Nobody writes to one that is gone or is being
+/// created again by a restore, but a new topic of the same name may hold output.
+fn is_awaited(image: &MetadataImage, topic: &TopicImage) -> bool {
+    !is_stopped(topic)
+        && match image.mirrors.loss(topic.id) {
+            Some(TopicLoss::Deleted) => false,
+            Some(TopicLoss::Diverged) => true,
+            Some(TopicLoss::Recreated | TopicLoss::Lost) | None => !topic.is_frozen(),
+        }
+}
+
+pub(in crate::mirrors) fn is_stopped(topic: &TopicImage) -> bool {
     topic.mirror.as_ref().is_none_or(|member| member.desired == MirrorDesired::Stopped)
 }
 
@@ -258,7 +271,7 @@ async fn scan(
 }
 
 /// Queries the source's high watermarks for all partitions of these mirror topics.
-async fn query_ends(
+pub(in crate::mirrors) async fn query_ends(
     context: &SyncContext,
     scan: &MetadataScan,
     topics: &[&TopicImage],
@@ -305,7 +318,7 @@ fn absent_partitions(
     is_output: impl Fn(&str) -> bool,
 ) -> Vec<PartitionName> {
     let mirrored: BTreeSet<&TopicName> =
-        image.mirror_topics(mirror).map(|topic| &topic.name).collect();
+        image.protected_topics(mirror).map(|topic| &topic.name).collect();
     let absent = listing.topics.iter().filter(|(name, listed)| {
         !listed.internal
             && !mirrored.contains(name)

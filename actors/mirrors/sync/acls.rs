@@ -13,7 +13,7 @@ use protocol::messages::{
 use raft::MetadataImage;
 use raft::acl::{Acl, AclRules, Permission};
 
-use super::{CALL_TIMEOUT, SOURCE_TIMEOUT, SyncContext, expect};
+use super::{CALL_TIMEOUT, SOURCE_TIMEOUT, SyncContext, expect, loss};
 use crate::host::controller_client;
 use crate::mirrors::error::Error;
 use crate::mirrors::sync_status::StepResult;
@@ -78,6 +78,7 @@ async fn copy(context: &SyncContext, before: &MetadataImage) -> StepResult {
     let mut after = MetadataImage::clone(&host.image());
     let changes = after.decide_record_mirror_acls(&request)?;
     if !changes.records.is_empty() {
+        loss::rule_out(context).await?;
         let response: RecordMirrorAclsResponse =
             expect(controller_client::call(host, request.into(), CALL_TIMEOUT).await)?;
         if response.error_code != 0 {
@@ -111,6 +112,7 @@ pub(in crate::mirrors) async fn describe(
         host_filter: None,
         operation: ANY,
         permission_type: ANY,
+        copied_by_mirror: None,
     };
     let response: DescribeAclsResponse =
         expect(context.client.call_any(all, SOURCE_TIMEOUT).await)?;

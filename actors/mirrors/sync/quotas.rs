@@ -11,7 +11,7 @@ use protocol::messages::{
     RecordMirrorQuotasResponse,
 };
 
-use super::{CALL_TIMEOUT, SOURCE_TIMEOUT, SyncContext, expect};
+use super::{CALL_TIMEOUT, SOURCE_TIMEOUT, SyncContext, expect, loss};
 use crate::host::controller_client;
 use crate::mirrors::error::Error;
 use crate::mirrors::sync_status::StepResult;
@@ -49,6 +49,7 @@ async fn copy(context: &SyncContext, patterns: Vec<String>) -> StepResult {
     // Most syncs find no difference, and need not occupy the controller.
     let changes = host.image().decide_record_mirror_quotas(&request)?.records.len();
     if changes > 0 {
+        loss::rule_out(context).await?;
         let response: RecordMirrorQuotasResponse =
             expect(controller_client::call(host, request.into(), CALL_TIMEOUT).await)?;
         if response.error_code != 0 {

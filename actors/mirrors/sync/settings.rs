@@ -16,7 +16,7 @@ use raft::{ExplicitSettings, ResourceKind};
 
 use super::delayed_settings::{Delay, DelayedSettings};
 use super::write_rules::refuses_more;
-use super::{SOURCE_TIMEOUT, SyncContext, join_errors, refusal, send_to_controller};
+use super::{SOURCE_TIMEOUT, SyncContext, join_errors, loss, refusal, send_to_controller};
 use crate::mirrors::error::Error;
 use crate::mirrors::offsets::locate::CopiedTopics;
 use crate::mirrors::source::{self, SourceSettings};
@@ -25,6 +25,9 @@ use crate::mirrors::source::{self, SourceSettings};
 pub(super) const SET: i8 = 0;
 /// `ConfigOperation`: delete.
 const DELETE: i8 = 1;
+
+/// It depends on each cluster's brokers, so a difference is no reason for a warning.
+pub const MIN_ISR: &str = "min.insync.replicas";
 
 /// Topics per request to the controller.
 const TOPICS_MAX: usize = 500;
@@ -54,7 +57,7 @@ pub(super) async fn sync(
 ) -> Result<(), Error> {
     let excluded = PatternSet::new(&config.topic_properties_exclude)?;
     let image = context.host.image();
-    let topics = image.active_topics(context.mirror());
+    let topics = image.followed_topics(context.mirror());
     let names: Vec<TopicName> = topics.map(|topic| topic.name.clone()).collect();
     if names.is_empty() {
         return Ok(());
@@ -166,7 +169,7 @@ pub fn not_copied(theirs: &SourceSettings, excluded: &PatternSet) -> ExplicitSet
     let left_out = theirs.effective.iter().filter(|(key, value)| {
         let is_invalid =
             DECISIVE.contains(&key.as_str()) && config::check_topic_setting(key, value).is_err();
-        !config::is_never_mirrored(key) && (excluded.matches(key) || is_invalid)
+        *key != MIN_ISR && !config::is_never_mirrored(key) && (excluded.matches(key) || is_invalid)
     });
     left_out.map(|(key, value)| (key.clone(), value.clone())).collect()
 }
@@ -202,8 +205,16 @@ fn differs(one: &str, other: &str) -> bool {
 /// Returns an error for each resource that was refused.
 pub(super) async fn alter(
     context: &SyncContext,
-    resources: Vec<AlterConfigsResource>,
+    mut resources: Vec<AlterConfigsResource>,
 ) -> Result<Vec<Error>, Error> {
+    loss::rule_out(context).await?;
+    // Settings are read by name, so they may be those of a topic that has just replaced ours.
+    let image = context.host.image();
+    resources.retain(|resource| {
+        let id = image.topics.id_of(&resource.resource_name);
+        resource.resource_type != ResourceKind::Topic.code()
+            || !id.is_some_and(|id| image.is_gone_at_source(id))
+    });
     let request =
         IncrementalAlterConfigsRequest { resources, ..IncrementalAlterConfigsRequest::default() };
     let response: IncrementalAlterConfigsResponse = send_to_controller(context, request).await?;

@@ -50,7 +50,7 @@ pub(in crate::mirrors) async fn is_allowed_on_cluster(
 pub(in crate::mirrors) async fn read(context: &SyncContext) -> Result<TopicPermissions, Error> {
     let image = context.host.image();
     let topics =
-        image.mirror_topics(context.mirror()).filter(|topic| image.forwards_writes(topic.id));
+        image.protected_topics(context.mirror()).filter(|topic| image.forwards_writes(topic.id));
     let names: Vec<_> = topics.map(|topic| topic.name.clone()).collect();
     if names.is_empty() {
         return Ok(TopicPermissions::default());

@@ -87,6 +87,12 @@ const FAILOVER_SECONDS: Definition = Definition {
     labels: OF_PARTITION,
 };
 
+const DELETED: Definition = Definition {
+    name: "heliograph_mirror_topic_deleted",
+    help: "1 for a topic that was deleted at the source, while its copy is kept.",
+    labels: &["mirror", "topic"],
+};
+
 const SOURCE_UP: Definition = Definition {
     name: "heliograph_mirror_source_up",
     help: "0 while no broker of the source answers this node, else 1.",
@@ -123,6 +129,10 @@ pub async fn collect(broker: &Arc<Broker>, families: &mut Families) {
         let labels = [mirror.as_str(), topic.as_str(), index.as_str()];
         add_row(families, labels, &row);
         let Some(topic_id) = image.topics.id_of(&topic) else { continue };
+        let is_deleted = image.topics.by_id(topic_id).is_some_and(|it| image.is_deleted_copy(it));
+        if is_deleted && partition.0 == 0 {
+            families.add(&DELETED, &[mirror.as_str(), topic.as_str()], 1.0);
+        }
         let id = TopicIdPartition { topic_id, partition };
         if let Some(running) = broker.partitions.get(&id) {
             add_totals(families, &labels, &running.shared().mirror_totals);

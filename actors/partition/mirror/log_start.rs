@@ -140,17 +140,20 @@ impl MirrorRunner {
         }
     }
 
-    /// Raises the log start to the source's once that is not above the high watermark.
+    /// Raises the log start to the source's once that is not above the high watermark. With full
+    /// disks the high watermark cannot rise, so the records below it are deleted first.
     pub(super) fn follow_source_start(&mut self) {
         let Some(wanted) = self.source_start.wanted.filter(|_| self.is_copying()) else {
             return;
         };
         let high_watermark = self.lease.view.high_watermark();
-        if wanted > high_watermark {
+        if wanted <= high_watermark {
+            self.source_start.wanted = None;
+        } else if !self.host.image().lacks_space(self.shared.id()) {
             return self.wait_for(wanted, high_watermark);
         }
-        self.source_start.wanted = None;
-        if wanted <= self.lease.view.log_start() {
+        let start = wanted.min(high_watermark);
+        if start <= self.lease.view.log_start() {
             return;
         }
         let Ok(log_dir) = self.host.log_dir() else {
@@ -173,7 +176,7 @@ impl MirrorRunner {
                 );
             }
         };
-        log_dir.set_log_start(&self.lease, wanted, Box::new(raised));
+        log_dir.set_log_start(&self.lease, start, Box::new(raised));
     }
 
     /// The log refused the source's log start: try again when the high watermark moves.

@@ -122,7 +122,7 @@ impl MetadataImage {
     /// The topics whose ACLs belong to this cluster, and those whose ACLs follow the source.
     fn topics_by_stop<'a>(&'a self, mirror: &'a str) -> (BTreeSet<&'a str>, BTreeSet<&'a str>) {
         let (mut stopped, mut mirrored) = (BTreeSet::new(), BTreeSet::new());
-        for topic in self.mirror_topics(mirror) {
+        for topic in self.protected_topics(mirror) {
             let desired = topic.mirror.as_ref().map(|membership| membership.desired);
             match desired == Some(MirrorDesired::Stopped) && !self.acls.is_awaited_by(&topic.name)
             {

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use imbl::OrdMap;
+use mirror::loss::TopicLoss;
 use mirror::protection::Timeline;
 use protocol::ids::{LeaderEpoch, MirrorIncarnation, TopicId, TopicName};
 
@@ -12,7 +13,8 @@ use super::{MetadataImage, TopicImage};
 use crate::metadata::mirror_name::MirrorName;
 use crate::metadata::records::{
     DeletedMirrorTopics, Listing, MirrorClientsRedirected, MirrorHold, MirrorSourceClusterId,
-    MirrorSourceTopicId, MirrorStatus, MirrorStoppedPatterns, MirrorTopicListing, ResourceKind,
+    MirrorSourceTopicId, MirrorStatus, MirrorStoppedPatterns, MirrorTopicListing, MirrorTopicLoss,
+    ResourceKind,
 };
 
 /// The mirrors with data beyond their configuration.
@@ -22,6 +24,8 @@ pub struct MirrorsImage {
     deleted_topics: DeletedMirrorTopics,
     /// The source's ids by the ids here, where they differ. They outlast a stop and the mirror.
     source_topic_ids: OrdMap<TopicId, TopicId>,
+    /// What the sources have lost. It outlasts a stop, but not a swap.
+    losses: OrdMap<TopicId, TopicLoss>,
 }
 
 /// A mirror's data beyond its configuration.
@@ -122,6 +126,27 @@ impl MirrorsImage {
 
     pub(super) fn forget_source_topic_id(&mut self, topic_id: TopicId) {
         self.source_topic_ids.remove(&topic_id);
+    }
+
+    /// What the source has lost of a topic.
+    pub fn loss(&self, topic_id: TopicId) -> Option<TopicLoss> {
+        self.losses.get(&topic_id).copied()
+    }
+
+    pub(super) fn loss_records(&self) -> impl Iterator<Item = MirrorTopicLoss> {
+        self.losses.iter().map(|(&topic_id, &loss)| MirrorTopicLoss {
+            topic_id,
+            loss: TopicLoss::encode(Some(loss)),
+        })
+    }
+
+    pub(super) fn replay_loss(&mut self, record: &MirrorTopicLoss) {
+        self.forget_loss(record.topic_id);
+        self.losses.extend(TopicLoss::decode(record.loss).map(|loss| (record.topic_id, loss)));
+    }
+
+    pub(super) fn forget_loss(&mut self, topic_id: TopicId) {
+        self.losses.remove(&topic_id);
     }
 
     pub(super) fn note_incarnation(&mut self, incarnation: MirrorIncarnation) {

@@ -10,7 +10,7 @@ use crate::metadata::image::MetadataImage;
 use crate::metadata::records::{MetadataRecord, MirrorStatus};
 
 impl MetadataImage {
-    /// Stores a mirror's timeline, its comparison with the source, or the source's topic ids.
+    /// Stores a mirror's timeline, its comparison, or the source's topic ids or losses.
     ///
     /// # Errors
     /// No such mirror (137).
@@ -21,6 +21,10 @@ impl MetadataImage {
         let mirror = self.existing_mirror(&request.mirror)?;
         if !request.source_topic_ids.is_empty() {
             let records = self.first_source_id_records(&mirror, &request.source_topic_ids);
+            return Ok(Decision::new(records, RecordMirrorStatusResponse::default()));
+        }
+        if !request.losses.is_empty() {
+            let records = self.loss_records(&mirror, &request.losses);
             return Ok(Decision::new(records, RecordMirrorStatusResponse::default()));
         }
         let known = |time_ms: i64| (time_ms >= 0).then_some(time_ms);

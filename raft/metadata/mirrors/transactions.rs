@@ -18,7 +18,7 @@ impl MetadataImage {
 
     /// Whether a mirror has a topic that is not to be stopped, or waits to discover its first.
     pub fn is_mirror_running(&self, mirror: &str) -> bool {
-        let mut topics = self.mirror_topics(mirror).peekable();
+        let mut topics = self.protected_topics(mirror).peekable();
         if topics.peek().is_none() {
             return self.mirror_config(mirror).is_ok_and(|it| !it.topics_include.is_empty());
         }
@@ -109,7 +109,7 @@ impl MetadataImage {
             let MetadataRecord::MirrorTopicState(state) = record else { return None };
             Some(state.topic_id)
         }));
-        let running = self.mirror_topics(mirror).filter(|topic| is_running(topic));
+        let running = self.protected_topics(mirror).filter(|topic| is_running(topic));
         let (stopped, left): (Vec<_>, Vec<_>) = running.partition(|topic| ids.contains(&topic.id));
         let excluded = Patterns::new(&self.mirror_config(mirror)?.topics_exclude)?;
         if stopped.iter().all(|topic| excluded.matches(&topic.name)) {
@@ -126,6 +126,6 @@ impl MetadataImage {
     }
 }
 
-fn is_running(topic: &TopicImage) -> bool {
+pub(super) fn is_running(topic: &TopicImage) -> bool {
     topic.mirror.as_ref().is_some_and(|member| member.desired != MirrorDesired::Stopped)
 }

@@ -41,3 +41,11 @@ pub struct MirrorStoppedPatterns {
     /// Replaces the earlier list. Those of the latest stop come first.
     pub patterns: Vec<String>,
 }
+
+/// What the source has lost of a mirror topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MirrorTopicLoss {
+    pub topic_id: TopicId,
+    /// The result of [`mirror::loss::TopicLoss::encode`].
+    pub loss: i8,
+}

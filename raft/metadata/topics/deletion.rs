@@ -33,7 +33,7 @@ impl MetadataImage {
     /// Deletes topics, one result per topic in the order of the request. A topic that is listed
     /// twice is kept, even if once by name and once by id: the client may not know what it
     /// deletes. A mirror topic can be deleted in any state, and discovery ignores its name from
-    /// then on.
+    /// then on, unless the source has lost that topic too.
     pub fn decide_delete_topics(
         &self,
         request: &DeleteTopicsRequest,
@@ -52,7 +52,7 @@ impl MetadataImage {
             };
             if let Ok(topic) = &outcome {
                 records.extend(self.staging_removal(topic.id));
-                records.extend(removal(topic));
+                records.extend(removal(topic, self.is_gone_at_source(topic.id)));
             }
             response.responses.push(result(mention, &outcome));
         }
@@ -117,9 +117,9 @@ impl MetadataImage {
     }
 }
 
-fn removal(topic: &TopicImage) -> Vec<MetadataRecord> {
+fn removal(topic: &TopicImage, is_gone_at_source: bool) -> Vec<MetadataRecord> {
     let mut records = vec![MetadataRecord::RemoveTopic(RemoveTopic { topic_id: topic.id })];
-    records.extend(topic.mirror.as_ref().map(|mirror| {
+    records.extend(topic.mirror.as_ref().filter(|_| !is_gone_at_source).map(|mirror| {
         MetadataRecord::MirrorTopicListing(MirrorTopicListing {
             mirror: mirror.mirror.clone(),
             topic: topic.name.clone(),

@@ -42,7 +42,7 @@ pub(super) async fn stop_notes(
     let all = describe_briefly(admin, request.mirror).await;
     notes.extend(port_warnings(&all));
     notes.extend(all.port(request.mirror).is_none().then_some(Notice::PortUnchecked));
-    let running = all.rows.iter().filter(|row| !row.has_left_source()).map(|row| &*row.topic);
+    let running = all.rows.iter().filter(|row| row.is_running()).map(|row| &*row.topic);
     let stopped = BTreeSet::from_iter(description.rows.iter().map(|row| &*row.topic));
     let left = Vec::from_iter(&BTreeSet::from_iter(running) - &stopped);
     if !left.is_empty() {

@@ -54,7 +54,7 @@ codes! {
 
         // What the source has lost.
         SourceLostTopics = "source-lost-topics",
-        SourceLostRecords = "source-lost-records",
+        SourceLostTail = "source-lost-tail",
         TopicsDeleted = "topics-deleted",
         TopicsRecreated = "topics-recreated",
         RestoreUnfinished = "restore-unfinished",
@@ -230,6 +230,7 @@ codes! {
         SourceNotSeenWorking = "source-not-seen-working",
         EvidenceStale = "evidence-stale",
         WritersHiddenByLag { topics: List<String> } = "writers-hidden-by-lag",
+        FragileTopicsIgnored { topics: List<String> } = "fragile-topics-ignored",
         WritersNotWatchedYet = "writers-not-watched-yet",
         FirstCopyIncomplete = "first-copy-incomplete",
         BrokerNotPolled { broker: i32 } = "broker-not-polled",

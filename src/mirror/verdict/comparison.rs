@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::finding::Finding;
 use super::rating::Severity;
-use crate::problem::{Problem, Subject};
+use crate::problem::{Item, Problem, Subject};
 
 /// A comparison whose findings have not changed is stored again only after this long.
 pub(super) const RENEWAL_MS: i64 = 300_000;
@@ -28,6 +28,20 @@ impl Comparison {
     #[must_use]
     pub fn replaces(&self, stored: &Comparison) -> bool {
         self.findings != stored.findings || stored.age_ms(self.time_ms) >= RENEWAL_MS
+    }
+
+    /// The findings once the source has lost data. Applications need what the source had before,
+    /// so they stay, but it is too late to copy missing topics. `revocations` are the permissions
+    /// that the source no longer grants, if it has listed its ACLs.
+    #[must_use]
+    pub fn after_loss(self, revocations: Option<Vec<Item>>) -> Vec<Finding> {
+        let mut findings = self.findings;
+        findings.retain(|finding| finding.subject != Subject::Topics);
+        if let Some(revocations) = revocations {
+            findings.retain(|finding| finding.problem != Problem::RevocationsWaiting);
+            findings.extend(Finding::about(Problem::RevocationsWaiting, revocations));
+        }
+        findings
     }
 
     pub(super) fn age_ms(&self, now_ms: i64) -> i64 {

@@ -57,7 +57,7 @@ pub(super) fn row(problem: &Problem) -> Option<(Subject, Severity, Option<Remedy
         | P::AllStopped => (Copy, Blocker, None),
         P::PartitionsFailed => (Copy, Blocker, Some(Remedy::RecoverTopics)),
         P::ReadingDenied => (Copy, Blocker, Some(Remedy::AllowReadingAndRecover)),
-        P::SourceLostTopics | P::SourceLostRecords | P::TopicsRecreated | P::RestoreUnfinished => {
+        P::SourceLostTopics | P::SourceLostTail | P::TopicsRecreated | P::RestoreUnfinished => {
             (Copy, Blocker, Some(Remedy::RestoreTopics))
         }
         P::TopicsDeleted => (Copy, Warning, Some(Remedy::RestoreTopics)),

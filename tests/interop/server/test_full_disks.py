@@ -303,3 +303,23 @@ def test_full_mirror_follows_its_sources_deletions_and_resumes(tmp_path):
             result.result(60)
         harness.eventually(lambda: harness.is_readable(cluster.bootstrap, topic, {0: 40}), 60)
         assert confluent.produce(cluster, topic, 1) == {"0": (0, 40)}
+
+
+@pytest.mark.long
+def test_shorter_delay_frees_a_full_standby_that_kafkas_log_start_has_passed(tmp_path):
+    with servers.Cluster([servers.COMBINED]) as source, small_disks(tmp_path, 92) as cluster:
+        topic = harness.create_topic(source, "bulk", 1)
+        write_mebibytes(source, topic, 50)
+        mirrors = cluster.mirrors()
+        mirrors.create("main", source.bootstrap, **{"mirror.deletion.delay.ms": 86_400_000})
+        mirrors.must("--start", "--mirror", "main", "--topics", topic)
+        wait_until_full(cluster, 1)
+        client = harness.admin(source.bootstrap)
+        for result in client.delete_records([TopicPartition(topic, 0, 45)]).values():
+            result.result(60)
+        subprocess.run(
+            [harness.heliograph_binary(), "kafka-configs", "--bootstrap-server", cluster.bootstrap,
+             "--alter", "--entity-type", "mirrors", "--entity-name", "main",
+             "--add-config", "mirror.deletion.delay.ms=5000"], check=True, timeout=60)
+        wait_until_full(cluster, 0)
+        harness.eventually(lambda: harness.is_readable(cluster.bootstrap, topic, {0: 50}), 60)

@@ -204,3 +204,24 @@ fn stop_at_a_gap_keeps_the_older_records_and_fails_back() {
         .await;
     });
 }
+
+#[test]
+fn full_standby_deletes_its_records_after_the_source_log_start_has_passed_them() {
+    run(2, async |pair, held| {
+        let set_free_bytes = |pair: &Pair, bytes| {
+            let cluster = &pair.standby.cluster;
+            cluster.nodes().into_iter().for_each(|node| cluster.disk(node).set_free_bytes(bytes));
+        };
+        set_delay(pair, DAY_MS).await;
+        set_free_bytes(pair, 60 << 20);
+        sleep(Duration::from_secs(3)).await;
+        pair.write(10).await;
+        delete(pair, 15, 10).await;
+        pair.standby_holds(&held).unwrap();
+
+        set_delay(pair, "1000").await;
+        retry("the deletion", async || pair.standby_holds(&Records::new())).await;
+        set_free_bytes(pair, 1 << 40);
+        assert_eq!(pair.converge().await.len(), 5);
+    });
+}

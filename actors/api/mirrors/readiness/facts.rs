@@ -1,6 +1,9 @@
 //! Collects the facts for a mirror's verdict, from its description and the metadata image.
 
+use std::collections::BTreeMap;
+
 use mirror::DesiredState;
+use mirror::loss::TopicLoss;
 use mirror::problem::Problem;
 use mirror::verdict::comparison::Comparison;
 use mirror::verdict::facts::{ClusterFacts, Facts, PartitionFacts};
@@ -39,9 +42,12 @@ pub(super) fn collect<'a>(
     });
     let recommended = config::standby_settings().map(|(key, _)| key);
     let closed = image.acls.pending_topics(mirror).filter(|_| host.config.authorizer.is_some());
+    let frozen = image.mirror_topics(mirror).filter(|topic| topic.is_frozen());
     Facts {
         now_ms: host.clock.wall_time().0,
         partitions: partitions(image, described),
+        losses: losses(image, mirror),
+        frozen_topics: frozen.map(|topic| topic.name.as_str()).collect(),
         mirror_problems: described.problems.iter().map(Problem::decode).collect(),
         topic_problems: topic_problems.collect(),
         syncs: described.syncs.iter().map(Into::into).collect(),
@@ -53,6 +59,7 @@ pub(super) fn collect<'a>(
         check_interval_ms: watch::check_interval(host).as_millis().try_into().unwrap_or(i64::MAX),
         created_users: created_users.unwrap_or_default(),
         cluster: cluster(host, image, mirror),
+        certificates: described.certificates.clone(),
         login: security::login_facts(host, image, mirror),
         unset_settings: recommended.filter(|key| !settings.contains_key(*key)).collect(),
         partial_topics: partial_topics(image, described),
@@ -60,6 +67,14 @@ pub(super) fn collect<'a>(
         topics_awaiting_acls: closed.map(|name| name.as_str()).collect(),
         refused_ids: described.refused_ids.iter().map(String::as_str).filter(is_checked).collect(),
     }
+}
+
+fn losses<'a>(image: &'a MetadataImage, mirror: &'a str) -> BTreeMap<&'a str, TopicLoss> {
+    let losses = image.mirror_topics(mirror).filter_map(|topic| {
+        topic.mirror.as_ref().filter(|member| member.desired != MirrorDesired::Stopped)?;
+        Some((topic.name.as_str(), image.mirrors.loss(topic.id)?))
+    });
+    losses.collect()
 }
 
 fn partitions<'a>(
@@ -70,6 +85,9 @@ fn partitions<'a>(
     let mut partitions = Vec::new();
     for rows in &described.topics {
         let Some(topic) = image.topics.by_name(&rows.topic_name) else { continue };
+        if image.is_deleted_copy(topic) {
+            continue;
+        }
         let desired = match topic.mirror.as_ref().map(|held| held.desired) {
             Some(MirrorDesired::Active) => DesiredState::Active,
             Some(MirrorDesired::Paused) => DesiredState::Paused,
@@ -154,7 +172,7 @@ fn partial_topics<'a>(image: &MetadataImage, described: &'a DescribedMirror) -> 
 /// If a mirror forwards writes, the topics that are in no mirror. Their clients may wrongly assume
 /// that those writes reach the source too.
 fn unforwarded<'a>(image: &'a MetadataImage, mirror: &str) -> Vec<&'a str> {
-    if !image.mirror_topics(mirror).any(|topic| image.forwards_writes(topic.id)) {
+    if !image.protected_topics(mirror).any(|topic| image.forwards_writes(topic.id)) {
         return Vec::new();
     }
     let local = image.topics.iter_by_name().filter(|topic| topic.mirror.is_none());

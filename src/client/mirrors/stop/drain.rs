@@ -222,7 +222,7 @@ async fn sample(
         DescribeMirrorDetailsRequest { write_gap_topics: gap_topics, ..Default::default() };
     let mut rows = admin.describe_with(Some(request.mirror), options).await?.rows;
     let names = select(request.topics, Scope::All, &rows)?.names;
-    rows.retain(|row| names.binary_search(&row.topic).is_ok());
+    rows.retain(|row| names.binary_search(&row.topic).is_ok() && !row.is_deleted_copy());
     let timeout_ms = if copy_offsets { COPY_TIMEOUT_MS } else { CHECK_TIMEOUT_MS };
     let check = SourceCheck { timeout_ms, include_groups: true, ..Default::default() };
     let status = match copy_offsets {

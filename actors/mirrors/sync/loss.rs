@@ -1,0 +1,192 @@
+//! Finds out what the source has lost, has the controller record it, and keeps the sync from
+//! copying a disaster. [`mirror::loss`] has the rules.
+//!
+//! A source can be emptied between any two requests. So each step calls [`rule_out`] after it has
+//! read the source, and before it changes anything here.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use mirror::SourceError;
+use mirror::loss::{Presence, TopicCheck, TopicLoss};
+use mirror::patterns::PatternSet;
+use mirror::problem::Problem;
+use mirror::watermarks::Watermark;
+use protocol::ids::{TopicId, TopicIdPartition};
+use protocol::messages::RecordMirrorStatusRequest;
+use protocol::messages::record_mirror_status_request::LossChange;
+use raft::{MetadataImage, TopicImage};
+
+use super::{SOURCE_TIMEOUT, SyncContext};
+use crate::mirrors::check::watch;
+use crate::mirrors::error::Error;
+use crate::mirrors::offsets::locate::{self, Located};
+use crate::mirrors::offsets::rounds::{is_stopped, query_ends};
+use crate::mirrors::source::scan::MetadataScan;
+use crate::mirrors::source::{self, ScanPlan, check_cluster};
+
+/// A topic must be gone in two scans this far apart, because a broker's metadata may be outdated.
+const CONFIRMATION_PAUSE: Duration = Duration::from_secs(1);
+
+/// A check is repeated if a restore, a stop or another broker has overtaken it.
+const ATTEMPTS_MAX: usize = 3;
+
+/// How long this broker's image may take to show a recorded loss.
+const IMAGE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// What both clusters say about the topics that are neither stopped nor being restored.
+#[derive(Default)]
+struct LossCheck {
+    scan: MetadataScan,
+    logs: Located,
+    topics: BTreeMap<TopicId, TopicCheck>,
+}
+
+/// Brings the recorded losses up to date.
+///
+/// # Errors
+/// The source does not respond, or a loss could not be recorded.
+pub(in crate::mirrors) async fn update(context: &SyncContext) -> Result<(), Error> {
+    Box::pin(check_and_record(context)).await.map(drop)
+}
+
+/// Checks that what was just read from the source may be applied here.
+///
+/// # Errors
+/// The source has lost data, or may have.
+pub(in crate::mirrors) async fn rule_out(context: &SyncContext) -> Result<(), Error> {
+    let has_lost_data = || context.host.image().has_lost_data(context.mirror());
+    // If a restore ended during the check, what was read before it would be outdated.
+    if has_lost_data() {
+        return Err(Problem::SyncSuspended.into());
+    }
+    let check = Box::pin(check_and_record(context)).await?;
+    if has_lost_data() {
+        return Err(Problem::SyncSuspended.into());
+    }
+    if check.is_inconclusive() || Box::pin(check.finds_shorter_log(context)).await {
+        return Err(Problem::LossNotRuledOut.into());
+    }
+    Ok(())
+}
+
+async fn check_and_record(context: &SyncContext) -> Result<LossCheck, Error> {
+    for _ in 0..ATTEMPTS_MAX {
+        let (image, mirror) = (context.host.image(), context.mirror());
+        let mut check = LossCheck::default();
+        if !image.is_mirror_running(mirror) {
+            return Ok(check);
+        }
+        if image.tracks_losses(mirror) {
+            check = LossCheck::read(context, &image).await?;
+        }
+        if check.topics.values().any(TopicCheck::has_just_gone) {
+            tokio::time::sleep(CONFIRMATION_PAUSE).await;
+            check = LossCheck::read(context, &image).await?;
+        }
+        if record(context, check.changes(&image, mirror)?).await {
+            return Ok(check);
+        }
+    }
+    Err(Problem::LossNotRuledOut.into())
+}
+
+/// Returns whether this broker's image has the changes.
+async fn record(context: &SyncContext, losses: Vec<LossChange>) -> bool {
+    if losses.is_empty() {
+        return true;
+    }
+    let mirror = context.mirror().to_owned();
+    tracing::info!(mirror, topics = losses.len(), "what the source has lost has changed");
+    let status = RecordMirrorStatusRequest { mirror, losses, ..Default::default() };
+    watch::record(&context.host, status.clone()).await;
+    let is_recorded_or_outdated = |image: &MetadataImage| {
+        image.decide_record_mirror_status(&status).is_ok_and(|it| it.records.is_empty())
+    };
+    context.host.wait_for_image(IMAGE_TIMEOUT, is_recorded_or_outdated).await;
+    let image = context.host.image();
+    let mut changes = status.losses.iter();
+    changes.all(|it| image.mirrors.loss(TopicId(it.topic_id)) == TopicLoss::decode(it.loss))
+}
+
+impl LossCheck {
+    async fn read(context: &SyncContext, image: &MetadataImage) -> Result<LossCheck, Error> {
+        let topics = image.mirror_topics(context.mirror());
+        let topics = Vec::from_iter(topics.filter(|it| !is_stopped(it) && !it.is_frozen()));
+        if topics.is_empty() {
+            return Ok(LossCheck::default());
+        }
+        // A list of all topics would not distinguish the missing ones from the forbidden ones.
+        let names = topics.iter().map(|topic| topic.name.clone()).collect();
+        let plan = ScanPlan { topics: Some(names), mirrors_of: None };
+        let scan = source::scan(context.client.clone(), plan, SOURCE_TIMEOUT).await?;
+        let cluster = check_cluster(&context.host, context.mirror(), scan.cluster_id.as_deref());
+        let is_other_cluster = matches!(cluster, Err(SourceError::ClusterChanged { .. }));
+        let scan = scan.with_local_ids(image);
+        let logs = locate::log_bounds(context).await;
+        let brokers = context.client.view().brokers.len();
+        let checks = topics.into_iter().map(|topic| {
+            let recorded = image.mirrors.loss(topic.id);
+            let has_source_id = !image.mirrors.source_topic_id(topic.id).is_zero();
+            let presence = match scan.presence(&topic.name, topic.id, brokers) {
+                _ if is_other_cluster => Presence::Missing,
+                Presence::Listed if logs.with_lost_records.contains(&topic.id) => {
+                    Presence::Diverged
+                }
+                Presence::Listed if logs.is_mirroring(topic) => Presence::Mirroring,
+                // Without ids, only a comparison of the logs shows that it is the same topic.
+                Presence::Listed if !has_source_id && image.is_gone_at_source(topic.id) => {
+                    Presence::Replaced
+                }
+                presence => presence,
+            };
+            (topic.id, TopicCheck { recorded, presence })
+        });
+        let topics = checks.collect();
+        Ok(LossCheck { scan, logs, topics })
+    }
+
+    fn changes(&self, image: &MetadataImage, mirror: &str) -> Result<Vec<LossChange>, Error> {
+        let any_exists = self.topics.values().any(TopicCheck::exists);
+        let excluded = PatternSet::new(&image.mirror_config(mirror)?.topics_exclude)?;
+        let topics = image.mirror_topics(mirror).filter(|topic| !topic.is_frozen());
+        let changes = topics.filter_map(|topic| {
+            let previous = image.mirrors.loss(topic.id);
+            let loss = match self.topics.get(&topic.id) {
+                Some(check) => check.loss(any_exists),
+                // A stopped topic that is excluded will never be returned to the source.
+                None => previous
+                    .filter(|_| image.tracks_losses(mirror) && !excluded.matches(&topic.name)),
+            };
+            (loss != previous).then(|| LossChange {
+                topic_id: topic.id.0,
+                log_incarnation: topic.log_incarnation.0,
+                previous: TopicLoss::encode(previous),
+                loss: TopicLoss::encode(loss),
+            })
+        });
+        Ok(changes.collect())
+    }
+
+    /// An emptied source may hide its topics, because it has lost the mirror's permissions too.
+    fn is_inconclusive(&self) -> bool {
+        let may_be_empty = !self.topics.values().any(TopicCheck::exists)
+            && self.topics.values().any(|check| check.presence == Presence::Unknown);
+        may_be_empty || self.logs.may_have_lost_records || !self.logs.errors.is_empty()
+    }
+
+    /// Whether a log of the source ends below its copy. The sync can reach a source that has just
+    /// returned before the fetchers do.
+    async fn finds_shorter_log(&self, context: &SyncContext) -> bool {
+        let image = context.host.image();
+        let topics = self.topics.keys().filter_map(|id| image.topics.by_id(*id));
+        let topics: Vec<&TopicImage> = topics.map(AsRef::as_ref).collect();
+        let ends = query_ends(context, &self.scan, &topics).await;
+        ends.0.into_iter().any(|((name, partition), end)| {
+            let (Some(topic_id), Watermark::At(end)) = (image.topics.id_of(&name), end) else {
+                return false;
+            };
+            self.logs.end(TopicIdPartition { topic_id, partition }) > Some(end)
+        })
+    }
+}
