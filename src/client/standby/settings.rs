@@ -16,6 +16,8 @@ pub const EXCLUDE: &str = "mirror.topics.exclude";
 pub const GROUPS_EXCLUDE: &str = "mirror.groups.exclude";
 /// The default of [`EXCLUDE`], which covers Kafka's own topics.
 pub const INTERNAL_TOPICS: &str = "__.*";
+/// The setting with the patterns of the topic settings that are not copied.
+pub const PROPERTIES_EXCLUDE: &str = "mirror.topic.properties.exclude";
 /// The setting that says which ACLs are copied.
 pub const ACL_INCLUDE: &str = "mirror.acl.include";
 

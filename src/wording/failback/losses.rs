@@ -5,6 +5,7 @@ use std::time::Duration;
 use client::standby::failback::Plan;
 use client::standby::failback::access::Access;
 use client::standby::failback::blocker::Blocker;
+use client::standby::failback::creation::{Creation, Durability};
 use client::standby::failback::options::Options;
 use client::standby::failback::rebinding::Rebinding;
 use client::text::plural;
@@ -46,14 +47,19 @@ pub fn topic_lines(plan: &Plan, options: &Options) -> Vec<String> {
     let mut lines = Vec::new();
     let mut missing =
         creation.missing.iter().filter(|it| lost_topics.contains(&it.name)).peekable();
-    if let Some(replicas) = missing.peek().map(|topic| topic.replication_factor) {
+    if missing.peek().is_some() {
         lines.push(format!(
             "- Kafka lacks these topics: {}. They will be created with the standby's partitions \
-             and settings, and with {}. Settings that were not mirrored, by default \
-             min.insync.replicas among them, get Kafka's defaults.",
-            short_list(missing.map(|topic| &topic.name)),
-            plural(replicas, "replica")
+             and settings.",
+            short_list(missing.map(|topic| &topic.name))
         ));
+        if creation.is_timestamp_type_unknown {
+            lines.push(
+                "- The mirror has not copied message.timestamp.type, so Kafka's default applies, \
+                 unless you have set it on the standby's topic."
+                    .to_owned(),
+            );
+        }
     }
     if !creation.existing.is_empty() {
         lines.push(format!(
@@ -64,6 +70,7 @@ pub fn topic_lines(plan: &Plan, options: &Options) -> Vec<String> {
     if lost_topics.is_empty() {
         return lines;
     }
+    lines.extend(durability_lines(creation));
     let space = plan.space_needed.filter(|bytes| *bytes > 0).map(|bytes| {
         format!(
             " Meanwhile each broker of the standby needs up to {} more disk space.",
@@ -88,6 +95,29 @@ pub fn topic_lines(plan: &Plan, options: &Options) -> Vec<String> {
              seeks by time in their history may therefore start too early. If that matters more \
              than equal offsets, add --shift-offsets.",
             some_of(&filled)
+        ));
+    }
+    lines
+}
+
+fn durability_lines(creation: &Creation) -> Vec<String> {
+    let mut lines = Vec::new();
+    for (&Durability { replicas, min_isr }, topics) in &creation.durability {
+        let min_isr = min_isr.map(|count| format!(" and min.insync.replicas={count}"));
+        lines.push(format!(
+            "- These topics will have {}{}: {}. The standby does not know what they had before.",
+            plural(replicas, "replica"),
+            min_isr.unwrap_or_default(),
+            some_of(topics)
+        ));
+    }
+    let fragile = creation.topics_with_few_replicas();
+    if !fragile.is_empty() {
+        lines.push(format!(
+            "- Warning: these topics will have fewer than the usual {}: {}. To avoid that, first \
+             start all of Kafka's brokers, and delete any empty topic that a client has created.",
+            plural(creation.usual_replicas, "replica"),
+            some_of(&fragile)
         ));
     }
     lines

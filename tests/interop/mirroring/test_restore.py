@@ -292,8 +292,6 @@ def test_settings_that_would_change_or_refuse_old_records_return_only_after_the_
     alter(trip.kafka, trip.topic, cleanup_policy="compact", max_message_bytes="10000", **times)
     trip.write(trip.kafka, 5)
     trip.protect()
-    # A mirror does not copy these, so the status asks for them.
-    alter(trip.standby, trip.topic, **times)
     before = trip.observe(trip.kafka)
     trip.delete()
     trip.restore()
@@ -490,7 +488,7 @@ def test_failback_to_a_new_cluster_at_a_new_address_needs_its_id_and_forwards_ag
         trip.run("failback", *PROMPTLY, *new, *consent)
         assert trip.observe(trip.kafka) == expected
         assert ShareGroup(trip.kafka, trip.topic, trip.topic).start() == 25
-        trip.transact(2)
+        trip.write(trip.standby, 3, **{"enable.idempotence": True})
         trip.wait_status("(?<!NOT )READY")
         trip.assert_equal()
         assert len(trip.read(trip.kafka)) == len(expected["records"]) + 6

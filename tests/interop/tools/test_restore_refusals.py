@@ -30,8 +30,8 @@ def start(tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
     monkeypatch.chdir(tmp_path)
     with contextlib.ExitStack() as stack:
-        yield lambda settings=None, arguments="": stack.enter_context(
-            harness.Heliograph(1, SETTINGS | (settings or {}), arguments=arguments.split()))
+        yield lambda settings=None, arguments="", nodes=1: stack.enter_context(
+            harness.Heliograph(nodes, SETTINGS | (settings or {}), arguments=arguments.split()))
 
 
 def run(line, code=0, answers=""):
@@ -107,6 +107,64 @@ def test_lost_end_is_found_in_a_snapshot_that_runs_at_a_new_address(start, tmp_p
         harness.eventually(lambda: run(f"{command} --dry-run")["recordsToCopy"] == 3, 60)
         run(command)
         assert read(restored, "orders", 1) == records
+
+
+@pytest.mark.long
+def test_restored_topic_keeps_its_kind_of_timestamps_and_its_durability(start):
+    kafka, standby = start({"min.insync.replicas": 1}, nodes=3), start()
+    create = "kafka-topics --create --partitions 1 --replication-factor"
+    settings = ["message.timestamp.type=LogAppendTime", "min.insync.replicas=2"]
+    for topic in ("orders", "other"):
+        tool(kafka, f"{create} 3 --topic {topic} --config {' --config '.join(settings)}")
+    run(f"create --from {kafka.bootstrap} --on {standby.bootstrap} --yes")
+    tool(standby, "kafka-configs --alter --topic orders --add-config "
+                  "min.insync.replicas=1,unclean.leader.election.enable=true")
+    tool(kafka, "kafka-topics --delete --topic orders")
+    assert "min.insync.replicas=2" in run(f"restore --yes {PROMPTLY}")["text"]
+    found = tool(kafka, "kafka-configs --describe --topic orders")
+    assert re.findall(r"^ +(\S+=\S+)", found, re.MULTILINE) == settings
+
+    # A consumer creates a topic like this one just by asking for it.
+    tool(kafka, "kafka-topics --delete --topic orders")
+    tool(kafka, f"{create} 1 --topic orders")
+    assert run("restore --dry-run")["topicsWithFewReplicas"] == ["orders"]
+
+
+@pytest.mark.long
+def test_kind_of_timestamps_that_was_not_mirrored_is_left_to_kafka(start):
+    kafka, standby = start({"log.message.timestamp.type": "LogAppendTime"}), start()
+    protect(kafka, standby)
+    tool(standby, "kafka-configs --alter --entity-type mirrors --entity-name main "
+                  "--add-config mirror.topic.properties.exclude=message.timestamp.type")
+    tool(standby, "kafka-configs --alter --topic orders --delete-config message.timestamp.type")
+    tool(kafka, "kafka-topics --delete --topic orders")
+    plan = run(f"restore --yes {PROMPTLY}")["text"]
+    assert "CreateTime" not in tool(kafka, "kafka-configs --describe --topic orders")
+    assert "message.timestamp.type" in plan
+
+
+@pytest.mark.long
+def test_nobody_is_told_to_delete_the_topics_of_a_cluster_that_they_have_not_accepted(start):
+    protect(start(), start())
+    unrelated = start()
+    produce(unrelated, harness.create_topic(unrelated, "orders", 1), 2)
+    command = f"restore --from {unrelated.bootstrap} --yes"
+    refusal = run(command, REFUSED)
+    assert "--delete" not in refusal["text"]
+    assert codes(refusal) == ["new-cluster", "topics-exist-at-source"]
+    assert "--delete" in run(f"{command} --cluster-id {unrelated.cluster_id}", REFUSED)["text"]
+
+
+@pytest.mark.long
+def test_interrupted_restore_of_a_deleted_topic_continues_without_questions_about_acls(start):
+    kafka, standby = start(), start(WITH_ACLS)
+    admit(standby, "local")
+    records = protect(kafka, standby)
+    tool(kafka, "kafka-topics --delete --topic orders")
+    harness.eventually(lambda: "standby restore" in run("status")["text"])
+    run("restore --yes --quiet-period 1h --timeout 1s", 1)
+    run(f"restore --yes {PROMPTLY}")
+    assert read(kafka, "orders", 1) == records
 
 
 def admit(cluster, user):

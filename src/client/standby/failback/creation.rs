@@ -4,23 +4,30 @@
 use std::collections::BTreeMap;
 
 use config::Properties;
+use config::schema::split_list;
 use mirror::deletion::keeps_less;
+use mirror::patterns::PatternSet;
 use protocol::error_code::ErrorCode;
 use protocol::messages::create_topics_request::CreatableTopic;
 
 use super::blocker::{Blocker, Permission};
 use super::changes::{Change, setting_changes};
-use crate::admin::configs::Setting;
+use crate::admin::configs::{MIRROR, Resource, Setting};
 use crate::admin::offsets::OffsetSpec;
 use crate::admin::topics::{ALTER_CONFIGS, TopicDescription, find, new_topic};
 use crate::admin::{Admin, TIMEOUT};
 use crate::mirrors::admin::MirrorAdmin;
 use crate::mirrors::backfill::is_relaxed;
+use crate::standby::settings::PROPERTIES_EXCLUDE;
 use crate::topic::{Isolation, Topic};
 use crate::{Error, Result};
 
 /// The number of replicas if the source has no mirrored topic left to show what is usual there.
 const REPLICAS: usize = 3;
+/// With fewer in-sync replicas, the loss of one broker can lose acknowledged records.
+const SAFE_MIN_ISR: i16 = 2;
+const MIN_ISR: &str = "min.insync.replicas";
+const TIMESTAMP_TYPE: &str = "message.timestamp.type";
 
 /// The settings that decide which records a topic accepts and keeps, and with which timestamps.
 const DECISIVE_KEYS: [&str; 10] = [
@@ -47,6 +54,14 @@ pub(super) struct Topics<'a> {
     pub(super) mirrored: &'a [String],
 }
 
+/// How safely the source will store a topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Durability {
+    pub replicas: usize,
+    /// `None` if the source does not report it.
+    pub min_isr: Option<i16>,
+}
+
 /// The topics that will be created or filled at the source, and what prevents that.
 #[derive(Debug, Default)]
 pub struct Creation {
@@ -55,6 +70,13 @@ pub struct Creation {
     pub existing: Vec<String>,
     /// The settings in which the source's topics will differ from the standby's.
     pub differences: Vec<Change>,
+    /// The missing and the existing topics, by how safely they will be stored.
+    pub durability: BTreeMap<Durability, Vec<String>>,
+    /// How many replicas a topic of the source should have.
+    pub usual_replicas: usize,
+    /// The lost topics get the source's default for their kind of timestamps, unless they set it
+    /// here, because the mirror has not copied it.
+    pub is_timestamp_type_unknown: bool,
     /// The number of offsets in the new topics, which is at least that of their records.
     pub new_records_max: i64,
     /// The number of partitions of each new topic.
@@ -66,6 +88,7 @@ impl Creation {
     /// Checks that the source would accept the topics and keep their records. Changes nothing.
     pub(super) async fn plan(
         admin: &MirrorAdmin,
+        mirror: &str,
         source: &Admin,
         topics: Topics<'_>,
     ) -> Result<Creation> {
@@ -80,6 +103,8 @@ impl Creation {
         let intact = topics.mirrored.iter().filter(|name| !names.contains(name));
         let usual = usual_replicas(intact.filter_map(|name| find(&at_source, name)));
         let replicas = usual.unwrap_or(REPLICAS).min(source.brokers().await?.len());
+        creation.usual_replicas = usual.unwrap_or(replicas);
+        creation.is_timestamp_type_unknown = is_excluded(&standby, mirror, TIMESTAMP_TYPE).await?;
         let replicas = i16::try_from(replicas).unwrap_or(i16::MAX);
         creation
             .existing
@@ -94,7 +119,7 @@ impl Creation {
                 creation.new_partitions.insert(topic.name.clone(), topic.partitions.len());
             }
             let Some(theirs) = find(&at_source, &topic.name) else {
-                match Box::pin(creation.define(source, &topic, &ours, replicas)).await {
+                match Box::pin(creation.define(source, &topic, ours, replicas, is_new)).await {
                     Ok(()) => {}
                     Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => {
                         denied.push(topic.name);
@@ -112,8 +137,10 @@ impl Creation {
             } else if theirs.partitions.len() > topic.partitions.len() {
                 too_wide.push(topic.name);
             } else {
-                let theirs = their_settings.remove(&topic.name).unwrap_or_default();
-                creation.compare(&topic.name, ours, &theirs);
+                let settings = their_settings.remove(&topic.name).unwrap_or_default();
+                let fewest = theirs.partitions.iter().map(|it| it.replicas.len()).min();
+                creation.note_durability(&topic, fewest.unwrap_or(0), value(&settings, MIN_ISR));
+                creation.compare(&topic.name, ours, &settings);
             }
         }
         let missing = |permission| move |names| Blocker::MissingPermission { permission, names };
@@ -128,6 +155,12 @@ impl Creation {
     /// Whether no topic is copied from its first record.
     pub fn is_empty(&self) -> bool {
         self.missing.is_empty() && self.existing.is_empty()
+    }
+
+    /// A client has created these with the source's default, or some brokers are down.
+    pub fn topics_with_few_replicas(&self) -> Vec<String> {
+        let few = self.durability.iter().filter(|(it, _)| it.replicas < self.usual_replicas);
+        few.flat_map(|(_, topics)| topics).cloned().collect()
     }
 
     /// Creates the missing topics, and waits for their leaders. A client may have been faster, so
@@ -151,17 +184,34 @@ impl Creation {
         self.blockers.extend((!topics.is_empty()).then(|| blocker(topics)));
     }
 
+    fn note_durability(
+        &mut self,
+        topic: &TopicDescription,
+        replicas: usize,
+        min_isr: Option<&str>,
+    ) {
+        let durability = Durability { replicas, min_isr: min_isr.and_then(|it| it.parse().ok()) };
+        self.durability.entry(durability).or_default().push(topic.name.clone());
+    }
+
     async fn define(
         &mut self,
         source: &Admin,
         topic: &TopicDescription,
-        ours: &Settings,
+        mut ours: Settings,
         replicas: i16,
+        is_new: bool,
     ) -> Result<()> {
         let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
         let bare = new_topic(&topic.name, partitions, replicas, &[]);
         let defaults = source.validate_topic(bare).await?;
-        let (settings, left_out): (Vec<_>, Vec<_>) = needed_settings(ours, &defaults)
+        if !is_new {
+            choose_safe_replication(&mut ours, &defaults, replicas);
+            if self.is_timestamp_type_unknown {
+                ours.retain(|key, setting| key != TIMESTAMP_TYPE || setting.is_explicit);
+            }
+        }
+        let (settings, left_out): (Vec<_>, Vec<_>) = needed_settings(&ours, &defaults)
             .into_iter()
             .partition(|(key, value)| is_usable(key, value, &defaults, replicas));
         let definition = new_topic(&topic.name, partitions, replicas, &settings);
@@ -169,6 +219,9 @@ impl Creation {
             source.validate_topic(definition.clone()).await?;
         }
         self.missing.push(definition);
+        let chosen = settings.iter().find(|(key, _)| *key == MIN_ISR).map(|(_, value)| *value);
+        let min_isr = chosen.or(defaults.get(MIN_ISR).map(String::as_str));
+        self.note_durability(topic, replicas.unsigned_abs().into(), min_isr);
         self.differences.extend(left_out.into_iter().map(|(key, value)| Change::Setting {
             topic: topic.name.clone(),
             key: key.to_owned(),
@@ -208,6 +261,27 @@ fn value<'a>(settings: &'a Settings, key: &str) -> Option<&'a str> {
     settings.get(key)?.value.as_deref()
 }
 
+async fn is_excluded(standby: &Admin, mirror: &str, key: &str) -> Result<bool> {
+    let mirror = Resource { kind: MIRROR, name: mirror.to_owned() };
+    let settings = standby.settings(&mirror, &[PROPERTIES_EXCLUDE]).await?;
+    let patterns = split_list(settings.get(PROPERTIES_EXCLUDE).map_or("", String::as_str));
+    Ok(PatternSet::new(&patterns)?.matches(key))
+}
+
+/// No mirror copies the settings of replication, so a lost topic's are unknown. Ours may have been
+/// lowered during an outage, and must never make the topic less safe than the source's defaults.
+fn choose_safe_replication(ours: &mut Settings, defaults: &Properties, replicas: i16) {
+    ours.remove("unclean.leader.election.enable");
+    let own: Option<i16> = ours.remove(MIN_ISR).and_then(|setting| setting.value?.parse().ok());
+    // Writes must go on while one broker restarts.
+    let min_isr = own.unwrap_or(1).max(SAFE_MIN_ISR).min(replicas - 1);
+    let default: i16 = defaults.get(MIN_ISR).and_then(|value| value.parse().ok()).unwrap_or(1);
+    if min_isr > default {
+        let value = Some(min_isr.to_string());
+        ours.insert(MIN_ISR.to_owned(), Setting { value, is_default: false, is_explicit: true });
+    }
+}
+
 /// The settings that are set on the topic here, and the decisive ones for which the source has
 /// another default. With a shorter retention, for example, it would delete the restored records.
 fn needed_settings<'a>(ours: &'a Settings, defaults: &Properties) -> Vec<(&'a str, &'a str)> {
@@ -223,7 +297,7 @@ fn needed_settings<'a>(ours: &'a Settings, defaults: &Properties) -> Vec<(&'a st
 /// An older source refuses a key that it does not know, and too high a minimum of replicas would
 /// make it refuse every write. `defaults` is empty if the source does not report them.
 fn is_usable(key: &str, value: &str, defaults: &Properties, replicas: i16) -> bool {
-    let exceeds_replicas = key == "min.insync.replicas" && value.parse().ok() > Some(replicas);
+    let exceeds_replicas = key == MIN_ISR && value.parse().ok() > Some(replicas);
     !exceeds_replicas && (defaults.is_empty() || defaults.contains_key(key))
 }
 

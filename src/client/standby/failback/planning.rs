@@ -90,9 +90,7 @@ impl<O: Operator> Failback<'_, O> {
         let has_lost_data = lost.were_mirrored
             || scope.rows.iter().any(|row| row.loss.is_some_and(TopicLoss::is_disaster))
             || preview.partitions.iter().any(|it| it.source_lost_mirrored_records);
-        // After a mere deletion of topics, the standby has kept following the source's ACLs.
-        let follows_source =
-            rebinding.is_none() && scope.rows.iter().all(PartitionRow::is_deleted_copy);
+        let follows_source = rebinding.is_none() && self.is_mere_deletion().await?;
         let mut access = None;
         if has_lost_data && !follows_source && !is_finished {
             let planned = Box::pin(Access::plan(admin, &source, &options.mirror)).await;
@@ -116,6 +114,17 @@ impl<O: Operator> Failback<'_, O> {
         }))
     }
 
+    /// Whether the topics were only deleted, so that the standby has kept following the source's
+    /// ACLs. The topics that are not selected may show a greater loss.
+    async fn is_mere_deletion(&self) -> crate::Result<bool> {
+        let is_deleted = |row: &PartitionRow| row.loss.is_some_and(TopicLoss::is_deletion);
+        if !self.options.is_restore || !self.scope.rows.iter().all(is_deleted) {
+            return Ok(false);
+        }
+        let rows = self.admin.describe(Some(&self.options.mirror)).await?;
+        Ok(!rows.iter().any(|row| row.loss.is_some_and(TopicLoss::is_disaster)))
+    }
+
     /// Refuses an unsafe plan, and adds its questions and the space that it needs.
     async fn check_plan(&self, plan: &mut Plan) -> Result<(), Error<O::Error>> {
         let Failback { admin, options, scope, .. } = *self;
@@ -131,7 +140,14 @@ impl<O: Operator> Failback<'_, O> {
                 plan.space_needed = Some(backfill::needed_space(self.staging(), &topics).await?);
             }
         }
-        plan.questions.extend(plan.rebinding.as_ref().and_then(|it| it.question(options)));
+        if let Some(question) = plan.rebinding.as_ref().and_then(|it| it.question(options)) {
+            // A cluster that has these topics with records may well be the wrong one.
+            if blockers.iter().any(|it| matches!(it, Blocker::TopicNamesTaken { .. })) {
+                blockers.insert(0, question);
+            } else {
+                plan.questions.push(question);
+            }
+        }
         if let Some(access) = &plan.access {
             if access.is_source_open && !plan.lost_topics.is_empty() && !options.is_forced {
                 blockers.push(Blocker::SourceChecksNoAcls);
@@ -176,7 +192,7 @@ impl<O: Operator> Failback<'_, O> {
             lost: &Vec::from_iter(lost.iter().filter(needs_check).cloned()),
             mirrored: &[&mirrored_topics[..], running_topics].concat(),
         };
-        Box::pin(Creation::plan(self.admin, source, topics)).await
+        Box::pin(Creation::plan(self.admin, &self.options.mirror, source, topics)).await
     }
 
     /// Fails if the start of mirroring would fail or lose records, so that no application is

@@ -113,14 +113,18 @@ impl EndedRun<'_> {
     fn refusal_lines(&self, blockers: &[Blocker]) -> Vec<String> {
         let principal = self.kafka.and_then(Kafka::principal);
         let (mut lines, mut grants, mut errors) = (Vec::new(), Vec::new(), Vec::new());
+        // Nobody is told to change a cluster that may be the wrong one.
+        let is_accepted = !blockers.iter().any(|it| matches!(it, Blocker::NewCluster { .. }));
         for blocker in blockers {
             let text = blocker_text(blocker, self.options);
             let typed = json!(blocker);
             let fields = typed["fields"].as_object().cloned().unwrap_or_default();
             errors.push(json!({"code": typed["code"], "fields": fields, "text": text}));
             lines.push(text);
-            lines.extend(self.steps(blocker));
-            grants.extend(grant(blocker, principal.as_deref()));
+            if is_accepted {
+                lines.extend(self.steps(blocker));
+                grants.extend(grant(blocker, principal.as_deref()));
+            }
         }
         self.dialog.set("errors", errors);
         if !grants.is_empty() {

@@ -23,6 +23,7 @@ pub fn set_preview(dialog: &Dialog, preview: &Report) {
 pub fn set_plan(dialog: &Dialog, plan: &Plan, options: &Options) {
     dialog.set("lostTopics", plan.lost_topics.clone());
     dialog.set("shiftedTopics", plan.preview.shifted_topics());
+    dialog.set("topicsWithFewReplicas", plan.creation.topics_with_few_replicas());
     dialog.set("bytesToCopy", plan.preview.bytes());
     dialog.set("diskBytesNeeded", plan.space_needed);
     dialog.set("estimatedSeconds", plan.preview.duration_estimate(options.rate_mb).as_secs());

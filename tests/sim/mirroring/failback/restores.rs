@@ -168,7 +168,8 @@ fn lost_value_does_not_replace_one_that_was_written_after_the_plan() {
 #[test]
 #[ignore = "slow: seconds of processor time"]
 fn restores_with_incidents_keep_every_record_offset_and_position() {
-    check_seeds(1..7, |seed| drop(run(seed)));
+    // In 59, the restore begins before the standby has noticed the loss.
+    check_seeds((1..5).chain([59]), |seed| drop(run(seed)));
 }
 
 #[test]

@@ -62,10 +62,18 @@ pub fn ranges(checkpoint: &Checkpoint) -> Vec<MappedRange> {
     ranges
 }
 
-/// The ranges if applications have to read the source's own records too.
-pub fn ranges_before_newer_records(checkpoint: &Checkpoint) -> Vec<MappedRange> {
-    let &Checkpoint { start, next, .. } = checkpoint;
-    Vec::from_iter((start < next).then(|| MappedRange::collapsed(start, next, start)))
+/// The ranges if applications have to read the source's own records too, which begin at `first`.
+pub fn ranges_before_newer_records(checkpoint: &Checkpoint, first: i64) -> Vec<MappedRange> {
+    let &Checkpoint { start, next, records, equal_records, .. } = checkpoint;
+    if first == start || records == equal_records {
+        return Vec::from_iter((first < next).then(|| MappedRange::collapsed(first, next, first)));
+    }
+    let lower = |range: MappedRange| MappedRange {
+        source_first: range.source_first.min(first),
+        source_last: range.source_last.min(first),
+        ..range
+    };
+    ranges(checkpoint).into_iter().map(lower).collect()
 }
 
 #[cfg(test)]

@@ -80,7 +80,8 @@ pub async fn translate(
     shifted: ShiftedOffsets,
 ) -> Result<BTreeMap<i64, Translation>> {
     let checkpoint = &partition.checkpoint;
-    if partition.has_newer_records_at_source() {
+    let highest = partition.newer_records_start().unwrap_or(i64::MAX);
+    if highest == checkpoint.start {
         // No offset shows whether a group has read those records, or the lost ones in their place.
         let before_both = |offset: i64| (offset, Translation::exact(offset.min(checkpoint.start)));
         return Ok(offsets.into_iter().map(before_both).collect());
@@ -106,6 +107,9 @@ pub async fn translate(
     partition.lookups.set(lookups);
     translations.extend(found);
     Box::pin(lower_to_retries(partition, &mut translations, shifted)).await?;
+    for translation in translations.values_mut() {
+        translation.offset = translation.offset.min(highest);
+    }
     Ok(offsets.into_iter().map(|offset| (offset, translations[&effective(offset)])).collect())
 }
 

@@ -10,12 +10,12 @@ use super::steps::{Steps, WriteStep};
 use super::window::Window;
 use crate::admin::TIMEOUT;
 use crate::mirrors::backfill::checkpoint::store::Store;
-use crate::mirrors::backfill::error::Result;
+use crate::mirrors::backfill::error::{Error, Result};
 use crate::mirrors::backfill::losses;
 use crate::mirrors::backfill::plan::scan;
 use crate::mirrors::backfill::records::{self, BatchSize, LocalRecord};
 use crate::mirrors::backfill::topics::partition::Partition;
-use crate::topic::ReadSlot;
+use crate::topic::{Isolation, ReadSlot};
 
 /// Lets a request whose response was lost arrive before the log is read.
 pub const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -94,6 +94,7 @@ impl Writer<'_> {
             // is enough, because a crash breaks the window's connection.
             if !is_checked && matches!(step, WriteStep::Fill(_) | WriteStep::Write(_)) {
                 Box::pin(losses::check(self.partition)).await?;
+                Box::pin(self.check_for_newer_records()).await?;
                 is_checked = true;
             }
             match step {
@@ -105,6 +106,25 @@ impl Writer<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Applications of the source may have written since the plan was made. The offset of the
+    /// first batch would show that too late, when its old values have replaced theirs.
+    async fn check_for_newer_records(&mut self) -> Result<()> {
+        let Partition { topic, checkpoint, is_frozen, .. } = &*self.partition;
+        if !is_frozen && checkpoint.hand_back.is_none() {
+            return Ok(());
+        }
+        let end = topic.source.end(self.partition.index(), Isolation::Uncommitted).await?;
+        if end == checkpoint.source_end {
+            return Ok(());
+        }
+        // If the other writer is a run that has taken over, this fails and says so.
+        self.store.save_one(self.partition).await?;
+        match Box::pin(scan::scan_source(self.partition, end, &[])).await?.foreign_records {
+            0 => Ok(()),
+            records => Err(Error::ForeignWriter { records }),
+        }
     }
 
     async fn write(&mut self, batch: &[LocalRecord], window: &mut Window<'_>) -> Result<()> {
