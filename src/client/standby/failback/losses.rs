@@ -59,18 +59,18 @@ pub(super) fn has_lost_tail(row: &PartitionRow) -> bool {
     row.loss == Some(TopicLoss::Diverged) || matches!(row.reason, Some(Problem::Diverged { .. }))
 }
 
-/// The topics whose logs end earlier at the source, among those that the standby cannot compare by
-/// itself because it does not reach the source.
+/// The topics whose logs end earlier at the source. The standby notices that only once it has
+/// fetched them again. The rows are older than the source's ends, so new records do not matter.
 pub(super) async fn shortened_topics(
     source: &Admin,
     rows: &[&PartitionRow],
 ) -> Result<Vec<String>> {
     let id = |row: &PartitionRow| TopicPartition::new(&row.topic, row.partition);
-    let silent = Vec::from_iter(rows.iter().filter(|row| row.is_silent()).map(|row| id(row)));
-    if silent.is_empty() {
+    let ids = Vec::from_iter(rows.iter().map(|row| id(row)));
+    if ids.is_empty() {
         return Ok(Vec::new());
     }
-    let ends = source.offsets(&silent, OffsetSpec::Latest(Isolation::Uncommitted)).await?;
+    let ends = source.offsets(&ids, OffsetSpec::Latest(Isolation::Uncommitted)).await?;
     let shortened = rows.iter().filter(|row| {
         ends.get(&id(row)).is_some_and(|end| Some(*end) < row.destination.high_watermark)
     });

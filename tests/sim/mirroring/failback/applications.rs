@@ -103,7 +103,7 @@ impl Clients {
     }
 
     /// Commits an offset with the leader epoch of the record before it.
-    pub async fn commit(&self, id: &TopicPartition, group: &str, offset: i64) {
+    pub async fn commit(&self, id: &TopicPartition, group: &str, offset: i64) -> Commit {
         let group = self.group(group);
         let log = batches(&*self.connection.log(id).await);
         let last = log.iter().map(|batch| batch.header).rfind(|it| it.base_offset.0 < offset);
@@ -111,6 +111,7 @@ impl Clients {
         let leader_epoch = last.map_or(-1, |header| header.leader_epoch.0);
         let commits = Commits::from([(id.clone(), Commit { offset, leader_epoch })]);
         Box::pin(group.commit(&Committer::OUTSIDER, &commits)).await.unwrap();
+        commits[id]
     }
 
     /// What a `read_committed` consumer gets.
@@ -154,6 +155,7 @@ pub struct Applications {
     last_value: u64,
     producer_id: ProducerId,
     sequences: BTreeMap<TopicPartition, i32>,
+    last_commits: BTreeMap<(TopicPartition, &'static str), Commit>,
     /// Started on first use.
     transactional: Option<Producer>,
 }
@@ -168,6 +170,7 @@ impl Applications {
             last_value: 0,
             producer_id: ProducerId(FIRST_PRODUCER_ID),
             sequences: BTreeMap::new(),
+            last_commits: BTreeMap::new(),
             transactional: None,
         }
     }
@@ -309,10 +312,13 @@ impl Applications {
 
     pub async fn consume(&mut self, id: &TopicPartition, group: &'static str) {
         let (values, next) = self.poll(id, group).await;
-        self.clients.commit(id, group, next).await;
+        let commit = self.clients.commit(id, group, next).await;
+        // After a shift, new records can lead to the very commit that the group has made before.
+        // The standby must take that for a repetition, or an idle consumer would skip records.
+        let is_repeated = self.last_commits.insert((id.clone(), group), commit) == Some(commit);
         // The standby does not learn of the forgotten group's last commits, and compaction can
         // remove the records by which a position is translated.
-        let is_exact = group != FORGOTTEN && id.topic.as_str() != COMPACTED;
+        let is_exact = group != FORGOTTEN && id.topic.as_str() != COMPACTED && !is_repeated;
         self.ledger.note_read(id, group, &values, is_exact);
     }
 
