@@ -1,11 +1,13 @@
 //! A node's certificates and its own logins: what secures its listeners and its links.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::sync::Arc;
+use std::{fmt, io};
 
 use config::{BrokerConfig, LinkConfig, Properties};
-use net::{ConnectionOptions, Connector, Sasl, TcpConnector, TlsContext};
+use net::{ConnectionOptions, Connector, Sasl, TcpConnector, TlsContext, Validity};
+use parking_lot::Mutex;
+use tokio::time::Instant;
 
 /// Why a listener's TLS settings cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -26,6 +28,40 @@ pub enum Error {
 pub struct NodeSecurity {
     config: Arc<BrokerConfig>,
     tls: BTreeMap<String, TlsContext>,
+    /// When the certificates of listeners and mirrors were last read, and what was found.
+    pub(crate) last_certificates: Mutex<Option<(Instant, Vec<Certificate>)>>,
+}
+
+/// The certificate with which one of the node's stores expires. It is displayed as that store.
+#[derive(Debug, Clone)]
+pub(crate) struct Certificate {
+    pub(crate) used_by: CertificateUse,
+    pub(crate) validity: Validity,
+}
+
+/// What a store belongs to.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum CertificateUse {
+    Listener(String),
+    Http,
+    Mirror(String),
+}
+
+impl CertificateUse {
+    pub(crate) fn with(self, validities: Vec<Validity>) -> impl Iterator<Item = Certificate> {
+        validities.into_iter().map(move |validity| Certificate { used_by: self.clone(), validity })
+    }
+}
+
+impl fmt::Display for Certificate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let store = self.validity.store;
+        match &self.used_by {
+            CertificateUse::Listener(name) => write!(f, "{store} of listener {name}"),
+            CertificateUse::Http => write!(f, "{store} of the HTTP port"),
+            CertificateUse::Mirror(name) => write!(f, "{store} of mirror {name}"),
+        }
+    }
 }
 
 /// Secures connections to one listener of other nodes. By default it does nothing.
@@ -40,7 +76,7 @@ impl NodeSecurity {
     pub(crate) fn new(config: Arc<BrokerConfig>) -> NodeSecurity {
         let listeners = config.security.tls.iter();
         let tls = listeners.map(|(name, tls)| (name.clone(), TlsContext::new(name, tls.clone())));
-        NodeSecurity { tls: tls.collect(), config }
+        NodeSecurity { tls: tls.collect(), config, last_certificates: Mutex::default() }
     }
 
     /// Reads all stores.
@@ -77,6 +113,19 @@ impl NodeSecurity {
             Ok(all) => all.into_iter().for_each(|(name, tls)| self.tls[&name].set_config(tls)),
             Err(error) => tracing::warn!("keeping the old stores: {error}"),
         }
+    }
+
+    /// The certificates of the listeners and of the HTTP port, as far as they can be read.
+    pub(crate) async fn certificates(&self) -> Vec<Certificate> {
+        let mut found = Vec::new();
+        for (name, tls) in &self.tls {
+            let validities = tls.validities().await.unwrap_or_default();
+            found.extend(CertificateUse::Listener(name.clone()).with(validities));
+        }
+        if let Ok(Some(tls)) = http_tls(&self.config).await {
+            found.extend(CertificateUse::Http.with(tls.validities().await.unwrap_or_default()));
+        }
+        found
     }
 
     /// TLS of a listener, if it has any.

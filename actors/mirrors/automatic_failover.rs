@@ -140,6 +140,8 @@ impl Runner {
             .flat_map(|topic| topic.partitions.iter().map(|row| (topic.topic_name.as_str(), row)));
         let observation = Observation::new(rows, profile.is_replaced());
         shared.failover.lock().evidence.observe(&observation, &members);
+        let limitation = observation.limitation(profile.tolerances());
+        shared.failover.lock().limitation = limitation;
         profile.judge(&observation)
     }
 

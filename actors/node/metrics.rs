@@ -1,6 +1,7 @@
 //! Collects the node's metrics on request and renders them in Prometheus's text format.
 //! `src/guides/reference/metrics.md` explains their names.
 
+mod certificates;
 mod disk;
 mod families;
 mod groups;
@@ -28,6 +29,7 @@ pub async fn text(broker: &Arc<Broker>) -> Result<String, prometheus::Error> {
     let mut families = Families::default();
     node::collect(broker, &mut families);
     shares::collect(broker, &mut families).await;
+    Box::pin(certificates::collect(&broker.host, &mut families)).await;
     disk::collect(&broker.host, &mut families).await;
     let ((), states, groups) = tokio::join!(
         mirrors::collect(broker, &mut families),

@@ -134,6 +134,7 @@ impl PartitionState {
         let status = self.forwarding.as_ref().and_then(|runner| runner.machine.status(now));
         let Some(mut status) = status else { return ForwardingStatus::default() };
         status.is_held = self.host.drains.holds_writes(self.shared.topic_id);
+        status.awaits_marker = !self.lease.view.open_transactions().is_empty();
         if let Err(error) = self.check_acks(Acks::All) {
             let cause = Problem::other(error).into();
             status.problem = Some(Problem::WritesRefused { cause }.encode());

@@ -97,6 +97,9 @@ pub struct Status {
     /// The trigger that holds now. Silence is shown only once it has lasted long enough.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub trigger: Option<Trigger>,
+    /// Why a partial outage might not be a trigger.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub limitation: Option<Problem>,
 }
 
 /// What a query of the source's groups has found.
@@ -105,6 +108,8 @@ pub enum Members {
     Absent,
     /// These mirrored groups have members at the source.
     Present(BTreeSet<String>),
+    /// All live brokers have reported none, but some partitions have no leader.
+    AbsentFromLiveBrokers,
     /// None were found, but brokers or partitions of the source are down.
     SourceFailing,
     /// The source works, but it is not clear what the members of some group read.
@@ -132,7 +137,8 @@ impl Evidence {
     /// Adds an observation of the mirror and of the source's groups.
     pub fn observe(&mut self, observation: &Observation<'_>, members: &Members) {
         self.is_source_failing =
-            *members == Members::SourceFailing || observation.is_source_failing();
+            matches!(members, Members::SourceFailing | Members::AbsentFromLiveBrokers)
+                || observation.is_source_failing();
         if observation.has_direct_writers() {
             return self.on_direct_writer();
         }
@@ -148,7 +154,12 @@ impl Evidence {
                 let groups = List::abbreviated(groups.iter().cloned());
                 return self.revoke(Problem::MembersAtSource { groups });
             }
-            Members::SourceFailing => return,
+            // No client can begin to use a dead broker, so what was known of it still holds.
+            Members::AbsentFromLiveBrokers if is_armed && observation.doubt(true).is_none() => {
+                self.age_ms = Some(0);
+                return;
+            }
+            Members::AbsentFromLiveBrokers | Members::SourceFailing => return,
             Members::Hidden | Members::Unknown | Members::Absent if self.is_source_failing => {
                 return;
             }
@@ -240,6 +251,8 @@ impl Blockage {
 #[derive(Debug, Default)]
 pub struct Monitor {
     pub evidence: Evidence,
+    /// The latest result of [`Observation::limitation`].
+    pub limitation: Option<Problem>,
     /// The time since the source's last response.
     outage_ms: i64,
     /// The part of that time which counts towards a failover.
@@ -345,7 +358,8 @@ impl Monitor {
             }
             Some(reason) => (State::NotArmed, Some(reason)),
         };
-        Decision { status: Status { state, after_ms, reason, trigger }, duration_ms }
+        let limitation = self.limitation.clone();
+        Decision { status: Status { state, after_ms, reason, trigger, limitation }, duration_ms }
     }
 
     /// Keeps the status that the coordinator has sent.
@@ -363,7 +377,13 @@ impl Monitor {
             Some(_) => Problem::PollsMissing,
             None => Problem::FirstPollPending,
         };
-        Status { state: State::NotArmed, after_ms, reason: Some(reason), trigger: None }
+        Status {
+            state: State::NotArmed,
+            after_ms,
+            reason: Some(reason),
+            trigger: None,
+            limitation: None,
+        }
     }
 }
 

@@ -113,6 +113,7 @@ impl Status {
             state: self.state.code(),
             trigger: self.trigger.map_or(-1, Trigger::code),
             after_ms: self.after_ms,
+            limitation: self.limitation.as_ref().map(Problem::encode),
             reason: self.reason.as_ref().map(Problem::encode),
         }
     }
@@ -120,10 +121,11 @@ impl Status {
     /// `None` if this version does not know the state.
     #[must_use]
     pub fn from_wire(wire: AutomaticFailover) -> Option<Status> {
-        let AutomaticFailover { state, trigger, after_ms, reason } = wire;
+        let AutomaticFailover { state, trigger, after_ms, limitation, reason } = wire;
         Some(Status {
             state: State::from_code(state)?,
             trigger: Trigger::from_code(trigger),
+            limitation: limitation.map(Problem::decode),
             after_ms,
             reason: reason.map(Problem::decode),
         })
@@ -264,6 +266,7 @@ mod tests {
                 state: State::Refused,
                 after_ms: 9,
                 trigger: Some(Trigger::LostRecords),
+                limitation: Some(Problem::other("a limitation")),
                 reason: Some(Problem::BrokerNotPolled { broker: 1 }),
             }),
         };

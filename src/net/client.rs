@@ -308,16 +308,21 @@ impl Client {
     /// How much of cluster mirroring the cluster understands. Needs no request while a connection
     /// is open.
     pub async fn dialect(&self, timeout: Duration) -> Result<Dialect, Error> {
+        Ok(self.versions(timeout).await?.dialect())
+    }
+
+    /// The versions that one of the brokers serves. Needs no request while a connection is open.
+    pub async fn versions(&self, timeout: Duration) -> Result<PeerVersions, Error> {
         let open = self.inner.connections.lock().values().find_map(|one| one.open_connection());
         let open =
             open.or_else(|| self.inner.bootstrap.iter().find_map(Reconnecting::open_connection));
         if let Some(connection) = open {
-            return Ok(connection.versions().dialect());
+            return Ok(connection.versions().clone());
         }
         let response = self.call_any(versions::request(), timeout).await?;
         let response = ApiVersionsResponse::try_from(response)
             .map_err(|source| Error::Protocol { peer: "the cluster".to_owned(), source })?;
-        Ok(PeerVersions::from_response(&response).dialect())
+        Ok(PeerVersions::from_response(&response))
     }
 
     /// Whether this client talks to brokers or to controllers.

@@ -64,4 +64,5 @@ pub use tcp_link::{AddressBook, LINK_REQUESTS_MAX, TcpLink, TcpLinkOptions};
 pub use tls::TlsConnector;
 pub use tls::authority::CertificateAuthority;
 pub use tls::context::TlsContext;
+pub use tls::validity::Validity;
 pub use versions::{Dialect, PeerVersions, last_version_without_mirroring};

@@ -105,6 +105,13 @@ impl PeerVersions {
         }
     }
 
+    /// Whether the peer still serves the versions that Kafka 4.0 has removed (KIP-896). Fetch
+    /// stands for all APIs, because Produce is advertised from version 0 in every release.
+    pub fn accepts_older_clients(&self) -> bool {
+        let oldest = *ApiKey::Fetch.advertised_versions().start();
+        self.served.get(&ApiKey::Fetch.as_i16()).is_some_and(|(low, _)| *low < oldest)
+    }
+
     /// How much of cluster mirroring the peer understands.
     pub fn dialect(&self) -> Dialect {
         self.dialect

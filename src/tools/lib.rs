@@ -42,7 +42,11 @@ pub fn now() -> TimestampMs {
 
 /// The width of the terminal on standard output; `None` for a file or a pipe.
 pub fn terminal_width() -> Option<usize> {
-    comfy_table::Table::new().width().map(usize::from)
+    /// Terminals of containers and CI jobs often report no size.
+    const USUAL_COLUMNS: usize = 80;
+    let screen = terminal::Term::stdout();
+    let width = screen.size_checked().map_or(USUAL_COLUMNS, |(_, columns)| columns.into());
+    screen.is_term().then_some(width)
 }
 
 /// A number as Java's `Double.toString` writes it.

@@ -7,6 +7,19 @@ use mirror::problem::Clusters;
 
 /// The status as whole sentences.
 pub fn status(status: &Status) -> String {
+    let is_waiting = status.state == State::Armed && status.trigger.is_none();
+    let Some(limitation) = status.limitation.as_ref().filter(|_| is_waiting) else {
+        return state(status);
+    };
+    format!(
+        "{} It may not act while a broker responds, because {}. See \
+         `heliograph guide forwarding`.",
+        state(status),
+        limitation.text(Clusters::STANDBY)
+    )
+}
+
+fn state(status: &Status) -> String {
     let after = humantime::format_duration(Duration::from_millis(status.after_ms.unsigned_abs()));
     let reason = status.reason.as_ref().map(|it| it.text(Clusters::STANDBY)).unwrap_or_default();
     let situation = match status.trigger {

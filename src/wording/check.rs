@@ -10,6 +10,7 @@ use crate::timestamp::utc;
 
 /// What must come before all else, if anything: what has happened to Kafka and how complete the
 /// copy is, that the standby has lost its quorum, or when the mirror failed over.
+#[expect(clippy::wildcard_enum_match_arm, reason = "few problems have a headline")]
 pub fn headline(protection: &Protection) -> Option<String> {
     if protection.state.is_stopped() {
         return Some(format!("The standby took over from Kafka{}.", time("at", protection)));

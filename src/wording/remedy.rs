@@ -128,6 +128,7 @@ pub fn commands(mirror: &str, finding: &Finding) -> Vec<Command> {
 
 /// The command that gives up what the [`commands`] would restore. It is not offered for a whole
 /// cluster's topics, which nobody should be able to delete by pasting the wrong line.
+#[expect(clippy::wildcard_enum_match_arm, reason = "only losses can be accepted")]
 pub fn drop_command(finding: &Finding) -> Option<Command> {
     let is_offered = match finding.problem {
         Problem::SourceLostTopics => finding.count == 1,

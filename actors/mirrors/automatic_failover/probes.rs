@@ -9,7 +9,10 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use net::{Client, ClientOptions, ConnectionOptions, Reconnecting};
+use net::{Client, ClientOptions, ConnectionOptions, Reconnecting, Sasl};
+use protocol::api::Request;
+use protocol::error_code::ErrorCode;
+use protocol::messages::SaslHandshakeRequest;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::mirrors::shared::MirrorShared;
@@ -56,17 +59,56 @@ async fn probe_all(shared: &MirrorShared, clients: [&Client; 2]) {
 /// A broker lists its API versions before any login, so no account can get locked. A proxy that
 /// only accepts the connection does not count, and neither does a peer that cannot be verified.
 async fn probe(shared: &MirrorShared, options: &ClientOptions, address: String) {
-    let link = Reconnecting::new(
-        Arc::clone(&options.connector),
-        Arc::new(move || Some(address.clone())),
-        ConnectionOptions { sasl: None, ..options.connection.clone() },
-        options.backoff,
-        options.seed,
-    );
+    let link = new_link(options, address, None);
     if let Err(net::Error::NotAuthenticated { is_peer_unverified: false, .. }) =
         link.connection(TIMEOUT).await
     {
         shared.has_response.store(true, Ordering::Relaxed);
     }
     link.disconnect();
+}
+
+/// Whether a broker responds, but the mirror cannot log in. That looks like an outage if nobody
+/// sends a refusal: the issuer of tokens may be down, or the listener may now demand a login.
+pub(super) async fn lacks_login(client: &Client) -> bool {
+    let Some(address) = first_to_respond(client).await else { return false };
+    let sasl = &client.options().connection.sasl;
+    let link = new_link(client.options(), address, sasl.clone());
+    let is_lacking = if sasl.is_some() {
+        link.connection(TIMEOUT).await.is_err()
+    } else {
+        // Only a listener that demands a login objects to the mechanism.
+        let response = link.call(&Request::from(SaslHandshakeRequest::default()), TIMEOUT).await;
+        response.is_ok_and(|it| it.error_code() == ErrorCode::UnsupportedSaslMechanism.code())
+    };
+    link.disconnect();
+    is_lacking
+}
+
+/// The address of a broker that lists its API versions.
+async fn first_to_respond(client: &Client) -> Option<String> {
+    let mut attempts = FuturesUnordered::new();
+    for address in client.addresses() {
+        let link = new_link(client.options(), address.clone(), None);
+        attempts.push(async move {
+            let has_responded = link.connection(TIMEOUT).await.is_ok();
+            link.disconnect();
+            has_responded.then_some(address)
+        });
+    }
+    loop {
+        if let Some(address) = attempts.next().await? {
+            return Some(address);
+        }
+    }
+}
+
+fn new_link(options: &ClientOptions, address: String, sasl: Option<Arc<Sasl>>) -> Reconnecting {
+    Reconnecting::new(
+        Arc::clone(&options.connector),
+        Arc::new(move || Some(address.clone())),
+        ConnectionOptions { sasl, ..options.connection.clone() },
+        options.backoff,
+        options.seed,
+    )
 }

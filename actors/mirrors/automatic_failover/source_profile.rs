@@ -11,11 +11,10 @@ use protocol::api::{Request, Response};
 use protocol::error_code::ErrorCode;
 use protocol::ids::{TopicId, TopicName};
 use protocol::messages::describe_configs_response::DescribeConfigsResult;
-use protocol::messages::{
-    DescribeConfigsRequest, DescribeConfigsResponse, MetadataResponse, SaslHandshakeRequest,
-};
+use protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse, MetadataResponse};
 use tokio::time::Instant;
 
+use super::probes;
 use crate::mirrors::check::source_check::SourceChecker;
 use crate::mirrors::error::Error;
 use crate::mirrors::source::check_cluster;
@@ -49,8 +48,8 @@ pub(super) struct SourceProfile {
     /// The id of `__consumer_offsets` while the source had its data.
     offsets_topic: Option<TopicId>,
     is_replaced: bool,
-    /// Whether the source demands a login, and the mirror has none.
-    demands_login: bool,
+    /// Whether the source only seems to be down, because the mirror cannot log in.
+    lacks_login: bool,
     read_at: Option<Instant>,
     /// These two are from the last observation.
     has_blocked_writes: bool,
@@ -63,6 +62,10 @@ impl SourceProfile {
         self.is_replaced
     }
 
+    pub(super) fn tolerances(&self) -> &Tolerances {
+        &self.tolerances
+    }
+
     pub(super) fn has_blocked_writes(&self) -> bool {
         self.has_blocked_writes
     }
@@ -72,7 +75,7 @@ impl SourceProfile {
     pub(super) fn judge(&mut self, observation: &Observation<'_>) -> Option<Trigger> {
         self.has_blocked_writes = observation.has_blocked_writes();
         self.faulty_topics = observation.faulty_topics().map(str::to_owned).collect();
-        observation.trigger(&self.tolerances).filter(|_| !self.demands_login)
+        observation.trigger(&self.tolerances).filter(|_| !self.lacks_login)
     }
 
     /// Reads the source if that is due. Whatever cannot be read keeps its last value.
@@ -82,11 +85,9 @@ impl SourceProfile {
             return;
         }
         let result = self.read(source).await;
-        let has_login = source.client.options().connection.sasl.is_some();
-        self.demands_login = result.is_err()
+        self.lacks_login = result.is_err()
             && self.has_blocked_writes
-            && !has_login
-            && demands_login(source).await;
+            && probes::lacks_login(&source.client).await;
         match result {
             Ok(()) => self.read_at = Some(Instant::now()),
             Err(error) => tracing::debug!(%error, "could not read which faults topics tolerate"),
@@ -158,15 +159,6 @@ impl SourceProfile {
         }
         self.tolerances.insert(topic.clone(), tolerance);
     }
-}
-
-/// A listener that demands a login just closes the connections of a client without one, which
-/// looks like an outage. Only such a listener objects to the mechanism of a handshake.
-async fn demands_login(source: &SourceChecker<'_>) -> bool {
-    let client = source.client.with_own_connections();
-    let response = client.call_any(SaslHandshakeRequest::default(), BROKER_TIMEOUT).await;
-    client.disconnect();
-    response.is_ok_and(|it| it.error_code() == ErrorCode::UnsupportedSaslMechanism.code())
 }
 
 /// For each mirrored topic that the source still has, the fewest replicas of any partition.

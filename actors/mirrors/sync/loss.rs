@@ -34,7 +34,7 @@ const ATTEMPTS_MAX: usize = 3;
 /// How long this broker's image may take to show a recorded loss.
 const IMAGE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What both clusters say about the topics that are neither stopped nor being restored.
+/// What both clusters say about the topics that are not stopped, and whose loss may change.
 #[derive(Default)]
 struct LossCheck {
     scan: MetadataScan,
@@ -112,7 +112,8 @@ async fn record(context: &SyncContext, losses: Vec<LossChange>) -> bool {
 impl LossCheck {
     async fn read(context: &SyncContext, image: &MetadataImage) -> Result<LossCheck, Error> {
         let topics = image.mirror_topics(context.mirror());
-        let topics = Vec::from_iter(topics.filter(|it| !is_stopped(it) && !it.is_frozen()));
+        let topics =
+            Vec::from_iter(topics.filter(|it| !is_stopped(it) && !image.is_restoring_loss(it)));
         if topics.is_empty() {
             return Ok(LossCheck::default());
         }
@@ -133,6 +134,8 @@ impl LossCheck {
                 Presence::Listed if logs.with_lost_records.contains(&topic.id) => {
                     Presence::Diverged
                 }
+                // A restore has found the loss first, and a frozen log is no longer compared.
+                Presence::Listed if topic.is_frozen() => Presence::Diverged,
                 Presence::Listed if logs.is_mirroring(topic) => Presence::Mirroring,
                 // Without ids, only a comparison of the logs shows that it is the same topic.
                 Presence::Listed if !has_source_id && image.is_gone_at_source(topic.id) => {
@@ -149,7 +152,7 @@ impl LossCheck {
     fn changes(&self, image: &MetadataImage, mirror: &str) -> Result<Vec<LossChange>, Error> {
         let any_exists = self.topics.values().any(TopicCheck::exists);
         let excluded = PatternSet::new(&image.mirror_config(mirror)?.topics_exclude)?;
-        let topics = image.mirror_topics(mirror).filter(|topic| !topic.is_frozen());
+        let topics = image.mirror_topics(mirror).filter(|topic| !image.is_restoring_loss(topic));
         let changes = topics.filter_map(|topic| {
             let previous = image.mirrors.loss(topic.id);
             let loss = match self.topics.get(&topic.id) {

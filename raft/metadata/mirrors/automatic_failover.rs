@@ -40,7 +40,7 @@ impl MetadataImage {
         } else {
             return None;
         };
-        Some(Status { state, after_ms, reason, trigger: None })
+        Some(Status { state, after_ms, reason, trigger: None, limitation: None })
     }
 
     /// The topics that an operator has paused or stopped. The restore of a topic does not count.

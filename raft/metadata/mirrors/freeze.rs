@@ -89,7 +89,8 @@ impl MetadataImage {
     /// Freezes or unfreezes all topics of a request, or none. A repeated request succeeds.
     ///
     /// # Errors
-    /// No such mirror (137); a topic is not in it; a topic to freeze is stopped.
+    /// No such mirror (137); a topic is not in it; a topic to freeze is stopped, or its mirror
+    /// has failed over.
     pub fn decide_freeze_mirror_topics(
         &self,
         request: &FreezeMirrorTopicsRequest,
@@ -97,12 +98,17 @@ impl MetadataImage {
         self.check_mirroring_enabled()?;
         let mirror = self.existing_mirror(&request.mirror_name)?;
         let mut records = Vec::from_iter(self.release_ended_hold(&mirror));
+        let has_failed_over =
+            !self.is_mirror_running(&mirror) && self.protected_topics(&mirror).next().is_some();
         for name in BTreeSet::from_iter(request.topics.iter().map(|topic| &topic.topic_name)) {
             let (topic, member) = self.member(&mirror, name, TopicId::ZERO)?;
             if request.unfreeze {
                 records.extend(self.unfreezing_records(topic, member));
             } else if member.desired == MirrorDesired::Stopped {
                 return Err(Error::MirrorTopicStopped { topic: topic.name.clone() });
+            } else if has_failed_over {
+                // A deleted copy that counted again would send transactions back to the source.
+                return Err(Error::StagingFenced);
             } else {
                 records.extend(topic.freezing_records());
             }

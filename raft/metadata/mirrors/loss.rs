@@ -31,6 +31,12 @@ impl MetadataImage {
             && !topic.is_frozen()
     }
 
+    /// Whether a topic's loss is recorded and being restored. It then stays as it is, because the
+    /// source only shows what the restore has written.
+    pub fn is_restoring_loss(&self, topic: &TopicImage) -> bool {
+        topic.is_frozen() && self.mirrors.loss(topic.id).is_some()
+    }
+
     /// Whether the source has nothing left of a topic.
     pub fn is_gone_at_source(&self, topic_id: TopicId) -> bool {
         self.mirrors.loss(topic_id).is_some_and(TopicLoss::is_gone)
@@ -68,7 +74,7 @@ impl MetadataImage {
                 topic.mirror.as_ref().is_some_and(|member| *member.mirror == *mirror)
                     && topic.log_incarnation.0 == change.log_incarnation
                     && self.mirrors.loss(topic.id) == TopicLoss::decode(change.previous)
-                    && !topic.is_frozen()
+                    && !self.is_restoring_loss(topic)
             })
         });
         current.map(|it| loss_record(TopicId(it.topic_id), TopicLoss::decode(it.loss))).collect()

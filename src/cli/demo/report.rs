@@ -69,7 +69,7 @@ fn table() -> Table {
     let mut table = Table::new();
     table.load_preset(presets::UTF8_BORDERS_ONLY);
     // Cells wrap to the terminal's width, or to the usual one in a file.
-    table.set_width(table.width().unwrap_or(80));
+    table.set_width(tools::terminal_width().and_then(|it| it.try_into().ok()).unwrap_or(80));
     table.set_content_arrangement(ContentArrangement::Dynamic);
     table
 }

@@ -50,6 +50,7 @@ pub const STATE_TOPIC: &str = "__mirror_state";
 pub const NOT_COMPARABLE_NOW: ErrorCode = ErrorCode::LeaderNotAvailable;
 
 /// Manages the mirrors of a cluster over the wire.
+#[derive(Clone)]
 pub struct MirrorAdmin {
     pub admin: Admin,
 }

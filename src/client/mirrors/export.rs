@@ -14,7 +14,7 @@ pub(super) mod lost;
 mod rollback;
 mod saver;
 pub mod sink;
-pub(super) mod tail;
+pub(crate) mod tail;
 
 use std::collections::BTreeSet;
 use std::time::Duration;

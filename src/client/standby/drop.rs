@@ -82,6 +82,20 @@ impl DropPlan {
         }
     }
 
+    /// Whether the same selection still leads to this plan. While the operator decides, a topic
+    /// may fail over and get new records, or be restored.
+    pub async fn is_current(
+        &self,
+        admin: &MirrorAdmin,
+        mirror: &str,
+        topics: &TopicSelector,
+    ) -> Result<bool> {
+        let now = DropPlan::read(admin, mirror, topics).await?;
+        Ok(now.copies.keys().eq(self.copies.keys())
+            && now.tails.keys().eq(self.tails.keys())
+            && now.frozen == self.frozen)
+    }
+
     /// Deletes the copies, and lets the other topics discard what the source lacks.
     pub async fn apply(&self, admin: &MirrorAdmin, mirror: &str) -> Result<Outcome> {
         if !self.frozen.is_empty() {

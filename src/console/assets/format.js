@@ -64,9 +64,13 @@ export function words(name) {
   return text.charAt(0).toUpperCase() + text.slice(1);
 }
 
-/** A message with a capital letter and a full stop. */
+/**
+ * A message with a capital letter and a full stop. A name at its beginning is left as it is, as in
+ * "orders: …", "orders, payments: …", "orders-0 has …", "orders 0-2: …" and "orders (…)".
+ */
 export function sentence(text) {
-  return text.charAt(0).toUpperCase() + text.slice(1) + (/[.?!]$/.test(text) ? "" : ".");
+  const capitalized = text.replace(/^[a-z](?=[a-z']* [^\d(])/, (letter) => letter.toUpperCase());
+  return capitalized + (/[.?!]$/.test(text) ? "" : ".");
 }
 
 /** Orders names so that orders-2 comes before orders-10. */

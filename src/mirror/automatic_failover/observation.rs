@@ -72,25 +72,46 @@ impl<'a> Observation<'a> {
     /// as healthy.
     #[must_use]
     pub fn trigger(&self, tolerances: &Tolerances) -> Option<Trigger> {
-        let (mut counted, mut unavailable, mut has_failed_write) = (0_usize, 0, false);
-        for partition in self.existing() {
-            let tolerance = tolerances.get(partition.topic);
-            let blocking = partition.blocking_fault();
-            let keeps_records = tolerance.is_some_and(|tolerance| tolerance.keeps_records);
-            if blocking == Some(Fault::Lost) || blocking == Some(Fault::Diverged) && keeps_records
-            {
-                return Some(Trigger::LostRecords);
+        let blocks_by_loss = |partition: &Partition<'_>| match partition.blocking_fault() {
+            Some(Fault::Lost) => true,
+            Some(Fault::Diverged) => {
+                tolerances.get(partition.topic).is_some_and(|it| it.keeps_records)
             }
-            if tolerance.is_some_and(|tolerance| !tolerance.stays_writable) {
-                continue;
-            }
-            counted += 1;
-            if tolerance.is_some() && partition.fault == Some(Fault::Unavailable) {
-                unavailable += 1;
-                has_failed_write |= blocking.is_some();
-            }
+            Some(Fault::Unavailable | Fault::Deleted) | None => false,
+        };
+        if self.existing().any(blocks_by_loss) {
+            return Some(Trigger::LostRecords);
         }
-        (2 * unavailable > counted && has_failed_write).then_some(Trigger::Unavailable)
+        self.is_mostly_unavailable(tolerances).then_some(Trigger::Unavailable)
+    }
+
+    /// It takes two majorities. One leaves out what a topic's owner can make unavailable: fragile
+    /// topics, and partitions that may never have worked. The other includes those, so that a few
+    /// remaining partitions cannot outvote many that work.
+    fn is_mostly_unavailable(&self, tolerances: &Tolerances) -> bool {
+        let is_down = |partition: &Partition<'_>| {
+            partition.fault == Some(Fault::Unavailable) && tolerances.contains_key(partition.topic)
+        };
+        let is_majority_down = |partitions: &[&Partition<'_>]| {
+            2 * partitions.iter().filter(|it| is_down(it)).count() > partitions.len()
+        };
+        let all = Vec::from_iter(self.existing());
+        let mut counted = all.clone();
+        counted.retain(|it| tolerances.get(it.topic).is_none_or(|topic| topic.stays_writable));
+        let blocks_writes = counted.iter().any(|it| is_down(it) && it.blocking_fault().is_some());
+        counted.retain(|it| it.row.destination_offset != 0);
+        blocks_writes && is_majority_down(&all) && is_majority_down(&counted)
+    }
+
+    /// Names the topics that a trigger leaves out, so that operators do not rely on it in vain.
+    #[must_use]
+    pub fn limitation(&self, tolerances: &Tolerances) -> Option<Problem> {
+        let mut fragile = BTreeSet::from_iter(self.existing().map(|partition| partition.topic));
+        fragile.retain(|topic| {
+            tolerances.get(*topic).is_some_and(|it| !it.stays_writable || !it.keeps_records)
+        });
+        let topics = List::abbreviated(fragile.into_iter().map(str::to_owned)).non_empty()?;
+        Some(Problem::FragileTopicsIgnored { topics })
     }
 
     pub(super) fn has_direct_writers(&self) -> bool {
@@ -116,7 +137,7 @@ impl<'a> Observation<'a> {
         if watched.is_empty() || watched.iter().any(|partition| partition.is_in_first_copy()) {
             return Some(Problem::FirstCopyIncomplete);
         }
-        let behind = watched.iter().filter(|partition| !partition.is_current());
+        let behind = watched.iter().filter(|it| !it.is_current() && !it.lacks_source_leader());
         let behind = BTreeSet::from_iter(behind.map(|partition| partition.topic.to_owned()));
         if let Some(topics) = List::abbreviated(behind).non_empty() {
             return Some(Problem::WritersHiddenByLag { topics });
@@ -131,8 +152,17 @@ impl<'a> Observation<'a> {
 }
 
 impl Partition<'_> {
+    /// A transaction's marker is a write too, and its producer sends no other while it waits.
     fn blocking_fault(&self) -> Option<Fault> {
-        self.fault.filter(|_| self.row.forwarding.has_failed_write)
+        let writes = &self.row.forwarding;
+        self.fault.filter(|fault| {
+            writes.has_failed_write || writes.awaits_marker && *fault == Fault::Unavailable
+        })
+    }
+
+    /// Nobody can write to such a partition, so it hides no direct writer.
+    fn lacks_source_leader(&self) -> bool {
+        self.row.outage.cause.as_ref().map(Problem::decode) == Some(Problem::SourceLeadersMissing)
     }
 
     /// Whether a direct write would be copied, and so noticed, within seconds.

@@ -217,6 +217,7 @@ fn mirror_arms_only_if_every_condition_is_known_to_hold() {
         (current(), Members::Unknown, Problem::MembersUnknown),
         (current(), Members::Hidden, Problem::MembersHidden),
         (current(), Members::SourceFailing, Problem::SourceNotSeenWorking),
+        (current(), Members::AbsentFromLiveBrokers, Problem::SourceNotSeenWorking),
     ] {
         let mut coordinator = Coordinator::started();
         coordinator.observe(&row, &members);
@@ -237,6 +238,19 @@ fn conditions_look_back_a_minute_from_the_beginning_of_the_failure() {
         coordinator.pass(lagging_ms, &responses());
         coordinator.observe(&lagging(), &Members::SourceFailing);
         coordinator.pass(failing_ms, &responses());
+        assert_eq!(coordinator.wait_for_failover(&silence()).is_ok(), fails_over);
+    }
+}
+
+#[test]
+fn partition_without_a_leader_does_not_disarm_while_all_others_are_watched() {
+    let leaderless = Row { outage: unavailable().outage, ..lagging() };
+    for (row, fails_over) in [(leaderless, true), (lagging(), false)] {
+        let mut coordinator = Coordinator::armed();
+        for _ in 0..3 {
+            coordinator.observe(&row, &Members::AbsentFromLiveBrokers);
+            coordinator.pass(DECLINE_MAX_MS / 2, &responses());
+        }
         assert_eq!(coordinator.wait_for_failover(&silence()).is_ok(), fails_over);
     }
 }
@@ -292,6 +306,10 @@ fn trigger(rows: &[(&str, &Row)], is_source_replaced: bool) -> Option<Trigger> {
 fn outage_is_a_trigger_if_it_hits_most_partitions_and_writes_have_failed() {
     let (up, idle, down) = (&blocked(current()), &unavailable(), &blocked(unavailable()));
     let deleted = &failed(&Problem::TopicDeleted);
+    let new = &Row { destination_offset: 0, ..down.clone() };
+    let mut committing = unavailable();
+    committing.forwarding.awaits_marker = true;
+    let committing = &committing;
     let provoked = &blocked(changed(|row| {
         let code = protocol::error_code::ErrorCode::NotEnoughReplicas;
         row.outage.cause = Some(Problem::SourceFailsWrites { code }.encode());
@@ -301,7 +319,12 @@ fn outage_is_a_trigger_if_it_hits_most_partitions_and_writes_have_failed() {
         ([("usual", down), ("usual", idle), ("usual", up)], true),
         ([("usual", idle), ("usual", idle), ("usual", up)], false),
         ([("usual", down), ("fragile", down), ("usual", up)], false),
-        ([("usual", down), ("fragile", up), ("usual", deleted)], true),
+        ([("usual", down), ("usual", deleted), ("usual", deleted)], true),
+        ([("usual", down), ("fragile", idle), ("fragile", up)], true),
+        ([("usual", down), ("fragile", up), ("fragile", up)], false),
+        ([("usual", new), ("usual", new), ("usual", up)], false),
+        ([("usual", new), ("usual", idle), ("usual", idle)], true),
+        ([("usual", committing), ("usual", idle), ("usual", up)], true),
         ([("usual", down), ("unknown", down), ("fragile", down)], false),
     ] {
         assert_eq!(trigger(&rows, false), is_trigger.then_some(Trigger::Unavailable), "{rows:?}");

@@ -434,6 +434,8 @@ codes! {
         LostRecordsOvertaken { topics: Vec<String> } = "lost-records-overtaken",
         /// The same in compacted topics.
         LostValuesOvertaken { topics: Vec<String> } = "lost-values-overtaken",
+        /// A failover has committed transactions that an interrupted restore had left out as open.
+        RestoreSkippedCommits { topics: Vec<String> } = "restore-skipped-commits",
         /// These groups still have members at the source, which would process records again.
         ConsumersAtSource { groups: Vec<String> } = "consumers-at-source",
         /// A broker of the standby has too little space for the staging logs. Sizes are in MB.

@@ -242,6 +242,7 @@ codes! {
         StandbyNotReady { failback: bool } = "standby-not-ready",
         NothingToDrop { topics: Vec<String> } = "nothing-to-drop",
         DropOfWritableTopics { topics: Vec<String> } = "drop-of-writable-topics",
+        DropOutdated = "drop-outdated",
         DropPending = "drop-pending",
         NothingToDisarm = "nothing-to-disarm",
         NoAutomaticFailover = "no-automatic-failover",

@@ -22,6 +22,8 @@ pub enum Subject {
     Transactions,
     /// The settings that are recommended for a standby.
     Standby,
+    /// Lasting differences, which an operator should learn of once.
+    Note,
 }
 
 impl Subject {
@@ -41,6 +43,7 @@ impl Subject {
             Subject::Quotas => "Quotas",
             Subject::Transactions => "Transactions",
             Subject::Standby => "Standby",
+            Subject::Note => "Note",
         }
     }
 }

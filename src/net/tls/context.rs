@@ -21,6 +21,7 @@ use super::client_verifier::client_verifier;
 use super::stores::{self, StoreError};
 use super::stream::{TlsStream, buffered};
 use super::subject::{alternative_names, subject};
+use super::validity::Validity;
 use super::{client_config, connect, provider, server_verifier, trust, versions};
 use crate::peer_link::BoxFuture;
 use crate::stream::{BoxedStream, Connector, Stream};
@@ -111,6 +112,21 @@ impl TlsContext {
         }
     }
 
+    /// Until when the stores that a new connection would use are valid.
+    ///
+    /// # Errors
+    /// No stores have ever been usable.
+    pub async fn validities(&self) -> io::Result<Vec<Validity>> {
+        let loaded = self.load().await?;
+        let read = move || {
+            let config = &loaded.config;
+            let verifies_peers = config.is_client || config.client_auth != ClientAuth::None;
+            let truststore = config.tls.truststore.as_ref().filter(|_| verifies_peers);
+            Validity::of_stores(&loaded.chain, truststore)
+        };
+        Ok(spawn_blocking(read).await?)
+    }
+
     /// Performs the server's handshake. Also returns the user, if a certificate identifies one.
     /// It reads the stores and signs on the calling thread, which should serve only logins.
     ///
@@ -168,7 +184,7 @@ impl Shared {
         let (inputs, mut cache) = (Inputs::read(config), self.cache.lock());
         let loaded = match &*cache {
             None => Arc::new(Loaded::read(&inputs.config)?),
-            Some((known, previous)) if *known == inputs => Arc::clone(previous),
+            Some((known, previous)) if *known == inputs => return Ok(Arc::clone(previous)),
             Some((_, previous)) => match Loaded::read(&inputs.config) {
                 Ok(loaded) => {
                     tracing::info!(listener = %self.listener, "loaded new certificates");

@@ -59,11 +59,19 @@ async fn drop_lost(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
     let topics = TopicSelector::parse(&arguments.topics);
     let plan = with_spinner("Checking", Box::pin(DropPlan::read(admin, mirror, &topics))).await?;
     let see_status = format!("To see the status, run:\n{}", connection.command("status"));
-    if let Some(refusal) = refusal(&plan) {
-        return Err(Halt::Refused(format!("{} {see_status}", dialog.record_errors(&[refusal]))));
+    let refuse = |reason: Notice| {
+        Halt::Refused(format!("{} {see_status}", dialog.record_errors(&[reason])))
+    };
+    if let Some(reason) = refusal(&plan) {
+        return Err(refuse(reason));
     }
     show(dialog, &plan);
     dialog.confirm(&format!("Delete this data for good from the standby at {servers}?")).await?;
+    if dialog.is_interactive()
+        && !with_spinner("Checking", Box::pin(plan.is_current(admin, mirror, &topics))).await?
+    {
+        return Err(refuse(Notice::DropOutdated));
+    }
     let outcome = Box::pin(plan.apply(admin, mirror)).await?;
     let mut failures = wording::outcome::failures(&outcome.failures, mirror);
     if failures.is_empty() && !with_spinner("Dropping", Box::pin(plan.wait(admin, mirror))).await?
@@ -91,6 +99,7 @@ fn show(dialog: &Dialog, plan: &DropPlan) {
     dialog.say("Kafka no longer has this data, so the standby may have the last copy:");
     for (topic, offsets) in &plan.copies {
         dialog.say(&match offsets {
+            Count::Exact(0) => format!("  {topic}: the whole topic, which is empty"),
             Count::Exact(count) => {
                 format!("  {topic}: the whole topic, with up to {}", plural(count, "record"))
             }
@@ -103,6 +112,7 @@ fn show(dialog: &Dialog, plan: &DropPlan) {
             _ => format!("  {topic}: {} that Kafka has lost", plural(*records, "record")),
         });
     }
+    dialog.say("This changes nothing on Kafka.");
     if !plan.frozen.is_empty() {
         dialog.say(
             "This cancels an unfinished restore. What it has written stays on Kafka. If it was \

@@ -12,6 +12,7 @@ use client::text::plural;
 use config::SecurityProtocol;
 use mirror::automatic_failover::State;
 use mirror::problem::{Clusters, Problem};
+use mirror::verdict::remedy::Remedy;
 use wording::direct_clients::LEAVE_BEHIND;
 use wording::remedy;
 use wording::timestamp::utc;
@@ -194,10 +195,14 @@ impl Status<'_> {
     }
 
     /// The problems or, if there are none, the warnings. Says how to see what is left out.
+    /// Deleted topics are listed in both cases, or the operator would restore only some of them.
     fn findings_within(&self, screen: Screen) -> Vec<String> {
         let problems = self.problems().count();
-        let warnings = self.readiness.warnings().count();
-        let listed = self.problems().chain(self.readiness.warnings().filter(|_| problems == 0));
+        let (warnings, hidden): (Vec<_>, Vec<_>) = self
+            .readiness
+            .warnings()
+            .partition(|warning| problems == 0 || warning.problem == Problem::TopicsDeleted);
+        let listed = self.problems().chain(warnings);
         let entries = Vec::from_iter(
             listed.zip(1..).map(|(finding, number)| self.versions(finding, number)),
         );
@@ -205,13 +210,16 @@ impl Status<'_> {
             format!("\nTo see {what}, run:\n{}", self.paste.connection.command("status --all"))
         };
         let mut complete = Vec::from_iter(entries.iter().map(|[.., complete]| complete.clone()));
-        if problems > 0 && warnings > 0 {
-            complete.push(hint(&format!("{} too", plural(warnings, "warning"))));
+        if !hidden.is_empty() {
+            complete.push(hint(&format!("{} too", plural(hidden.len(), "warning"))));
         }
         if screen.holds(&complete) {
             return complete;
         }
-        let all = plural(entries.len(), if problems > 0 { "problem" } else { "warning" });
+        let all = match problems {
+            0 => plural(entries.len(), "warning"),
+            _ => plural(problems, "problem"),
+        };
         let footer = vec![hint(&format!("the {all} in full"))];
         [screen.without(&footer).abridge(&entries), footer].concat()
     }
@@ -240,11 +248,14 @@ impl Status<'_> {
     fn entry(&self, finding: &Finding, number: usize) -> String {
         let commands = remedy::commands(&self.paste.connection.mirror, finding);
         let mut lines = vec![labelled(finding.severity, number, &finding.text(Clusters::STANDBY))];
-        if let (Some(restore), Some(drop)) = (commands.first(), remedy::drop_command(finding)) {
+        let is_loss = finding.remedy == Some(Remedy::RestoreTopics);
+        if let Some(restore) = commands.first().filter(|_| is_loss) {
             lines.push("  To put the data back on Kafka, run:".to_owned());
             lines.push(self.paste.line(restore));
-            lines.push("  Or, to delete it from the standby too, run:".to_owned());
-            lines.push(self.paste.line(&drop));
+            if let Some(drop) = remedy::drop_command(finding) {
+                lines.push("  Or, if you do not need it, delete it from the standby:".to_owned());
+                lines.push(self.paste.line(&drop));
+            }
         } else {
             lines.extend(self.paste.lines(&commands));
         }
@@ -312,6 +323,7 @@ impl Status<'_> {
         lines.join("\n")
     }
 
+    #[expect(clippy::wildcard_enum_match_arm, reason = "only one error has its own advice")]
     fn next_step_while_ready(&self) -> Option<String> {
         let command = |arguments| self.paste.connection.command(arguments);
         if self.readiness.lacks_source_controllers() {

@@ -15,6 +15,9 @@ import pytest
 from harness.clients.confluent import consumer, produce, producer
 from harness.clusters.metrics import Scrape
 from harness.mirroring.backfill import read
+from harness.security.certificates import Issuer
+from harness.security.secured_kafka import SECRET, SecuredKafka
+from harness.security.token_endpoint import TokenEndpoint
 from harness.security.users import User
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(600)]
@@ -152,6 +155,39 @@ def test_source_that_refuses_the_login_is_not_silent_but_an_unknown_peer_is(tmp_
         source.kill()
         source.arguments = ["--tls"]
         source.restart()
+        standby.await_state("failed-over")
+        assert writer.flush(60) == 0
+
+
+@pytest.mark.long
+def test_dead_issuer_of_tokens_causes_no_failover(tmp_path):
+    issuer, login = Issuer(tmp_path), tmp_path / "kafka.properties"
+    identity = issuer.identity("tokens", "subjectAltName=DNS:localhost")
+    kafka = SecuredKafka(issuer)
+    del kafka.overrides["authorizer.class.name"]
+    with kafka, harness.Heliograph(1) as cluster:
+        harness.create_topic(kafka, "orders", 1)
+        standby = Standby(cluster, "orders")
+        with TokenEndpoint(identity, "alice", "app", SECRET) as endpoint:
+            login.write_text("\n".join([
+                f"bootstrap.servers={kafka.listener('BRIEF')}", "security.protocol=SASL_SSL",
+                "sasl.mechanism=OAUTHBEARER", "sasl.oauthbearer.scope=kafka",
+                f"sasl.oauthbearer.token.endpoint.url={endpoint.url}",
+                "sasl.oauthbearer.client.credentials.client.id=app",
+                f"sasl.oauthbearer.client.credentials.client.secret={SECRET}",
+                "ssl.truststore.type=PEM", f"ssl.truststore.location={issuer.file}"]))
+            standby.run("create", "--from", str(login), "--on", cluster.bootstrap, "--yes",
+                        "--force", "--forward", "--failover-after", f"{3 * AFTER}s")
+            standby.write()
+            standby.await_state("armed")
+        writer = producer(cluster, **IDEMPOTENT)
+
+        def is_blocked():
+            writer.produce("orders", b"blocked")
+            return writer.flush(AFTER) == 1
+        harness.eventually(is_blocked, 60, "the last token to expire", interval=1)
+        assert writer.flush(20 * AFTER) == 1
+        kafka.kill()
         standby.await_state("failed-over")
         assert writer.flush(60) == 0
 

@@ -11,6 +11,7 @@ from harness.clients import confluent
 from harness.clusters import segments
 from harness.clusters.topics import create_topic, produce, write_single_batches
 from harness.commands.configs_tool import must
+from harness.commands.terminal import Terminal
 from harness.mirroring.mirror_sync import check_following, check_group, committed, consume
 from harness.mirroring.mirrors import first_write, wait_copied
 
@@ -94,6 +95,19 @@ def old(request):
 def test_groups_topics_and_settings_of_an_old_source_are_synced(old, synced, unique):
     check_group(old, synced, unique, "classic")
     check_following(old, synced, unique)
+
+
+def test_older_clients_of_the_source_are_noted_by_create_and_under_all(old, unique, tmp_path):
+    def count(*arguments):
+        text = Terminal(harness.heliograph_binary(), "standby", *arguments,
+                        XDG_CONFIG_HOME=str(tmp_path)).finish()
+        return " ".join(text.split()).count("the protocol from before Kafka 2.1")
+
+    topic = harness.eventually(lambda: harness.create_topic(old, unique("noted"), 1), 60)
+    with harness.Heliograph(1) as standby:
+        assert count("create", "--from", old.bootstrap, "--on", standby.bootstrap,
+                     "--topics", topic, "--yes") == 1
+        assert (count("status"), count("status", "--all")) == (0, 1)
 
 
 def test_future_timestamps_that_an_old_source_accepts_are_accepted_locally(old, destination,

@@ -74,9 +74,8 @@ def test_only_the_source_judges_forwarded_writes_and_stricter_rules_block(kafka,
     assert found["blocker"] == (f"{topic} (max.message.bytes is 1000 on this cluster, "
                                 "5000 at the source; "
                                 f"{AFTER} is 3600000 on this cluster, {UNLIMITED} at the source)")
-    for phrase in ("min.insync.replicas is 2 on this cluster",
-                   "unclean.leader.election.enable is false on this cluster"):
-        assert phrase in found["warning"]
+    assert "unclean.leader.election.enable is false on this cluster" in found["warning"]
+    assert "min.insync.replicas" not in found["warning"]
     cli.stop(topic, topic)
     assert write(single, topic, days_ahead=2) == INVALID_TIMESTAMP
 

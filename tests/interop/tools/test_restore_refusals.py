@@ -7,6 +7,7 @@ import pty
 import re
 import shutil
 import subprocess
+import sys
 from pathlib import Path
 
 import harness
@@ -64,14 +65,45 @@ def test_printed_steps_save_and_delete_a_topic_that_was_created_again(start):
     records = protect(kafka, start())
     tool(kafka, "kafka-topics --delete --topic orders")
     produce(kafka, harness.create_topic(kafka, "orders", 1), 2)
-    newer = read(kafka, "orders", 1)
+    newer, newer_contents = read(kafka, "orders", 1), contents(kafka, 0, 2)
     steps = run("restore --yes", REFUSED)["text"]
     saved = run(re.search("heliograph standby (restore .*)", steps)[1])
     assert exported(Path(saved["exportFile"]), "orders") == newer == read(kafka, "orders", 1)
     paste(steps)
-    run(f"restore --yes {PROMPTLY}")
+    _, restore = re.findall("heliograph standby (restore.*)", steps)
+    run(f"{restore} --yes {PROMPTLY}")
     assert read(kafka, "orders", 1) == records
     assert "nothing to restore" in run("restore --yes")["text"]
+
+    guide = (harness.ROOT / "src/guides/reference/restore.md").read_text()
+    script = re.search("```python\n(.*?)```", guide, re.DOTALL)[1]
+    subprocess.run([sys.executable, "-c", script, kafka.bootstrap, saved["exportFile"]],
+                   check=True, timeout=60)
+    assert contents(kafka, 5, 2) == newer_contents
+
+
+def contents(cluster, offset, count):
+    """Some records of the topic `orders`, without their offsets."""
+    fields = [f"--property print.{field}=true" for field in ("timestamp", "headers", "key")]
+    return tool(cluster, "kafka-console-consumer --topic orders --partition 0 "
+                         f"--offset {offset} --max-messages {count} {' '.join(fields)}")
+
+
+def test_recreated_topic_hides_no_deleted_one_and_is_copied_as_soon_as_it_is_dropped(start):
+    kafka = start()
+    harness.create_topic(kafka, "survivor", 1)
+    protect(kafka, start({"mirror.metadata.refresh.interval.ms": 600_000}))
+    tool(kafka, "kafka-topics --delete --topic orders|other")
+    produce(kafka, harness.create_topic(kafka, "orders", 1), 2)
+    status = run("status --timeout 60s", 2)["text"]
+    assert re.findall("standby restore --topics (.*)", status) == ["orders", "other"]
+    run("drop --topics orders --yes")
+    run("status --timeout 60s")
+
+
+def test_create_points_to_the_restore_if_kafka_has_a_new_cluster_id(start):
+    protect(start(), start())
+    assert "standby restore" in run(f"create --from {start().bootstrap} --yes", 1)["text"]
 
 
 @pytest.mark.long

@@ -9,6 +9,7 @@ use chaos::Command;
 use client::admin::acls::{ANY, Acl};
 use client::mirrors::request::{TopicRequest, TopicSelector};
 use client::mirrors::staging::is_fenced;
+use client::standby::drop::DropPlan;
 use protocol::api::ApiKey;
 use protocol::batch::BatchBuilder;
 use protocol::control::TransactionEnd;
@@ -405,4 +406,20 @@ fn restore_of_a_deleted_topic_cannot_begin_after_a_failover() {
         assert!(!story.pair.standby.brokers()[0].host.image().is_mirror_running(MIRROR));
         assert!(is_fenced(&frozen.unwrap_err()));
     });
+}
+
+#[test]
+#[ignore = "slow: seconds of processor time"]
+fn failover_or_restore_outdates_the_plan_of_a_drop() {
+    for command in ["failover", "restore"] {
+        run("", async |story| {
+            story.empty_kafka(true).await;
+            story.await_status("kafka-lost-data", "source-lost-topics").await;
+            let (admin, topics) = (story.tool.standby(), TopicSelector::parse(OTHER));
+            let plan = Box::pin(DropPlan::read(&admin, MIRROR, &topics)).await.unwrap();
+            assert!(Box::pin(plan.is_current(&admin, MIRROR, &topics)).await.unwrap());
+            story.succeed(command).await;
+            assert!(!Box::pin(plan.is_current(&admin, MIRROR, &topics)).await.unwrap());
+        });
+    }
 }

@@ -49,7 +49,7 @@ cases! {
     topics_deleted: Plain, findings::delete_one_topic;
     topics_recreated: Plain, findings::recreate_one_topic;
     source_lost_topics: Plain, findings::delete_all_topics;
-    source_lost_records: Plain, findings::lose_tail;
+    source_lost_tail: Plain, findings::lose_tail;
     restore_unfinished: Plain, findings::interrupt_restore;
     direct_writes: Plain, findings::write_to_kafka_directly;
     direct_consumers: Plain, findings::join_group_on_kafka;

@@ -37,9 +37,7 @@ impl SourceChecker<'_> {
         let results = join_all(queries).await.into_iter();
         let mut found = Vec::from_iter(results.map(|result| result.unwrap_or_else(after_failure)));
         let mut partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
-        if partitions.any(|partition| partition.leader_id < 0) {
-            found.push(Members::SourceFailing);
-        }
+        let lacks_leaders = partitions.any(|partition| partition.leader_id < 0);
         let mut present = BTreeSet::new();
         for members in &mut found {
             if let Members::Present(groups) = members {
@@ -51,9 +49,17 @@ impl SourceChecker<'_> {
         }
         let by_weight = [Members::SourceFailing, Members::Unknown];
         if let Some(members) = by_weight.into_iter().find(|members| found.contains(members)) {
-            return Ok(members);
+            return Ok(if lacks_leaders { Members::SourceFailing } else { members });
         }
         let sees_all = timeout_at(self.until, self.sees_all_groups()).await;
+        if lacks_leaders {
+            let is_sure = matches!(sees_all, Ok(Ok(true)));
+            return Ok(if is_sure {
+                Members::AbsentFromLiveBrokers
+            } else {
+                Members::SourceFailing
+            });
+        }
         match sees_all.map_err(|_| Problem::GroupsTimedOut)?? {
             true => Ok(Members::Absent),
             false => Ok(Members::Hidden),

@@ -22,9 +22,8 @@ use protocol::ids::{ProducerId, Sequence, TimestampMs};
 use serde::{Deserialize, Serialize};
 
 use self::known_offsets::KnownOffsets;
-use self::restoration::SourceIdentity;
+use self::restoration::{SettingChanges, SourceIdentity};
 use self::rewind::{Fingerprint, HandBack};
-use super::settings::SettingChanges;
 use crate::topic::LogMark;
 
 /// The number of fillers that [`Fillers::Limited`] allows in any case.
@@ -152,6 +151,9 @@ pub struct Checkpoint {
     pub restored_from: Option<i64>,
     /// The offset up to which padding has yet to be written and deleted, before any record.
     pub pending_padding: Option<i64>,
+    /// The stable end and the end of a frozen copy with open transactions, which a restore skips.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unstable_tail: Option<(i64, i64)>,
     /// Whether the staging log may have copied padding, or records that are written again.
     pub is_staging_stale: bool,
     /// The first offset here that has not been backfilled. Below `start`, only stranded records

@@ -61,9 +61,8 @@ impl Backfill<'_> {
         let tasks = due.into_iter().map(async |partition| {
             let id = partition.id.clone();
             let padded = Box::pin(PaddingWriter { partition, store, meter }.run()).await;
-            padded.map_err(|error| match error {
-                Error::Refused(_) => error,
-                _ => error.in_partition(&id),
+            padded.map_err(|error| {
+                if matches!(error, Error::Refused(_)) { error } else { error.in_partition(&id) }
             })
         });
         concurrently(tasks).await.map(drop)

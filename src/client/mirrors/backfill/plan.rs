@@ -25,8 +25,8 @@ use super::concurrency::concurrently;
 use super::error::{Error, Result};
 use super::event::Stage;
 use super::losses;
-use super::topics;
-use super::topics::partition::Partition;
+use super::topics::partition::{Partition, RestorationObstacle};
+use super::topics::{self, frozen};
 use super::{Blocker, Permission};
 use crate::admin::offsets::Offsets;
 use crate::admin::topics::{ALTER, WRITE};
@@ -257,6 +257,10 @@ async fn scan_partition(
         let obstacle = Box::pin(restoration::obstacle_of_newer_records(partition)).await?;
         partition.obstacle = partition.obstacle.or(obstacle);
     }
+    if Box::pin(frozen::has_skipped_commits(partition, checkpoint)).await? {
+        partition.obstacle.get_or_insert(RestorationObstacle::SkippedCommits);
+    }
+    checkpoint.unstable_tail = frozen::unstable_tail(partition);
     if scan.foreign_records > 0 || checkpoint.baseline.is_none() {
         checkpoint.baseline = Some(checkpoint.last_seen);
     }

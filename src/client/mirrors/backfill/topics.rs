@@ -1,6 +1,6 @@
 //! Selects the topics of a mirror, and opens them on both clusters.
 
-mod frozen;
+pub(super) mod frozen;
 pub(super) mod log_offsets;
 pub(super) mod partition;
 pub(super) mod topic_pair;

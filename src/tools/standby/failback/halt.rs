@@ -192,10 +192,12 @@ impl EndedRun<'_> {
             "1. Stop the producers and consumers of these topics on Kafka, or they may create the \
              topics again.\n2. Save Kafka's records to a file:\n{}\n\
              3. Delete Kafka's topics.\n{}\n\
-             4. Run this command again. Then resend the saved records that you need.\n\
+             4. Put the standby's topics back:\n{}\n\
+             5. Resend the saved records that you need: see `heliograph guide restore`.\n\
              To keep Kafka's topics instead, {alternative}",
             self.save_command(),
-            self.paste(&[delete]).join("\n")
+            self.paste(&[delete]).join("\n"),
+            self.connection.command(&self.repetition)
         )
     }
 

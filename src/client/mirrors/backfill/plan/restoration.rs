@@ -93,7 +93,12 @@ pub fn blockers(partitions: &[Partition], is_forced: bool) -> Vec<Blocker> {
         let topics = topic_names(affected.map(|it| &it.id));
         Some(match obstacle {
             RestorationObstacle::OtherRecords => Blocker::TopicNamesTaken { topics },
-            RestorationObstacle::NewerRecords if is_forced => return None,
+            RestorationObstacle::NewerRecords | RestorationObstacle::SkippedCommits
+                if is_forced =>
+            {
+                return None;
+            }
+            RestorationObstacle::SkippedCommits => Blocker::RestoreSkippedCommits { topics },
             RestorationObstacle::NewerRecords => Blocker::LostRecordsOvertaken { topics },
             RestorationObstacle::NewerValues => Blocker::LostValuesOvertaken { topics },
             RestorationObstacle::DeletionDenied => {

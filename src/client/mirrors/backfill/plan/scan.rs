@@ -76,8 +76,9 @@ pub async fn scan_tail(
         if is_backfilled {
             records_found += batch.next_offset().0 - batch.base_offset.0;
         }
+        let is_padding = padding::is_padding(batch) && batch.base_offset.0 < checkpoint.origin;
         let is_foreign = !is_backfilled
-            && !(padding::is_padding(batch) && batch.base_offset.0 < checkpoint.origin)
+            && !is_padding
             && !partition.spanning.has_committed(batch)
             && !hanging.iter().any(|transaction| transaction.includes(&partition.id, batch));
         if is_foreign {

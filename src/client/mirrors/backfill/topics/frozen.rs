@@ -5,11 +5,13 @@ use std::ops::Range;
 
 use protocol::batch::RecordBatch;
 
+use super::partition::Partition;
+use crate::mirrors::backfill::checkpoint::Checkpoint;
 use crate::mirrors::backfill::concurrency::concurrently;
 use crate::mirrors::backfill::error::Result;
 use crate::mirrors::export::lost::LostRecords;
 use crate::mirrors::rows::{Failover, LastStop, PartitionRow};
-use crate::topic::{Isolation, Topic, UnstableTail};
+use crate::topic::{Isolation, PartitionReader, Topic, UnstableTail};
 
 /// Gives each of the topic's rows that is not stopped a stop at the end of its log, and makes all
 /// committed records below that end readable.
@@ -47,6 +49,32 @@ async fn describe_partition(
         return Ok(None);
     }
     Ok(Some((index, Box::pin(read_tail(topic, index, stable_end..end)).await?)))
+}
+
+/// The value for [`Checkpoint::unstable_tail`]. A stopped partition has none.
+pub fn unstable_tail(partition: &Partition) -> Option<(i64, i64)> {
+    let tail = partition.topic.destination.unstable_tail(partition.index())?;
+    Some((tail.start, partition.mirrored_end))
+}
+
+/// Whether a restore has passed records of an open transaction, which a failover has committed
+/// since. A checkpoint cannot go back to them.
+pub async fn has_skipped_commits(partition: &Partition, checkpoint: &Checkpoint) -> Result<bool> {
+    let Some((start, end)) = checkpoint.unstable_tail else { return Ok(false) };
+    let (topic, index) = (&partition.topic.destination, partition.index());
+    let start = start.max(checkpoint.start).max(topic.start(index).await?);
+    let passed = checkpoint.planned.back().map_or(checkpoint.next, |(_, end)| *end).min(end);
+    if passed <= start {
+        return Ok(false);
+    }
+    let skipped = Box::pin(read_tail(topic, index, start..end)).await?.open;
+    let mut committed = PartitionReader::new(topic, index, start..passed, Isolation::Committed);
+    while let Some(batch) = committed.next().await? {
+        if skipped.contains(&batch.header.base_offset.0) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 async fn read_tail(topic: &Topic, index: i32, offsets: Range<i64>) -> Result<UnstableTail> {

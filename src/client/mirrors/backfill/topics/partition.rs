@@ -53,6 +53,8 @@ pub enum RestorationObstacle {
     NewerRecords,
     /// The same in a compacted topic, where old values would replace newer ones.
     NewerValues,
+    /// A failover has committed records that an interrupted restore had skipped.
+    SkippedCommits,
     /// The login at the source could not delete the padding.
     DeletionDenied,
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use client::admin::topics::new_topic;
 use client::mirrors::admin::MirrorAdmin;
 use mirror::automatic_failover::State;
-use mirror::problem::Problem;
+use mirror::problem::{List, Problem};
 use mirror::protection::Verdict;
 use protocol::ids::{NodeId, TopicPartition};
 use protocol::messages::ProduceResponse;
@@ -15,8 +15,10 @@ use tokio::time::sleep;
 
 use super::{
     AFTER, admin, assert_no_failover_within, assert_refused, await_failover, await_state,
-    create_topic, run_with_producers,
+    create_topic, run_with_producers, set,
 };
+use crate::harness::clients::transactional_producer::Output;
+use crate::harness::mirroring::connection::{Connection, Producer};
 use crate::harness::mirroring::operator::{MIRROR, TOPIC_RESOURCE};
 use crate::harness::mirroring::pair::Pair;
 use crate::harness::mirroring::site::{Site, TOPIC};
@@ -54,6 +56,24 @@ fn loss_of_two_brokers_of_three_causes_a_failover() {
             assert_no_failover_within(&pair.standby, 2 * AFTER).await;
             await_failover(pair, producers).await;
         });
+    });
+}
+
+#[test]
+#[ignore = "slow: seconds of processor time"]
+fn transaction_that_cannot_end_counts_as_a_failed_write() {
+    run_with_producers(0, [3, 1], async |pair, producers| {
+        producers.hold().await;
+        set(&pair.standby, "mirror.transactional.ids", ".*").await;
+        sleep(AFTER).await;
+        let mut connection = Connection::new(&pair.standby, "a", None);
+        connection.transaction_timeout = Duration::from_secs(60);
+        let mut producer = Producer::start(connection).await;
+        producer.send(&[Output::new(TOPIC, 0, 0)]).await.unwrap();
+        let partition = TopicPartition::new(TOPIC, 0);
+        let (_, leader) = SiteClient::of(&pair.source).leader_of(&partition).unwrap();
+        pair.source.cluster.crash(&[leader, NodeId(leader.0 % 3 + 1)], Crash::Kill).await;
+        await_state(&pair.standby, State::FailedOver, None).await;
     });
 }
 
@@ -136,6 +156,11 @@ fn owner_of_most_partitions_cannot_turn_the_loss_of_one_broker_into_a_failover()
             assert_write_fails(&pair.standby, "t-strict").await;
         }
         assert_verdict(&pair.standby, Verdict::KafkaUnavailable).await;
+        let admin = MirrorAdmin::new(pair.standby.client.with_own_connections());
+        let checked = admin.check(MIRROR, Duration::ZERO).await.unwrap();
+        let topics = List::complete(["t-single", "t-strict"].map(str::to_owned));
+        let limitation = checked.protection.automatic_failover.unwrap().limitation;
+        assert_eq!(limitation, Some(Problem::FragileTopicsIgnored { topics }));
         pair.source.set(TOPIC_RESOURCE, "t-strict", "min.insync.replicas", "2").await;
         assert_no_failover_within(&pair.standby, 2 * AFTER).await;
         producers.progress().await;

@@ -1,0 +1,28 @@
+//! The metrics of a node's keystores and truststores.
+
+use super::families::{Definition, Families};
+use crate::host::Host;
+use crate::mirrors::check::certificates;
+
+const REMAINING: Definition = Definition {
+    name: "heliograph_certificate_remaining_seconds",
+    help: "Time until a keystore or truststore expires; negative once it has expired.",
+    labels: &["store"],
+};
+
+const NEEDS_RENEWAL: Definition = Definition {
+    name: "heliograph_certificate_needs_renewal",
+    help: "1 if that store expires soon or has expired, else 0.",
+    labels: &["store"],
+};
+
+/// Adds nothing for a node without TLS.
+pub async fn collect(host: &Host, families: &mut Families) {
+    let now_seconds = host.clock.wall_time().0 / 1_000;
+    for certificate in certificates::of_node(host).await {
+        let (store, validity) = (certificate.to_string(), certificate.validity);
+        let needs_renewal = f64::from(u8::from(validity.needs_renewal(now_seconds)));
+        families.add(&REMAINING, &[&store], (validity.not_after - now_seconds) as f64);
+        families.add(&NEEDS_RENEWAL, &[&store], needs_renewal);
+    }
+}
