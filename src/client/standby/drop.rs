@@ -38,6 +38,8 @@ pub struct DropPlan {
     pub writable: Vec<String>,
     /// Whether the sync resumes afterwards, and so copies the source's ACLs and settings.
     pub resumes_sync: bool,
+    /// Whether the source has a new topic with the name of one of the copies.
+    pub has_recreated_topics: bool,
 }
 
 impl DropPlan {
@@ -70,6 +72,7 @@ impl DropPlan {
 
     fn add(&mut self, partitions: &[PartitionRow]) {
         let topic = partitions[0].topic.clone();
+        self.has_recreated_topics |= partitions[0].loss == Some(TopicLoss::Recreated);
         if partitions.iter().any(PartitionRow::is_frozen) {
             self.frozen.insert(topic.clone());
         }

@@ -81,7 +81,14 @@ async fn drop_lost(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
     if !failures.is_empty() {
         return Err(Halt::failed(&[dialog.record_errors(&failures), see_status]));
     }
-    dialog.say(&format!("The standby has dropped the data. {see_status}"));
+    dialog.say("The standby has dropped the data.");
+    if plan.has_recreated_topics {
+        dialog.say(
+            "It will begin to copy Kafka's new topics of the same names, by default within 30 \
+             seconds. Until then, the status is NOT READY.",
+        );
+    }
+    dialog.say(&see_status);
     Ok(())
 }
 

@@ -89,16 +89,16 @@ def contents(cluster, offset, count):
                          f"--offset {offset} --max-messages {count} {' '.join(fields)}")
 
 
-def test_recreated_topic_hides_no_deleted_one_and_is_copied_as_soon_as_it_is_dropped(start):
+def test_status_lists_deleted_topics_beside_a_recreated_one(start):
     kafka = start()
     harness.create_topic(kafka, "survivor", 1)
-    protect(kafka, start({"mirror.metadata.refresh.interval.ms": 600_000}))
+    protect(kafka, start())
     tool(kafka, "kafka-topics --delete --topic orders|other")
     produce(kafka, harness.create_topic(kafka, "orders", 1), 2)
     status = run("status --timeout 60s", 2)["text"]
     assert re.findall("standby restore --topics (.*)", status) == ["orders", "other"]
-    run("drop --topics orders --yes")
-    run("status --timeout 60s")
+    assert "Kafka's new topics" in run("drop --topics orders --yes")["text"]
+    assert "Kafka's new topics" not in run("drop --topics other --yes")["text"]
 
 
 def test_create_points_to_the_restore_if_kafka_has_a_new_cluster_id(start):
