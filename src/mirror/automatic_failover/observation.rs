@@ -4,7 +4,9 @@
 use std::collections::BTreeSet;
 
 use protocol::error_code::ErrorCode;
-use protocol::messages::describe_mirror_details_response::DescribedMirrorPartition;
+use protocol::messages::describe_mirror_details_response::{
+    DescribedMirrorPartition, ForwardingStatus,
+};
 
 use super::Trigger;
 use super::tolerance::Tolerances;
@@ -154,10 +156,9 @@ impl<'a> Observation<'a> {
 impl Partition<'_> {
     /// A transaction's marker is a write too, and its producer sends no other while it waits.
     fn blocking_fault(&self) -> Option<Fault> {
-        let writes = &self.row.forwarding;
-        self.fault.filter(|fault| {
-            writes.has_failed_write || writes.awaits_marker && *fault == Fault::Unavailable
-        })
+        let ForwardingStatus { has_failed_write, awaits_marker, .. } = self.row.forwarding;
+        self.fault
+            .filter(|fault| has_failed_write || awaits_marker && *fault == Fault::Unavailable)
     }
 
     /// Nobody can write to such a partition, so it hides no direct writer.

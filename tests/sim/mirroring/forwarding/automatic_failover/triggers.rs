@@ -9,8 +9,9 @@ use mirror::automatic_failover::State;
 use mirror::problem::{List, Problem};
 use mirror::protection::Verdict;
 use protocol::ids::{NodeId, TopicPartition};
-use protocol::messages::ProduceResponse;
+use protocol::items::TRANSACTION_KEY_TYPE;
 use protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
+use protocol::messages::{FindCoordinatorRequest, FindCoordinatorResponse, ProduceResponse};
 use tokio::time::sleep;
 
 use super::{
@@ -65,8 +66,14 @@ fn transaction_that_cannot_end_counts_as_a_failed_write() {
     run_with_producers(0, [3, 1], async |pair, producers| {
         producers.hold().await;
         set(&pair.standby, "mirror.transactional.ids", ".*").await;
+        // The harness looks for this id in partition 0, which is the only one here.
+        let id = "b";
+        for site in [&pair.source, &pair.standby] {
+            let request = FindCoordinatorRequest::for_key(TRANSACTION_KEY_TYPE, id);
+            let _: FindCoordinatorResponse = site.call_any(request).await.unwrap();
+        }
         sleep(AFTER).await;
-        let mut connection = Connection::new(&pair.standby, "a", None);
+        let mut connection = Connection::new(&pair.standby, id, None);
         connection.transaction_timeout = Duration::from_secs(60);
         let mut producer = Producer::start(connection).await;
         producer.send(&[Output::new(TOPIC, 0, 0)]).await.unwrap();
