@@ -443,7 +443,8 @@ impl fmt::Debug for Client {
     }
 }
 
-fn address(host: &str, port: i32) -> String {
+/// `host:port`, with brackets around an IPv6 address.
+pub fn address(host: &str, port: i32) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 

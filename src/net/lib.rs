@@ -40,7 +40,7 @@ pub use budget::{Account, Budget, Grant, Owner};
 pub use chunks::write_chunks;
 pub use client::peek::{PEEK_BYTES, Position};
 pub use client::slow_calls::SLOW_CALL_MAX;
-pub use client::{BrokerAddress, Client, ClientOptions, ClusterView, EndpointType};
+pub use client::{BrokerAddress, Client, ClientOptions, ClusterView, EndpointType, address};
 pub use connection::{Connection, ConnectionOptions, IN_FLIGHT_MAX};
 pub use error::Error;
 pub use fair_semaphore::{FairSemaphore, OnlyPermit};

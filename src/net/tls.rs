@@ -25,6 +25,7 @@ use rustls::crypto::CryptoProvider;
 use rustls::pki_types::ServerName;
 use rustls::sign::SingleCertAndKey;
 use rustls::{AlertDescription, CertificateError, ClientConfig, SupportedProtocolVersion};
+use tokio::io::AsyncWriteExt;
 use tokio::task::spawn_blocking;
 
 use crate::peer_link::BoxFuture;
@@ -89,6 +90,16 @@ impl TlsConnector {
         spawn_blocking(read).await?
     }
 
+    /// Until when the certificate that a server shows to a new connection is valid. Returns `None`
+    /// if the handshake fails.
+    pub async fn server_validity(&self, address: &str) -> Option<Validity> {
+        let config = self.prepare().await.ok()?;
+        let (mut stream, validity) = handshake(&*self.under, address, config).await.ok()?;
+        // Kafka logs a connection that ends without a closing message.
+        drop(stream.shutdown().await);
+        validity
+    }
+
     async fn current_config(&self) -> io::Result<TlsConfig> {
         match &self.secrets {
             Some(access) => access.resolve(&self.config).await.map_err(io::Error::other),
@@ -114,11 +125,23 @@ async fn connect(
     address: &str,
     config: Arc<ClientConfig>,
 ) -> io::Result<BoxedStream> {
+    let (stream, _) = handshake(under, address, config).await?;
+    Ok(stream)
+}
+
+/// Also returns until when the server's own certificate is valid.
+async fn handshake(
+    under: &dyn Connector,
+    address: &str,
+    config: Arc<ClientConfig>,
+) -> io::Result<(BoxedStream, Option<Validity>)> {
     let host = address.parse::<HostPort>().map_err(io::Error::other)?.host;
     let name = ServerName::try_from(host).map_err(io::Error::other)?;
     let stream = buffered(under.connect(address).await?);
     let stream = tokio_rustls::TlsConnector::from(config).connect(name, stream).await?;
-    Ok(Box::new(TlsStream(stream)))
+    let certificate = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
+    let validity = certificate.and_then(|der| Validity::parse("keystore", der));
+    Ok((Box::new(TlsStream(stream)), validity))
 }
 
 /// Why the peer cannot be trusted, or does not trust us; `None` if the error means neither.

@@ -22,6 +22,7 @@ use protocol::ids::TopicName;
 use raft::{ExplicitSettings, Listing, MetadataImage, ResourceKind};
 use tokio::time::{Instant, timeout_at};
 
+use super::certificates;
 use crate::mirrors::error::Error;
 use crate::mirrors::offsets::groups;
 use crate::mirrors::source::scan::TopicListing;
@@ -97,6 +98,8 @@ pub async fn run(context: &SyncContext, until: Instant) -> Result<Comparison, Er
     )
     .into();
     let mut findings = parts.concat();
+    let (host, tls) = (&context.host, comparer.config.security.tls.clone());
+    findings.extend(Box::pin(certificates::of_source(host, &context.client, tls, until)).await);
     findings.extend(versions.accepts_older_clients().then(|| Problem::OlderClientsRefused.into()));
     Ok(Comparison { time_ms, source_can_mirror, findings })
 }

@@ -37,7 +37,7 @@ impl Validity {
         own.min_by_key(end).into_iter().chain(issuers.max_by_key(end)).collect()
     }
 
-    fn parse(store: &'static str, der: &[u8]) -> Option<Validity> {
+    pub(super) fn parse(store: &'static str, der: &[u8]) -> Option<Validity> {
         let certificate = trust::parse(der)?;
         let dates = certificate.validity();
         let (not_before, not_after) = (dates.not_before.timestamp(), dates.not_after.timestamp());

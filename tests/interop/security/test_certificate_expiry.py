@@ -12,6 +12,7 @@ from harness.security.certificates import Issuer
 
 pytestmark = pytest.mark.mirroring
 
+PROTOCOLS = {"listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,APPS:SSL"}
 AUTHORITY = """
 [ca]
 default_ca = own
@@ -46,10 +47,8 @@ def test_certificate_of_any_broker_warns_then_blocks_until_it_is_replaced(tmp_pa
     issuer = Issuer(tmp_path)
     valid, expiring, expired = (keystore_ending_in(issuer, days) for days in (100, 5, -1))
     keystore = shutil.copy(expiring, tmp_path / "keystore")
-    protocols = {"listener.security.protocol.map":
-                 "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,APPS:SSL"}
     with (harness.Heliograph(1) as kafka,
-          servers.Cluster(overrides=protocols, start=False) as standby):
+          servers.Cluster(overrides=PROTOCOLS, start=False) as standby):
         for node, port in zip(standby.nodes.values(), harness.free_ports(3), strict=True):
             node.settings["listeners"] += f",APPS://127.0.0.1:{port}"
             node.settings["ssl.keystore.location"] = keystore if node.id == 3 else valid
@@ -81,3 +80,30 @@ def test_certificate_of_any_broker_warns_then_blocks_until_it_is_replaced(tmp_pa
         shutil.copy(valid, keystore)
         harness.eventually(lambda: status() == ("ready", []), 60)
         assert metric("needs_renewal") == 0
+
+
+def test_expiring_certificate_of_kafka_is_a_warning_until_it_is_replaced(tmp_path):
+    issuer = Issuer(tmp_path)
+    keystore = keystore_ending_in(issuer, 5)
+    settings = {**PROTOCOLS, "ssl.keystore.location": keystore}
+    with (servers.Cluster([servers.COMBINED], settings, start=False) as kafka,
+          harness.Heliograph(1) as standby):
+        address = f"127.0.0.1:{harness.free_ports(1)[0]}"
+        kafka.nodes[1].settings["listeners"] += f",APPS://{address}"
+        harness.create_topic(kafka.start(), "orders", 1)
+        client = tmp_path / "kafka.properties"
+        trusted = issuer.file.read_text().replace("\n", " ")
+        client.write_text(f"bootstrap.servers={address}\nsecurity.protocol=SSL\n"
+                          f"ssl.truststore.type=PEM\nssl.truststore.certificates={trusted}\n"
+                          "ssl.endpoint.identification.algorithm=\n")
+
+        def run(*arguments):
+            done = servers.run("standby", *arguments, "--on", standby.bootstrap,
+                               environment={"XDG_CONFIG_HOME": str(tmp_path)})
+            return " ".join((done.stdout + done.stderr).split())
+
+        print(run("create", "--from", str(client), "--yes", "--force"))
+        warning = "certificates of Kafka's brokers need to be renewed: the keystore on broker 1"
+        harness.eventually(lambda: warning in run("status", "--all"), 30)
+        shutil.copy(keystore_ending_in(issuer, 100), keystore)
+        harness.eventually(lambda: warning not in run("status", "--all"), 30)
