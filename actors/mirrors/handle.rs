@@ -229,8 +229,9 @@ impl MirrorHandle {
     pub(crate) fn outage(&self, partition: TopicIdPartition) -> Option<SourceOutage> {
         let MirrorShared { availability, offsets, clock, .. } = &*self.shared;
         let outage = availability.lock().outage(partition)?;
+        let brokers = availability.lock().faulty_brokers.get(&partition).cloned();
         (!outage.is_over(offsets.last_contact(partition))).then(|| SourceOutage {
-            cause: Some(outage.fault.problem().encode()),
+            cause: Some(outage.fault.problem(&brokers.unwrap_or_default()).encode()),
             since_ms: clock.wall_time().0 - clock.now().0 + outage.since.0,
             duration_ms: outage.duration_ms,
         })

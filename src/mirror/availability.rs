@@ -12,7 +12,7 @@ use protocol::error_code::ErrorCode;
 use protocol::ids::{TimestampMs, TopicIdPartition};
 
 use crate::forwarding::events::Acks;
-use crate::problem::Problem;
+use crate::problem::{List, Problem};
 
 /// How long an ordinary election may take. By default, Kafka notices a dead broker after 9 s.
 const ELECTION_MS: i64 = 15_000;
@@ -48,15 +48,16 @@ pub enum Fault {
 }
 
 impl Fault {
-    /// How it is reported to operators.
+    /// How it is reported to operators, with the `brokers` that cause it if they are known.
     #[must_use]
-    pub fn problem(self) -> Problem {
+    pub fn problem(self, brokers: &[i32]) -> Problem {
+        let brokers = List::complete(brokers.iter().copied()).non_empty();
         match self {
             Fault::NoBroker => Problem::SourceBrokersSilent,
-            Fault::NoLeader => Problem::SourceLeadersMissing,
-            Fault::LeaderSilent => Problem::SourceLeadersSilent,
+            Fault::NoLeader => Problem::SourceLeadersMissing { brokers },
+            Fault::LeaderSilent => Problem::SourceLeadersSilent { brokers },
             Fault::Unverified => Problem::SourceUnverified,
-            Fault::BelowMinIsr => Problem::SourceReplicasMissing,
+            Fault::BelowMinIsr => Problem::SourceReplicasMissing { brokers },
             Fault::WritesFail(code) => Problem::SourceFailsWrites { code },
         }
     }
@@ -109,6 +110,8 @@ impl Outage {
 #[derive(Debug, Default)]
 pub struct Availability {
     probed: BTreeMap<TopicIdPartition, Outage>,
+    /// The source's brokers that cause the faults of the latest probe.
+    pub faulty_brokers: BTreeMap<TopicIdPartition, Vec<i32>>,
     /// Each with the strictest acks that have failed.
     failing_writes: BTreeMap<TopicIdPartition, (Outage, Acks)>,
     /// When the source's longest throttle time for writes ends.

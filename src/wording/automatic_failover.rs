@@ -50,8 +50,6 @@ fn state(status: &Status) -> String {
             "{situation}. That has lasted more than {after}, but the standby has not failed over \
              by itself, because {reason}."
         ),
-        State::FailedOver => {
-            "This failover was automatic, because Kafka could not take writes.".to_owned()
-        }
+        State::FailedOver => "This failover was automatic.".to_owned(),
     }
 }

@@ -101,13 +101,17 @@ impl Prober<'_> {
             Err(CallError::Source(_)) => return Faults::new(),
         };
         let shortfalls = self.shortfalls(&metadata).await;
+        let mut out_of_sync = replicas_out_of_sync(&metadata);
         let scan = MetadataScan::new(metadata).with_local_ids(&self.host.image());
         let mut faults = Faults::new();
+        let mut suspects = BTreeMap::new();
         let mut unfetched: BTreeMap<i32, Vec<&SourcePartition>> = BTreeMap::new();
         for partition in partitions {
             // The partition itself reports a deleted topic or a missing permission.
             let Ok(leader) = scan.leader(partition) else { continue };
-            let shortfall = shortfalls.get(&(partition.topic.to_string(), partition.partition.0));
+            let key = (partition.topic.to_string(), partition.partition.0);
+            let shortfall = shortfalls.get(&key);
+            suspects.extend(out_of_sync.remove(&key).map(|brokers| (partition.id(), brokers)));
             let Some(broker) = leader.broker else {
                 faults.insert(partition.id(), Fault::NoLeader);
                 continue;
@@ -116,11 +120,14 @@ impl Prober<'_> {
                 faults.insert(partition.id(), Fault::BelowMinIsr);
             } else if !self.is_fetched(partition) {
                 unfetched.entry(broker).or_default().push(partition);
+                suspects.insert(partition.id(), vec![broker]);
             }
         }
         let queries =
             Vec::from_iter(unfetched.iter().map(|(id, led)| self.query_leader(*id, led)));
         faults.extend(join_all(queries).await.into_iter().flatten());
+        suspects.retain(|id, _| faults.contains_key(id));
+        self.shared.availability.lock().faulty_brokers = suspects;
         faults
     }
 
@@ -245,6 +252,22 @@ impl Prober<'_> {
             Ok(_) | Err(_) => (Instant::now() >= until).then_some(ErrorCode::RequestTimedOut),
         }
     }
+}
+
+/// By topic and partition. A partition without a leader may still list its last one as in sync.
+fn replicas_out_of_sync(metadata: &MetadataResponse) -> BTreeMap<(String, i32), Vec<i32>> {
+    let mut found = BTreeMap::new();
+    for topic in &metadata.topics {
+        let Some(name) = topic.name.as_deref() else { continue };
+        for partition in &topic.partitions {
+            let mut brokers = partition.replica_nodes.clone();
+            brokers.retain(|id| partition.leader_id < 0 || !partition.isr_nodes.contains(id));
+            if !brokers.is_empty() {
+                found.insert((name.to_owned(), partition.partition_index), brokers);
+            }
+        }
+    }
+    found
 }
 
 fn is_unverified(error: &net::Error) -> bool {

@@ -163,7 +163,8 @@ impl Partition<'_> {
 
     /// Nobody can write to such a partition, so it hides no direct writer.
     fn lacks_source_leader(&self) -> bool {
-        self.row.outage.cause.as_ref().map(Problem::decode) == Some(Problem::SourceLeadersMissing)
+        let cause = self.row.outage.cause.as_ref().map(Problem::decode);
+        matches!(cause, Some(Problem::SourceLeadersMissing { .. }))
     }
 
     /// Whether a direct write would be copied, and so noticed, within seconds.

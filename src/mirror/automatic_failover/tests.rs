@@ -63,7 +63,9 @@ fn denied() -> Row {
 }
 
 fn unavailable() -> Row {
-    changed(|row| row.outage.cause = Some(Problem::SourceLeadersMissing.encode()))
+    changed(|row| {
+        row.outage.cause = Some(Problem::SourceLeadersMissing { brokers: None }.encode())
+    })
 }
 
 /// The same partition after a forwarded write has failed.

@@ -45,10 +45,10 @@ codes! {
         PartitionsUnavailable { count: usize, total: usize, seconds: i64, causes: List<Problem> }
             = "partitions-unavailable",
         SourceBrokersSilent = "source-brokers-silent",
-        SourceLeadersMissing = "source-leaders-missing",
-        SourceLeadersSilent = "source-leaders-silent",
+        SourceLeadersMissing { brokers: Option<List<i32>> } = "source-leaders-missing",
+        SourceLeadersSilent { brokers: Option<List<i32>> } = "source-leaders-silent",
         SourceUnverified = "source-unverified",
-        SourceReplicasMissing = "source-replicas-missing",
+        SourceReplicasMissing { brokers: Option<List<i32>> } = "source-replicas-missing",
         SourceFailsWrites { code: ErrorCode } = "source-fails-writes",
         SourceControllersSilent { seconds: i64 } = "source-controllers-silent",
 
@@ -75,6 +75,7 @@ codes! {
         FullDisksReduceReplicas { brokers: List<i32> } = "full-disks-reduce-replicas",
         CertificatesExpired = "certificates-expired",
         CertificatesExpiring = "certificates-expiring",
+        SourceCertificatesExpiring = "source-certificates-expiring",
         OlderClientsRefused = "older-clients-refused",
         MinIsrLower = "min-isr-lower",
         RecommendedSettingsUnset = "recommended-settings-unset",

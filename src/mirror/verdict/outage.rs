@@ -1,6 +1,6 @@
 //! Sums up the partitions that are unavailable at the source. [`crate::availability`] finds them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::facts::Facts;
 use super::finding::Finding;
@@ -42,8 +42,47 @@ pub(super) fn assess(facts: &Facts<'_>) -> Option<SourceOutage> {
         count: unavailable.len(),
         total: active().count(),
         seconds: (facts.now_ms - since_ms).max(0) / 1_000 + 1,
-        causes: List::abbreviated(causes.into_iter().map(Problem::decode)),
+        causes: List::abbreviated(merge(causes.into_iter().map(Problem::decode))),
     };
     let finding = Finding::about_topics(problem, unavailable.iter().map(|it| it.topic))?;
     Some(SourceOutage { finding, since_ms })
+}
+
+/// Combines the causes that differ only in their brokers.
+fn merge(causes: impl Iterator<Item = Problem>) -> impl Iterator<Item = Problem> {
+    let mut merged = BTreeMap::new();
+    for mut cause in causes {
+        let brokers = brokers_of(&mut cause).and_then(Option::take);
+        let (_, all) = merged.entry(cause.encode()).or_insert((cause, BTreeSet::<i32>::new()));
+        all.extend(brokers.into_iter().flat_map(|list| list.items));
+    }
+    merged.into_values().map(|(mut cause, all)| {
+        if let Some(brokers) = brokers_of(&mut cause) {
+            *brokers = List::abbreviated(all).non_empty();
+        }
+        cause
+    })
+}
+
+fn brokers_of(cause: &mut Problem) -> Option<&mut Option<List<i32>>> {
+    let (Problem::SourceLeadersMissing { brokers }
+    | Problem::SourceLeadersSilent { brokers }
+    | Problem::SourceReplicasMissing { brokers }) = cause
+    else {
+        return None;
+    };
+    Some(brokers)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::availability::Fault::{BelowMinIsr, NoLeader};
+
+    #[test]
+    fn each_cause_appears_once_with_the_brokers_of_all_its_partitions() {
+        let causes = [NoLeader.problem(&[3]), BelowMinIsr.problem(&[]), NoLeader.problem(&[3, 1])];
+        let merged = Vec::from_iter(merge(causes.into_iter()));
+        assert_eq!(merged, [NoLeader.problem(&[1, 3]), BelowMinIsr.problem(&[])]);
+    }
 }

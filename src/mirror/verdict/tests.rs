@@ -174,7 +174,7 @@ impl Mirror {
 
     fn unavailable(&mut self) -> &mut Mirror {
         let (_, row) = self.rows.last_mut().unwrap();
-        row.outage.cause = Some(Problem::SourceReplicasMissing.encode());
+        row.outage.cause = Some(Problem::SourceReplicasMissing { brokers: None }.encode());
         self
     }
 

@@ -157,7 +157,7 @@ mod tests {
             failure_text(&problem, Vec::new()),
             "The copy to Kafka failed: orders-1: another writer has added 2 records on Kafka. An \
              application is writing to Kafka: stop it. If the topic belongs to one of Kafka's own \
-             tools, name it in --leave-behind."
+             tools, a failback can skip it with --leave-behind."
         );
         assert_eq!(problem.root_cause().code(), "foreign-writer");
         let fields = problem.root_fields();

@@ -12,7 +12,8 @@ from pathlib import Path
 
 import harness
 import pytest
-from harness.clients.confluent import produce
+from harness.clients.confluent import consumer, produce
+from harness.clusters.topics import delete_records
 from harness.commands.terminal import paste
 from harness.mirroring.backfill import REFUSED, codes, exported, read
 
@@ -196,6 +197,55 @@ def test_interrupted_restore_of_a_deleted_topic_continues_without_questions_abou
     harness.eventually(lambda: "standby restore" in run("status")["text"])
     run("restore --yes --quiet-period 1h --timeout 1s", 1)
     run(f"restore --yes {PROMPTLY}")
+    assert read(kafka, "orders", 1) == records
+
+
+def delete_topic_that_needs_padding(kafka, standby):
+    """Returns the records of the topic `orders`, whose log begins at offset 3."""
+    produce(kafka, harness.create_topic(kafka, "orders", 1), 5)
+    delete_records(kafka, "orders", 3)
+    harness.create_topic(kafka, "other", 1)
+    run(f"create --from {kafka.bootstrap} --on {standby.bootstrap} --yes")
+    records = read(kafka, "orders", 1)
+    tool(kafka, "kafka-topics --delete --topic orders")
+    harness.eventually(lambda: "standby restore" in run("status")["text"])
+    return records
+
+
+@pytest.mark.long
+def test_no_padding_is_written_while_a_group_that_the_standby_does_not_know_would_read_it(start):
+    kafka = start()
+    records = delete_topic_that_needs_padding(kafka, start())
+    harness.create_topic(kafka, "orders", 1)
+    with contextlib.closing(consumer(kafka, "newcomers")) as reader:
+        reader.subscribe(["orders"])
+        harness.eventually(lambda: reader.poll(0.1) is None and reader.assignment())
+        refusal = run(f"restore --yes --timeout 20s {PROMPTLY}", 1)
+        assert codes(refusal) == ["padding-would-be-read"]
+        assert "newcomers" in refusal["text"]
+        assert reader.get_watermark_offsets(reader.assignment()[0], 30) == (0, 0)
+    run(f"restore --yes {PROMPTLY}")
+    assert read(kafka, "orders", 1) == records
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_granted", [True, False])
+def test_padding_needs_the_permission_to_delete_it(start, is_granted):
+    kafka = start(WITH_ACLS | {"super.users": "User:nobody",
+                               "allow.everyone.if.no.acl.found": "true"})
+    records = delete_topic_that_needs_padding(kafka, start(WITH_ACLS))
+    tool(kafka, "kafka-acls --add --allow-principal User:ANONYMOUS --topic orders --operation "
+                "Create --operation Read --operation Write --operation AlterConfigs")
+    command = f"restore --yes {PROMPTLY}"
+    refusal = run(command, REFUSED)
+    assert codes(refusal) == ["missing-permission"]
+    assert "--shift-offsets" in refusal["text"]
+    if is_granted:
+        paste(refusal["text"].replace("MIRROR_USER", "ANONYMOUS"))
+        run(command)
+    else:
+        run(f"{command} --shift-offsets")
+        records = [record._replace(offset=record.offset - 3) for record in records]
     assert read(kafka, "orders", 1) == records
 
 

@@ -63,6 +63,7 @@ fn kafka_is_unavailable_below_its_minimum_isr_but_not_during_an_election() {
         pair.source.set(TOPIC_RESOURCE, TOPIC, "min.insync.replicas", "3").await;
         let outage = reach(laptop, "kafka-unavailable", "partitions-unavailable").await;
         assert_eq!(outage["causes"]["items"][0]["code"], "source-replicas-missing");
+        assert!(laptop.has_shown(&format!("down or out of sync: {})", leader.0)));
         assert!(laptop.has_shown("cannot take writes in 1 of its 2 mirrored partitions"));
         assert!(laptop.has_shown("A failover would work now."));
         assert_eq!(run(laptop, "failover --dry-run").await["workingPartitions"], 1);
@@ -89,6 +90,7 @@ fn one_partition_without_a_leader_is_not_reported_as_a_dead_kafka() {
         assert!(
             laptop.has_shown("No leader has been elected") && laptop.has_shown(": unreplicated")
         );
+        assert!(laptop.has_shown("(brokers that are down or out of sync: 3)"));
         assert!(!laptop.has_shown("Kafka is down"));
 
         pair.standby.cluster.to_source.cut();
