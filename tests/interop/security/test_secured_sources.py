@@ -342,7 +342,8 @@ def test_unreachable_advertised_address_is_reported(source, destination, unique)
     unreachable = Scrape(destination).values("mirror_unreachable_partitions", mirror=far)
     assert sum(unreachable) == 2, unreachable
     log = destination.process.log.read_text(errors="replace")
-    lines = [line for line in log.splitlines() if "of the source does not answer" in line]
+    lines = [line for line in log.splitlines()
+             if "of the source does not answer" in line and far in line]
     assert 0 < len(lines) <= 2 * destination.nodes, lines
 
     # The copy here can only be compared with what the leaders have.

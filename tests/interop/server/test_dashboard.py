@@ -12,6 +12,7 @@ from harness.clients import confluent
 from harness.clusters.metrics import RULES, http_urls, prometheus_program, request
 from harness.clusters.topics import create_topic, produce
 from harness.commands import guides
+from harness.security.certificates import Issuer
 
 DASHBOARD = json.loads(RULES.with_name("dashboard.json").read_text())
 TARGETS = [target for panel in DASHBOARD["panels"] for target in panel.get("targets", [])]
@@ -87,20 +88,26 @@ def test_every_query_has_data_and_real_faults_raise_their_alerts(tmp_path):
         mirrors = standby.mirrors()
         # Only a mirror with automatic failover has the metric for it.
         mirrors.create("dr", source.bootstrap,
-                       **{"mirror.writes": "forward", "mirror.failover.after.ms": 600_000})
-        mirrors.start("dr", "orders")
+                       **{"mirror.writes": "forward", "mirror.failover.after.ms": 600_000,
+                          "mirror.deletion.delay.ms": 600_000})
+        mirrors.start("dr", "orders", create_topic(source, "retired"))
+        # A node without certificates has no metrics about them.
+        mirrors.create("tls", "localhost:1", **{"security.protocol": "SSL",
+                                                "ssl.truststore.location": Issuer(tmp_path).file})
         harness.create_topic(standby, "local", 1, replicas=[[3]])
         confluent.write_read_and_commit(standby, "local")
         # A latency is known only for writes between two scrapes.
         prometheus.wait_for_series('heliograph_requests_total{request="Produce"}')
         produce(standby, "local", 10)
         check_dashboard(prometheus)
+        admin = harness.admin(source.bootstrap)
+        admin.delete_topics(["retired"])["retired"].result(30)
         for metric in set(re.findall(METRIC_NAME, RULES.read_text())):
             prometheus.wait_for_series(metric)
 
         alerts = ["MirrorDisappeared", "PartitionsOffline", "PartitionsUnderReplicated"]
         prometheus.wait_for_series(f'absent(ALERTS{{alertname=~"{"|".join(alerts)}"}})')
-        mirrors.stop("dr", "orders")
+        mirrors.stop("dr", "orders", "retired")
         mirrors.must("--delete", "--mirror", "dr")
         standby.chaos("stop", node=3)
         prometheus.wait_for_alerts(*alerts)

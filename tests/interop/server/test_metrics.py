@@ -73,6 +73,9 @@ def test_metrics_follow_a_mirror_through_a_failover_and_back(unique):
         seen.add("mirror_automatic_failover")  # See test_automatic_failover.py.
         seen |= {"mirror_zero_recovery_point", "mirror_forwarded_records_total",
                  "mirror_direct_records_total"}  # See test_forwarding.py.
+        seen.add("mirror_topic_deleted")  # See test_standby.py.
+        seen |= {"certificate_needs_renewal",
+                 "certificate_remaining_seconds"}  # See test_certificate_expiry.py.
         assert seen == documented(), seen ^ documented()
         alerted = set(re.findall(PREFIX + r"(\w+)", RULES.read_text()))
         assert alerted and alerted <= seen, alerted - seen
