@@ -54,6 +54,11 @@ impl Comparison {
     }
 }
 
+/// The finding on the source's brokers whose certificates expire soon, if there are any.
+pub fn expiring_certificates(stores: impl IntoIterator<Item = Item>) -> Option<Finding> {
+    Finding::about(Problem::SourceCertificatesExpiring, stores)
+}
+
 /// The findings on a subject that the source did not show. The faults of the `earlier` comparison
 /// are kept: the source may be failing right now, which is when the operator needs them.
 #[must_use]

@@ -104,6 +104,25 @@ pub async fn fail_back_instead_of_restoring(desk: &mut Desk) {
     desk.cured.push(code);
 }
 
+pub async fn fill_rebuilt_kafka(desk: &mut Desk) {
+    desk.create("").await;
+    let create = format!("create {}", desk.clusters);
+    for command in ["restore", "failback"] {
+        if command == "failback" {
+            desk.confirm("failover --force").await;
+        }
+        desk.pair.source.cluster.rebuild(None).await;
+        let refusal = desk.standby(&format!("{create} --yes")).await;
+        assert!(refusal.says(&format!("heliograph standby {command}")), "{}", refusal.text);
+        // Without a terminal, this option answers the question about the new cluster.
+        let id = refusal.json["errors"][0]["fields"]["found"].as_str().unwrap();
+        desk.confirm(&format!("{command} --cluster-id={id}")).await;
+        assert_eq!(values(&desk.pair.source, TOPIC), [100]);
+        desk.confirm(&create).await;
+        desk.cured.push(refusal.reason().to_owned());
+    }
+}
+
 pub async fn resume_before_failback(desk: &mut Desk) {
     findings::pause_topic(desk).await;
     desk.mirrors("--stop", OTHER_TOPIC).await;
