@@ -278,7 +278,8 @@ impl<'a> Backfill<'a> {
 
         Box::pin(self.wait_for_pending_offsets(&groups, self.transaction_timeout())).await?;
         topics::grow_source(&self.source, &self.partitions).await?;
-        self.save_first_checkpoints(run_id, producer_ids).await
+        self.save_first_checkpoints(run_id, producer_ids).await?;
+        Box::pin(self.delete_returned_padding(|_| true)).await
     }
 
     /// Refuses a pass up to `ends` that would add schemas to the source's own. They may have been
@@ -332,7 +333,7 @@ impl<'a> Backfill<'a> {
         if !self.is_staged() {
             Box::pin(losses::check_all(&self.partitions)).await?;
         }
-        Box::pin(self.delete_returned_padding()).await?;
+        Box::pin(self.delete_returned_padding(Partition::follows_loss)).await?;
         let is_drained = self.options.drain.is_some();
         let pending = if is_drained { PendingOffsets::Await } else { PendingOffsets::Ignore };
         let mut groups = self.find_groups(pending).await?;

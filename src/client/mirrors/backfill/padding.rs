@@ -68,11 +68,18 @@ impl Backfill<'_> {
         concurrently(tasks).await.map(drop)
     }
 
-    /// Kafka stores a log's start only once a minute, so a crash can bring padding back.
-    pub(super) async fn delete_returned_padding(&self) -> Result<()> {
-        let restored = self.partitions.iter().filter(|it| it.checkpoint.restored_from.is_some());
-        let deletions = restored.map(async |partition| {
-            let deleted = Box::pin(delete_padding(partition, partition.checkpoint.origin)).await;
+    /// Kafka stores a log's start only once a minute, so a crash can bring padding back, even
+    /// that of a restore which has ended.
+    pub(super) async fn delete_returned_padding(
+        &mut self,
+        is_selected: fn(&Partition) -> bool,
+    ) -> Result<()> {
+        let store = &self.store;
+        let selected = self.partitions.iter_mut().filter(|partition| {
+            is_selected(partition) && partition.checkpoint.pending_padding.is_none()
+        });
+        let deletions = selected.map(async |partition| {
+            let deleted = Box::pin(delete_padding(partition, store)).await;
             deleted.map_err(|error| error.in_partition(&partition.id))
         });
         concurrently(deletions).await.map(drop)
@@ -209,11 +216,37 @@ pub async fn content_below(partition: &Partition, end: i64) -> Result<Content> {
     Ok(if has_padding { Content::Mixed } else { Content::Records })
 }
 
-async fn delete_padding(partition: &Partition, end: i64) -> Result<()> {
-    if content_below(partition, end).await? != Content::Padding {
-        return Ok(());
-    }
+async fn delete_padding(partition: &mut Partition, store: &Store<'_>) -> Result<()> {
+    let Some(end) = end_of_padding(partition).await? else { return Ok(()) };
+    // If the crash has taken the records too, the staging log has begun again with the padding.
+    partition.checkpoint.is_staging_stale = true;
+    store.save_one(partition).await?;
     partition.topic.source.delete_below(partition.index(), end).await.map_err(Error::DeletePadding)
+}
+
+/// Where the padding ends with which the source's log begins; `None` if it has none.
+async fn end_of_padding(partition: &Partition) -> Result<Option<i64>> {
+    let Partition { topic, checkpoint, failover, .. } = partition;
+    let limit = match checkpoint.restored_from {
+        Some(_) => checkpoint.origin,
+        None => checkpoint.origin.min(failover.log_start_offset.unwrap_or(0)),
+    };
+    if limit <= 0 {
+        return Ok(None);
+    }
+    let (mut next, mut end) = (topic.source.start(partition.index()).await?, None);
+    // Most often, one batch proves it all.
+    if next < limit && content_below(partition, limit).await? == Content::Padding {
+        return Ok(Some(limit));
+    }
+    while next < limit
+        && let Some(batch) = losses::batch_before(partition, next + 1).await?
+        && is_in_place(&batch.header)
+    {
+        next = batch.header.next_offset().0;
+        end = Some(next);
+    }
+    Ok(end)
 }
 
 fn is_in_place(batch: &BatchHeader) -> bool {

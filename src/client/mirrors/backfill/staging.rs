@@ -139,6 +139,10 @@ impl<'a> Backfill<'a> {
     /// Does all that the swap needs for the records so far, so that little is left for the pause.
     /// Returns false if the source has lost records, which need another pass.
     pub(super) async fn prepare_swap(&mut self) -> Result<bool> {
+        match Box::pin(self.delete_returned_padding(Partition::follows_loss)).await {
+            Err(error) if error.is_loss_at_source() => return Ok(false),
+            result => result?,
+        }
         let ends = self.selected().map(|it| (it.id.clone(), it.checkpoint.source_end)).collect();
         if !Box::pin(self.wait_for_staging(&ends)).await? {
             return Ok(false);

@@ -150,6 +150,11 @@ impl Partition {
         self.checkpoint.start < self.mirrored_end
     }
 
+    /// Whether the source gets the whole log, or records that it has had before.
+    pub fn follows_loss(&self) -> bool {
+        self.checkpoint.restored_from.is_some() || self.source_lost_mirrored_records()
+    }
+
     /// Where the records that only the source has may begin, if groups have to read them. Without
     /// a failover, those are ordinary records that were not copied yet.
     pub fn newer_records_start(&self) -> Option<i64> {
