@@ -114,7 +114,7 @@ pub(super) fn row(problem: &Problem) -> Option<(Subject, Severity, Option<Remedy
         P::NeverCompared | P::NoScramUsers | P::IamUnsupported { .. } => (Logins, Blocker, None),
         P::ProtocolNotOffered { .. } | P::MechanismNotOffered { .. } => (Logins, Blocker, None),
         P::CertificatesExpired => (Logins, Blocker, None),
-        P::CertificatesExpiring => (Logins, Warning, None),
+        P::CertificatesExpiring | P::SourceCertificatesExpiring => (Logins, Warning, None),
         P::UsersNotListable { .. } => (Logins, Unknown, None),
 
         P::AclsComplete | P::NoSourceAuthorizer => (Acls, Ok, None),
