@@ -102,7 +102,10 @@ impl Story {
             Incident::RetentionOnKafka(at) => {
                 let (run, is_reached) = Box::pin(self.run_until(at, options, false)).await;
                 Box::pin(self.expire_on_kafka()).await;
-                run.await;
+                if run.await["result"] != "done" {
+                    // Kafka may have deleted an unconfirmed batch, which is then written again.
+                    self.applications.ledger.offsets = None;
+                }
                 is_reached
             }
             Incident::KafkaIsRebuilt { at, keeps_cluster_id, tool_survives } => {

@@ -142,11 +142,13 @@ async fn deleted_end(
     if limit <= first {
         return Ok(unshifted_end.max(limit));
     }
-    let mut reader = committed(partition, checkpoint.equal_end.max(log_start)..limit);
+    // The first batch can begin with deleted records, which may never have been backfilled.
+    let first_counted = checkpoint.equal_end.max(log_start);
+    let mut reader = committed(partition, first_counted..limit);
     while let Some(batch) = reader.next().await? {
         for record in batch.records()?.filter(|_| !batch.header.is_control()) {
             let offset = record?.offset.0;
-            if offset >= checkpoint.equal_end && !retries::contains(checkpoint, offset) {
+            if offset >= first_counted && !retries::contains(checkpoint, offset) {
                 count -= 1;
             }
             if count == 0 {
