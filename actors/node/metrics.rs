@@ -10,12 +10,16 @@ mod node;
 mod process;
 mod protection;
 mod shares;
+mod topics;
 
 use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use crate::request::broker::Broker;
 use crate::runtime::runtimes::run_blocking;
 use families::Families;
+pub use topics::{Detail, TopicCounters};
 
 /// The format's media type.
 pub const CONTENT_TYPE: &str = prometheus::TEXT_FORMAT;
@@ -25,7 +29,11 @@ pub const CONTENT_TYPE: &str = prometheus::TEXT_FORMAT;
 ///
 /// # Errors
 /// The metrics cannot be encoded.
-pub async fn text(broker: &Arc<Broker>) -> Result<String, prometheus::Error> {
+pub async fn text(
+    broker: &Arc<Broker>,
+    detail: Detail,
+    counters: Arc<Mutex<TopicCounters>>,
+) -> Result<String, prometheus::Error> {
     let mut families = Families::default();
     node::collect(broker, &mut families);
     shares::collect(broker, &mut families).await;
@@ -41,7 +49,7 @@ pub async fn text(broker: &Arc<Broker>) -> Result<String, prometheus::Error> {
     let text = run_blocking(move || {
         process::collect(memory, &mut families);
         groups.add_to(&mut families);
-        families.text()
+        families.text(detail, &mut counters.lock())
     });
     let text = text.await;
     text.map_err(|error| prometheus::Error::Msg(error.to_string()))?

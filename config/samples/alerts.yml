@@ -122,7 +122,7 @@ groups:
 
       - alert: MirrorPartitionsFailed
         expr: >-
-          count by (job, mirror, topic) (heliograph_mirror_partition_state{state="FAILED"})
+          sum by (job, mirror, topic) (heliograph_mirror_partition_state{state="FAILED"})
           unless on (job, mirror, topic) heliograph_mirror_topic_deleted
         for: 5m
         labels: {severity: critical}
@@ -133,12 +133,12 @@ groups:
 
       - alert: MirrorPartitionsStuck
         expr: >-
-          count by (job, mirror, topic, partition)
+          sum by (job, mirror, topic)
           (heliograph_mirror_partition_state{state=~"PREPARING|EPOCH_FENCING|PAUSING|STOPPING"})
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.topic }}-{{ $labels.partition }} is stuck between two states"
+          summary: "A partition of {{ $labels.topic }} is stuck between two states"
           description: >-
             Run 'heliograph kafka-mirrors --describe' to see what the partition is waiting for.
 

@@ -186,9 +186,9 @@ tests:
   - name: a failure alerts until it ends
     interval: 1m
     input_series:
-      - series: 'heliograph_mirror_partition_state{job="dr", mirror="m", topic="t", partition="0", state="FAILED"}'
+      - series: 'heliograph_mirror_partition_state{job="dr", mirror="m", topic="t", state="FAILED"}'
         values: 1x9 stale
-      - series: 'heliograph_mirror_partition_state{job="dr", mirror="m", topic="u", partition="0", state="MIRRORING"}'
+      - series: 'heliograph_mirror_partition_state{job="dr", mirror="m", topic="u", state="MIRRORING"}'
         values: 1x20
     alert_rule_test:
       - {alertname: MirrorPartitionsFailed, eval_time: 4m, exp_alerts: []}
@@ -205,29 +205,29 @@ tests:
   - name: a partition that alternates between steps is stuck, a paused one is not
     interval: 1m
     input_series:
-      - series: 'heliograph_mirror_partition_state{job="dr", mirror="m", topic="t", partition="0", state="PREPARING"}'
+      - series: 'heliograph_mirror_partition_state{job="dr", mirror="m", topic="t", state="PREPARING"}'
         values: 1x5 stale
-      - series: 'heliograph_mirror_partition_state{job="dr", mirror="m", topic="t", partition="0", state="EPOCH_FENCING"}'
+      - series: 'heliograph_mirror_partition_state{job="dr", mirror="m", topic="t", state="EPOCH_FENCING"}'
         values: _x6 1x10
-      - series: 'heliograph_mirror_partition_state{job="dr", mirror="m", topic="t", partition="1", state="PAUSED"}'
+      - series: 'heliograph_mirror_partition_state{job="dr", mirror="m", topic="t", state="PAUSED"}'
         values: 1x20
     alert_rule_test:
       - {alertname: MirrorPartitionsStuck, eval_time: 9m, exp_alerts: []}
       - alertname: MirrorPartitionsStuck
         eval_time: 11m
         exp_alerts:
-          - exp_labels: {severity: warning, job: dr, mirror: m, topic: t, partition: "0"}
+          - exp_labels: {severity: warning, job: dr, mirror: m, topic: t}
             exp_annotations:
-              summary: "t-0 is stuck between two states"
+              summary: "A partition of t is stuck between two states"
               description: >-
                 Run 'heliograph kafka-mirrors --describe' to see what the partition is waiting for.
 
   - name: a growing lag alerts, a steady small one does not
     interval: 1m
     input_series:
-      - series: 'heliograph_mirror_lag_seconds{job="dr", mirror="m", topic="t", partition="0"}'
+      - series: 'heliograph_mirror_lag_seconds{job="dr", mirror="m", topic="t"}'
         values: 0+60x20
-      - series: 'heliograph_mirror_lag_seconds{job="dr", mirror="m", topic="u", partition="0"}'
+      - series: 'heliograph_mirror_lag_seconds{job="dr", mirror="m", topic="u"}'
         values: 30x20
     alert_rule_test:
       - {alertname: MirrorLagging, eval_time: 10m, exp_alerts: []}
@@ -244,9 +244,9 @@ tests:
   - name: a silent source alerts without any lag
     interval: 1m
     input_series:
-      - series: 'heliograph_mirror_source_offset_age_seconds{job="dr", mirror="m", topic="t", partition="0"}'
+      - series: 'heliograph_mirror_source_offset_age_seconds{job="dr", mirror="m", topic="t"}'
         values: 0+60x20
-      - series: 'heliograph_mirror_source_offset_age_seconds{job="dr", mirror="m", topic="u", partition="0"}'
+      - series: 'heliograph_mirror_source_offset_age_seconds{job="dr", mirror="m", topic="u"}'
         values: 1x20
     alert_rule_test:
       - {alertname: MirrorLagUnknown, eval_time: 6m, exp_alerts: []}
@@ -280,7 +280,7 @@ tests:
   - name: a truncation alerts for a while
     interval: 1m
     input_series:
-      - series: 'heliograph_mirror_truncated_records_total{job="dr", mirror="m", topic="t", partition="0"}'
+      - series: 'heliograph_mirror_truncated_records_total{job="dr", mirror="m", topic="t"}'
         values: 0x4 20x30
     alert_rule_test:
       - {alertname: MirrorTruncated, eval_time: 4m, exp_alerts: []}

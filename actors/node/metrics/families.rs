@@ -6,7 +6,9 @@ use prometheus::TextEncoder;
 use prometheus::proto::{
     Bucket, Counter, Gauge, Histogram, LabelPair, Metric, MetricFamily, MetricType,
 };
+use protocol::ids::PartitionIndex;
 
+use super::topics::{Aggregation, Detail, Sample, SeriesKey, TopicCounters};
 use crate::request::totals::Latencies;
 
 /// What a metric is called and means.
@@ -20,16 +22,65 @@ pub struct Definition {
     pub labels: &'static [&'static str],
 }
 
+/// A metric that is measured for each partition, and by default reported for each topic.
+#[derive(Debug)]
+pub struct PartitionMetric {
+    /// Its name.
+    pub name: &'static str,
+    /// What it means, for those who read the text.
+    pub help: &'static str,
+    /// The names of its labels, apart from `partition`.
+    pub labels: &'static [&'static str],
+    /// How the values of a topic's partitions are combined.
+    pub aggregation: Aggregation,
+}
+
 /// The metrics of one request, by name.
 #[derive(Debug, Default)]
 pub struct Families {
     by_name: BTreeMap<&'static str, MetricFamily>,
+    by_topic: BTreeMap<SeriesKey, (&'static PartitionMetric, Vec<Sample>)>,
 }
 
 impl Families {
     /// Adds a value with the values of its labels, in the order of the definition.
     pub fn add(&mut self, definition: &Definition, labels: &[&str], value: f64) {
-        let mut metric = labelled(definition, labels);
+        self.push_value(definition, labelled(definition, labels, None), value);
+    }
+
+    /// Adds the value of one partition, or `None` if that value is unknown.
+    pub fn add_partition(
+        &mut self,
+        metric: &'static PartitionMetric,
+        labels: &[&str],
+        partition: PartitionIndex,
+        value: Option<f64>,
+    ) {
+        let key = (metric.name, labels.iter().map(|label| (*label).to_owned()).collect());
+        let (_, samples) = self.by_topic.entry(key).or_insert((metric, Vec::new()));
+        samples.push((partition, value));
+    }
+
+    fn push_partitions(&mut self, detail: Detail, counters: &mut TopicCounters) {
+        for (key, (metric, samples)) in std::mem::take(&mut self.by_topic) {
+            let &PartitionMetric { name, help, labels, aggregation } = metric;
+            let definition = Definition { name, help, labels };
+            let labels: Vec<&str> = key.1.iter().map(String::as_str).collect();
+            let series = match detail {
+                Detail::Topic => vec![(None, aggregation.apply(&key, &samples, counters))],
+                Detail::Partition => {
+                    samples.into_iter().map(|(index, value)| (Some(index), value)).collect()
+                }
+            };
+            for (partition, value) in series {
+                let Some(value) = value else { continue };
+                self.push_value(&definition, labelled(&definition, &labels, partition), value);
+            }
+        }
+        counters.remove_expired();
+    }
+
+    fn push_value(&mut self, definition: &Definition, mut metric: Metric, value: f64) {
         if definition.name.ends_with("_total") {
             let mut counter = Counter::default();
             counter.set_value(value);
@@ -59,7 +110,7 @@ impl Families {
         histogram.set_bucket(buckets);
         histogram.set_sample_count(count);
         histogram.set_sample_sum(times.sum().as_secs_f64());
-        let mut metric = labelled(definition, labels);
+        let mut metric = labelled(definition, labels, None);
         metric.set_histogram(histogram);
         self.push(definition, MetricType::HISTOGRAM, metric);
     }
@@ -79,18 +130,29 @@ impl Families {
     ///
     /// # Errors
     /// The library refuses a metric.
-    pub fn text(self) -> Result<String, prometheus::Error> {
+    pub fn text(
+        mut self,
+        detail: Detail,
+        counters: &mut TopicCounters,
+    ) -> Result<String, prometheus::Error> {
+        self.push_partitions(detail, counters);
         let families: Vec<MetricFamily> = self.by_name.into_values().collect();
         TextEncoder::new().encode_to_string(&families)
     }
 }
 
-fn labelled(definition: &Definition, labels: &[&str]) -> Metric {
+fn labelled(
+    definition: &Definition,
+    labels: &[&str],
+    partition: Option<PartitionIndex>,
+) -> Metric {
     debug_assert_eq!(definition.labels.len(), labels.len(), "{}", definition.name);
-    let pairs = definition.labels.iter().zip(labels).map(|(name, value)| {
+    let values = labels.iter().map(|value| (*value).to_owned());
+    let partition = partition.map(|index| (&"partition", index.to_string()));
+    let pairs = definition.labels.iter().zip(values).chain(partition).map(|(name, value)| {
         let mut pair = LabelPair::default();
         pair.set_name((*name).to_owned());
-        pair.set_value((*value).to_owned());
+        pair.set_value(value);
         pair
     });
     Metric::from_label(pairs.collect())
@@ -109,7 +171,7 @@ mod tests {
         families.add(&held, &[], 0.25);
         families.add(&sent, &["c", "y"], 4e15);
         assert_eq!(
-            families.text().unwrap(),
+            families.text(Detail::Topic, &mut TopicCounters::default()).unwrap(),
             "# HELP held Held.\n# TYPE held gauge\nheld 0.25\n\
              # HELP sent_total Sent.\n# TYPE sent_total counter\n\
              sent_total{to=\"a\\\"b\",by=\"x\"} 3\n\

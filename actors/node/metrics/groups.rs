@@ -13,7 +13,8 @@ use protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
 use raft::MetadataImage;
 use tokio::time::Instant;
 
-use super::families::{Definition, Families};
+use super::families::{Definition, Families, PartitionMetric};
+use super::topics::Aggregation;
 use crate::api::records::leader_offsets;
 use crate::api::records::list_offsets::LATEST;
 use crate::coordinators::{ShardKind, locate};
@@ -26,18 +27,20 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(2);
 /// Every series repeats the id, so groups with longer ones are left out.
 pub(super) const GROUP_ID_BYTES_MAX: usize = 255;
 
-const OF_OFFSET: &[&str] = &["group", "topic", "partition"];
+const OF_OFFSET: &[&str] = &["group", "topic"];
 
-const OFFSET: Definition = Definition {
+const OFFSET: PartitionMetric = PartitionMetric {
     name: "heliograph_consumer_committed_offset",
-    help: "The offset that the group has committed.",
+    help: "The offset that the group has committed; for a topic, the sum of those offsets.",
     labels: OF_OFFSET,
+    aggregation: Aggregation::Sum,
 };
 
-const LAG: Definition = Definition {
+const LAG: PartitionMetric = PartitionMetric {
     name: "heliograph_consumer_lag_records",
     help: "How many offsets the high watermark is ahead of that. Missing while it is unknown.",
     labels: OF_OFFSET,
+    aggregation: Aggregation::Sum,
 };
 
 const COMPLETE: Definition = Definition {
@@ -79,11 +82,10 @@ impl Groups {
         for group in &self.groups {
             for (id, offset) in offsets_of(group) {
                 let Some(topic) = self.image.topics.name_of(id.topic_id) else { continue };
-                let labels: [&str; 3] = [&group.group_id, topic, &id.partition.to_string()];
-                families.add(&OFFSET, &labels, offset as f64);
-                if let Some(end) = self.ends.get(&id) {
-                    families.add(&LAG, &labels, end.saturating_sub(offset).max(0) as f64);
-                }
+                let labels: [&str; 2] = [&group.group_id, topic];
+                let lag = self.ends.get(&id).map(|end| end.saturating_sub(offset).max(0) as f64);
+                families.add_partition(&OFFSET, &labels, id.partition, Some(offset as f64));
+                families.add_partition(&LAG, &labels, id.partition, lag);
             }
         }
     }

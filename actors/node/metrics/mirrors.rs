@@ -5,92 +5,105 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use mirror::MirroringState;
-use protocol::ids::TopicIdPartition;
+use protocol::ids::{PartitionIndex, TopicIdPartition};
 use protocol::messages::describe_mirror_details_response::DescribedMirrorPartition;
 
-use super::families::{Definition, Families};
+use super::families::{Definition, Families, PartitionMetric};
+use super::topics::Aggregation;
 use crate::api::mirrors::describe;
 use crate::partition::mirror::totals::MirrorTotals;
 use crate::request::broker::Broker;
 
-const OF_PARTITION: &[&str] = &["mirror", "topic", "partition"];
+const OF_TOPIC: &[&str] = &["mirror", "topic"];
 
-const STATE: Definition = Definition {
+const STATE: PartitionMetric = PartitionMetric {
     name: "heliograph_mirror_partition_state",
-    help: "1 for the state that the partition is in.",
-    labels: &["mirror", "topic", "partition", "state"],
+    help: "How many partitions are in this state.",
+    labels: &["mirror", "topic", "state"],
+    aggregation: Aggregation::Sum,
 };
 
-const LAG: Definition = Definition {
+const LAG: PartitionMetric = PartitionMetric {
     name: "heliograph_mirror_lag_records",
     help: "How many offsets the source is ahead. Missing while that is unknown.",
-    labels: OF_PARTITION,
+    labels: OF_TOPIC,
+    aggregation: Aggregation::Sum,
 };
 
-const LAG_SECONDS: Definition = Definition {
+const LAG_SECONDS: PartitionMetric = PartitionMetric {
     name: "heliograph_mirror_lag_seconds",
-    help: "For how long the partition has been behind the source; 0 if it is not.",
-    labels: OF_PARTITION,
+    help: "For how long the slowest partition has been behind the source; 0 if it is not.",
+    labels: OF_TOPIC,
+    aggregation: Aggregation::Maximum,
 };
 
-const SOURCE_AGE: Definition = Definition {
+const SOURCE_AGE: PartitionMetric = PartitionMetric {
     name: "heliograph_mirror_source_offset_age_seconds",
-    help: "Time since the source last reported where the partition ends.",
-    labels: OF_PARTITION,
+    help: "The longest time since the source last reported where a partition ends.",
+    labels: OF_TOPIC,
+    aggregation: Aggregation::Maximum,
 };
 
-const RECORDS: Definition = Definition {
+const RECORDS: PartitionMetric = PartitionMetric {
     name: "heliograph_mirror_records_total",
     help: "Records copied from the source, counted by their offsets.",
-    labels: OF_PARTITION,
+    labels: OF_TOPIC,
+    aggregation: Aggregation::Counter,
 };
 
-const BYTES: Definition = Definition {
+const BYTES: PartitionMetric = PartitionMetric {
     name: "heliograph_mirror_bytes_total",
     help: "Bytes copied from the source.",
-    labels: OF_PARTITION,
+    labels: OF_TOPIC,
+    aggregation: Aggregation::Counter,
 };
 
-const FORWARDED_RECORDS: Definition = Definition {
+const FORWARDED_RECORDS: PartitionMetric = PartitionMetric {
     name: "heliograph_mirror_forwarded_records_total",
     help: "Records that were written to the source through this leader.",
-    labels: OF_PARTITION,
+    labels: OF_TOPIC,
+    aggregation: Aggregation::Counter,
 };
 
-const DIRECT_RECORDS: Definition = Definition {
+const DIRECT_RECORDS: PartitionMetric = PartitionMetric {
     name: "heliograph_mirror_direct_records_total",
     help: "Records that were written to the source directly, although the mirror forwards writes.",
-    labels: OF_PARTITION,
+    labels: OF_TOPIC,
+    aggregation: Aggregation::Counter,
 };
 
-const TRUNCATIONS: Definition = Definition {
+const TRUNCATIONS: PartitionMetric = PartitionMetric {
     name: "heliograph_mirror_truncations_total",
     help: "How often records were removed here because the source does not have them.",
-    labels: OF_PARTITION,
+    labels: OF_TOPIC,
+    aggregation: Aggregation::Counter,
 };
 
-const TRUNCATED_RECORDS: Definition = Definition {
+const TRUNCATED_RECORDS: PartitionMetric = PartitionMetric {
     name: "heliograph_mirror_truncated_records_total",
     help: "Records removed here because the source does not have them.",
-    labels: OF_PARTITION,
+    labels: OF_TOPIC,
+    aggregation: Aggregation::Counter,
 };
 
-const EPOCH_BUMPS: Definition = Definition {
+const EPOCH_BUMPS: PartitionMetric = PartitionMetric {
     name: "heliograph_mirror_leader_epoch_bumps_total",
     help: "How often the leader epoch was raised above the source's.",
-    labels: OF_PARTITION,
+    labels: OF_TOPIC,
+    aggregation: Aggregation::Counter,
 };
 
-const FAILOVER_SECONDS: Definition = Definition {
+const FAILOVER_SECONDS: PartitionMetric = PartitionMetric {
     name: "heliograph_mirror_failover_seconds",
     help: "How long the last stop took, from STOPPING until clients could write.",
-    labels: OF_PARTITION,
+    labels: OF_TOPIC,
+    aggregation: Aggregation::Maximum,
 };
 
 const DELETED: Definition = Definition {
     name: "heliograph_mirror_topic_deleted",
     help: "1 for a topic that was deleted at the source, while its copy is kept.",
-    labels: &["mirror", "topic"],
+    labels: OF_TOPIC,
 };
 
 const SOURCE_UP: Definition = Definition {
@@ -125,17 +138,16 @@ pub async fn collect(broker: &Arc<Broker>, families: &mut Families) {
     let mut unreachable: BTreeMap<String, u32> =
         broker.mirrors.entries().into_iter().map(|(name, _)| (name.to_string(), 0)).collect();
     for ((mirror, topic, partition), row) in describe::led_here(broker, &image, &mirrors).await {
-        let index = partition.to_string();
-        let labels = [mirror.as_str(), topic.as_str(), index.as_str()];
-        add_row(families, labels, &row);
+        let labels = [mirror.as_str(), topic.as_str()];
+        add_row(families, labels, partition, &row);
         let Some(topic_id) = image.topics.id_of(&topic) else { continue };
         let is_deleted = image.topics.by_id(topic_id).is_some_and(|it| image.is_deleted_copy(it));
         if is_deleted && partition.0 == 0 {
-            families.add(&DELETED, &[mirror.as_str(), topic.as_str()], 1.0);
+            families.add(&DELETED, &labels, 1.0);
         }
         let id = TopicIdPartition { topic_id, partition };
         if let Some(running) = broker.partitions.get(&id) {
-            add_totals(families, &labels, &running.shared().mirror_totals);
+            add_totals(families, &labels, partition, &running.shared().mirror_totals);
         }
         let handle = broker.mirrors.get(mirror.as_str());
         if is_copied(&row) && handle.is_some_and(|handle| handle.obstacle(id).is_some()) {
@@ -167,30 +179,36 @@ fn collect_sources(broker: &Broker, families: &mut Families) {
     }
 }
 
-fn add_row(families: &mut Families, labels: [&str; 3], row: &DescribedMirrorPartition) {
-    let [mirror, topic, partition] = labels;
-    families.add(&STATE, &[mirror, topic, partition, &row.state], 1.0);
+fn add_row(
+    families: &mut Families,
+    labels: [&str; 2],
+    partition: PartitionIndex,
+    row: &DescribedMirrorPartition,
+) {
+    let [mirror, topic] = labels;
+    families.add_partition(&STATE, &[mirror, topic, &row.state], partition, Some(1.0));
+    let mut add = |metric, value| families.add_partition(metric, &labels, partition, value);
     if row.forwarding.is_enabled {
-        families.add(&FORWARDED_RECORDS, &labels, row.forwarding.forwarded_records as f64);
-        families.add(&DIRECT_RECORDS, &labels, row.forwarding.direct_records as f64);
+        add(&FORWARDED_RECORDS, Some(row.forwarding.forwarded_records as f64));
+        add(&DIRECT_RECORDS, Some(row.forwarding.direct_records as f64));
     }
     // No fetch updates these values while a partition is paused or stopped, and metrics send no
     // requests to the source for them.
     if !is_copied(row) {
         return;
     }
-    if row.lag >= 0 {
-        families.add(&LAG, &labels, row.lag as f64);
-    }
-    if row.lag_ms >= 0 {
-        families.add(&LAG_SECONDS, &labels, seconds(row.lag_ms));
-    }
-    if row.source_offset_age_ms >= 0 {
-        families.add(&SOURCE_AGE, &labels, seconds(row.source_offset_age_ms));
-    }
+    let known = |value: i64| (value >= 0).then_some(value);
+    add(&LAG, known(row.lag).map(|lag| lag as f64));
+    add(&LAG_SECONDS, known(row.lag_ms).map(seconds));
+    add(&SOURCE_AGE, known(row.source_offset_age_ms).map(seconds));
 }
 
-fn add_totals(families: &mut Families, labels: &[&str], totals: &MirrorTotals) {
+fn add_totals(
+    families: &mut Families,
+    labels: &[&str],
+    partition: PartitionIndex,
+    totals: &MirrorTotals,
+) {
     let counters = [
         (&RECORDS, &totals.records),
         (&BYTES, &totals.bytes),
@@ -198,11 +216,11 @@ fn add_totals(families: &mut Families, labels: &[&str], totals: &MirrorTotals) {
         (&TRUNCATED_RECORDS, &totals.records_truncated),
         (&EPOCH_BUMPS, &totals.epoch_bumps),
     ];
-    for (definition, counter) in counters {
-        families.add(definition, labels, counter.get() as f64);
+    for (metric, counter) in counters {
+        families.add_partition(metric, labels, partition, Some(counter.get() as f64));
     }
     if let Some(took) = totals.last_failover() {
-        families.add(&FAILOVER_SECONDS, labels, took.as_secs_f64());
+        families.add_partition(&FAILOVER_SECONDS, labels, partition, Some(took.as_secs_f64()));
     }
 }
 

@@ -1,6 +1,7 @@
 //! The metrics that Kafka's operators expect of any broker: partitions, the controller, requests.
 
-use super::families::{Definition, Families};
+use super::families::{Definition, Families, PartitionMetric};
+use super::topics::Aggregation;
 use crate::partition::min_isr::is_under_min_isr;
 use crate::replicas::internal_topics::lacking_replicas;
 use crate::request::broker::Broker;
@@ -98,10 +99,11 @@ const REQUEST_SECONDS: Definition = Definition {
     labels: &["request"],
 };
 
-const LOG_SIZE: Definition = Definition {
+const LOG_SIZE: PartitionMetric = PartitionMetric {
     name: "heliograph_log_size_bytes",
-    help: "Bytes in the segments of a replica on this node.",
-    labels: &["topic", "partition"],
+    help: "Bytes in the segments of the replicas on this node.",
+    labels: &["topic"],
+    aggregation: Aggregation::Sum,
 };
 
 const TASKS: Definition = Definition {
@@ -149,8 +151,8 @@ fn collect_partitions(broker: &Broker, families: &mut Families) {
         let shared = partition.shared();
         let Some(agreed) = image.topics.partition(shared.id()) else { continue };
         if let Some(log) = shared.view() {
-            let labels: [&str; 2] = [&shared.topic, &shared.partition.to_string()];
-            families.add(&LOG_SIZE, &labels, log.size_in_bytes() as f64);
+            let size = Some(log.size_in_bytes() as f64);
+            families.add_partition(&LOG_SIZE, &[&shared.topic], shared.partition, size);
             damaged += u32::from(log.repair_start().is_some());
         }
         if agreed.leader != Some(host.node_id()) {

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use super::families::{Definition, Families};
+use super::families::{Definition, Families, PartitionMetric};
 use super::groups::GROUP_ID_BYTES_MAX;
+use super::topics::Aggregation;
 use crate::request::broker::Broker;
 
 /// How long a scrape waits for the share partitions to report their totals.
@@ -15,10 +16,11 @@ const SESSIONS: Definition = Definition {
     labels: &[],
 };
 
-const DELIVERIES: Definition = Definition {
+const DELIVERIES: PartitionMetric = PartitionMetric {
     name: "heliograph_share_deliveries_total",
     help: "Deliveries of records to a share group, by how they ended.",
-    labels: &["group", "topic", "partition", "outcome"],
+    labels: &["group", "topic", "outcome"],
+    aggregation: Aggregation::Counter,
 };
 
 pub async fn collect(broker: &Broker, families: &mut Families) {
@@ -35,8 +37,8 @@ pub async fn collect(broker: &Broker, families: &mut Families) {
             ("released", totals.released),
             ("exhausted", totals.exhausted),
         ] {
-            let labels = [&*key.group, topic.as_str(), &key.partition.to_string(), outcome];
-            families.add(&DELIVERIES, &labels, count as f64);
+            let labels = [&*key.group, topic.as_str(), outcome];
+            families.add_partition(&DELIVERIES, &labels, key.id().partition, Some(count as f64));
         }
     }
 }

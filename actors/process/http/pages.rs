@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::State;
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Query, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::routing::get;
 use bytes::Bytes;
@@ -17,11 +18,13 @@ use protocol::ids::NodeId;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::access;
-use crate::node::metrics;
+use crate::node::metrics::{self, Detail, TopicCounters};
 use crate::process::cluster::ClusterHandle;
 use crate::request::broker::Broker;
 
 const NOT_FOUND: &str = "no such page: try /metrics, /healthz, /readyz or /api/openapi.json\n";
+
+const BAD_QUERY: &str = "unknown parameter: try /metrics or /metrics?by=partition\n";
 
 /// Below the 10 s that Prometheus waits by default, and above the timeouts of a scrape's steps.
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(8);
@@ -29,20 +32,31 @@ const SCRAPE_TIMEOUT: Duration = Duration::from_secs(8);
 type Node = State<(ClusterHandle, NodeId)>;
 type Unavailable = (StatusCode, String);
 type Scrape = BoxFuture<'static, Result<Bytes, Unavailable>>;
+type ParsedQuery = Result<Query<MetricsQuery>, QueryRejection>;
+
+#[derive(serde::Deserialize)]
+#[serde(deny_unknown_fields)]
+struct MetricsQuery {
+    #[serde(default)]
+    by: Detail,
+}
 
 /// Lets overlapping scrapes share one collection, so that many cost no more than one.
 #[derive(Default)]
 struct Scrapes {
-    latest: Mutex<Option<WeakShared<Scrape>>>,
+    by_topic: Mutex<Option<WeakShared<Scrape>>>,
+    by_partition: Mutex<Option<WeakShared<Scrape>>>,
+    counters: Arc<Mutex<TopicCounters>>,
 }
 
 /// The pages of `node`. While it is down or frozen, they say so with the status 503.
 pub fn routes(cluster: ClusterHandle, config: Arc<BrokerConfig>) -> Router {
     let (node, scrapes) = (NodeId(config.node_id), Arc::new(Scrapes::default()));
-    let metrics_page = move |node: Node, headers: HeaderMap| async move {
+    let metrics_page = move |node: Node, headers: HeaderMap, query: ParsedQuery| async move {
         let allowed = access::check_metrics(&config, &headers);
         allowed.map_err(|error| (StatusCode::FORBIDDEN, format!("{error}\n")))?;
-        let text = scrapes.join_or_start(running(node)?).await?;
+        let query = query.map_err(|_| (StatusCode::BAD_REQUEST, BAD_QUERY.to_owned()))?;
+        let text = scrapes.join_or_start(running(node)?, query.by).await?;
         Ok::<_, Unavailable>(([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], text))
     };
     Router::new()
@@ -54,11 +68,14 @@ pub fn routes(cluster: ClusterHandle, config: Arc<BrokerConfig>) -> Router {
 }
 
 impl Scrapes {
-    fn join_or_start(&self, broker: Arc<Broker>) -> Shared<Scrape> {
-        let mut latest = self.latest.lock();
+    fn join_or_start(&self, broker: Arc<Broker>, detail: Detail) -> Shared<Scrape> {
+        let mut latest = match detail {
+            Detail::Topic => self.by_topic.lock(),
+            Detail::Partition => self.by_partition.lock(),
+        };
         let running = latest.as_ref().and_then(WeakShared::upgrade);
         running.filter(|scrape| scrape.peek().is_none()).unwrap_or_else(|| {
-            let scrape = collect(broker).boxed().shared();
+            let scrape = collect(broker, detail, self.counters.clone()).boxed().shared();
             *latest = scrape.downgrade();
             // The collection continues after its clients disconnect, or they could start any
             // number of them.
@@ -68,10 +85,15 @@ impl Scrapes {
     }
 }
 
-async fn collect(broker: Arc<Broker>) -> Result<Bytes, Unavailable> {
+async fn collect(
+    broker: Arc<Broker>,
+    detail: Detail,
+    counters: Arc<Mutex<TopicCounters>>,
+) -> Result<Bytes, Unavailable> {
     // Collecting may open links, which have to end with the node.
     let runtime = broker.host.runtimes.data.clone();
-    let text = AbortOnDropHandle::new(runtime.spawn(async move { metrics::text(&broker).await }));
+    let text = async move { metrics::text(&broker, detail, counters).await };
+    let text = AbortOnDropHandle::new(runtime.spawn(text));
     let text = tokio::time::timeout(SCRAPE_TIMEOUT, text).await;
     let text = text.map_err(|_| unavailable("the node did not collect its metrics in time"))?;
     let text = text.map_err(|_| unavailable("the node has ended"))?.map_err(unavailable)?;

@@ -68,7 +68,7 @@ def test_state_and_check_are_kept_although_nobody_has_asked_for_them():
 def before_a_failed_sync(cluster):
     def errors(scrape):
         return sum(scrape.values("mirror_sync_errors_total"))
-    before = Scrape(cluster)
+    before = Scrape(cluster, by=None)
     harness.eventually(lambda: errors(Scrape(cluster)) > errors(before), 60, interval=0.3)
     return before
 

@@ -81,6 +81,28 @@ def test_metrics_follow_a_mirror_through_a_failover_and_back(unique):
         assert alerted and alerted <= seen, alerted - seen
 
 
+def test_topics_are_reported_by_default_and_partitions_on_request(single, unique):
+    topic = create_topic(single, unique("wide"), 20)
+    produce(single, topic, 100)
+    with harness.Heliograph(nodes=1) as cluster:
+        cli = cluster.mirrors()
+        cli.create("dr", single.bootstrap)
+        cli.start("dr", topic)
+        cli.wait_state("dr", topic, "MIRRORING", partitions=20, lag=0)
+        commit(cluster, "readers", topic, [0] * 20)
+        harness.eventually(lambda: Scrape(cluster, by=None).values(
+            "consumer_lag_records", topic=topic) == [100], what="the lag of the whole topic")
+        topics, partitions = Scrape(cluster, by=None), Scrape(cluster, by="partition")
+        assert not any("partition" in sample.labels for sample in topics.samples)
+        assert topics.values("mirror_partition_state", state="MIRRORING") == [20]
+        for name in "mirror_records_total", "mirror_bytes_total", "log_size_bytes":
+            each = partitions.values(name, topic=topic)
+            assert len(each) == 20 and topics.values(name, topic=topic) == [sum(each)] != [0]
+        for query in "by=broker", "partitions=true":
+            status, _, text = request(http_urls(cluster)[1], f"/metrics?{query}")
+            assert status == 400 and "?by=partition" in text
+
+
 def test_consumer_lag_follows_its_coordinator_and_ends_with_its_topic_or_group():
     group = 'a "hostile"\\\n} group'
     with servers.Cluster(overrides=servers.CHAOS) as cluster:
@@ -165,7 +187,8 @@ def test_promtool_accepts_the_rules_and_the_metrics(single):
     tested = re.findall(r"alertname: (\w+)", RULES.with_name("alerts_test.yml").read_text())
     assert set(tested) == set(re.findall(r"- alert: (\w+)", RULES.read_text()))
     commit(single, "linted", create_topic(single, "linted", 1), [0])
-    promtool("check", "metrics", text=request(http_urls(single)[1], "/metrics")[2])
+    for path in "/metrics", "/metrics?by=partition":
+        promtool("check", "metrics", text=request(http_urls(single)[1], path)[2])
 
 
 def test_only_the_three_pages_can_be_read(single):

@@ -44,12 +44,12 @@ def http_urls(cluster):
 
 
 class Scrape:
-    """The metrics of all nodes at one time."""
+    """The metrics of all nodes at one time. `by=None` leaves the detail to the nodes."""
 
-    def __init__(self, cluster):
+    def __init__(self, cluster, by="partition"):
         self.samples, self.types = [], {}
         for node, url in http_urls(cluster).items():
-            status, headers, text = request(url, "/metrics")
+            status, headers, text = request(url, f"/metrics?by={by}" if by else "/metrics")
             assert status == 200 and headers["Content-Type"].startswith("text/plain")
             for family in text_string_to_metric_families(text):
                 assert family.documentation and family.type != "unknown" and family.samples, family
@@ -83,11 +83,12 @@ class Scrape:
 
 def assert_alerts(cluster, *names, before=None, among=".*"):
     """Checks which alerts fire if the metrics stay as they are for half an hour. Counters grow
-    each minute by as much as since the scrape `before`. `among` is a pattern of alerts."""
+    each minute by as much as since `before`, a scrape by topic. `among` is a pattern of
+    alerts."""
     def by_series(scrape):
         return {it.name + "{" + ",".join(f'{key}="{value}"' for key, value in it.labels.items())
                 + ',job="dr"}': it.value for it in scrape.samples if "_mirror_" in it.name}
-    now, earlier = by_series(Scrape(cluster)), by_series(before) if before else {}
+    now, earlier = by_series(Scrape(cluster, by=None)), by_series(before) if before else {}
     series = []
     for name, value in now.items():
         step = value - earlier.get(name, value) if "_total{" in name else 0
