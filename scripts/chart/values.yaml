@@ -1,4 +1,12 @@
-# README.md shows how to install the chart. All objects are named after the release.
+# README.md shows how to install the chart.
+
+# For an umbrella chart, whose dependency has `condition: heliograph.enabled`.
+enabled: true
+# The name of all objects. By default, it is RELEASE, or RELEASE-heliograph in an umbrella chart.
+# It is part of the host names and of the volumes' names, so an upgrade cannot change it.
+fullnameOverride: ""
+# Labels for all objects and pods.
+commonLabels: {}
 
 # The image is not published: build it, and push it to your registry.
 image:
@@ -34,7 +42,7 @@ spread:
 tls:
   # A Secret with tls.key, tls.crt and ca.crt. Without one, nothing is encrypted.
   secret: ""
-  # The certificate's CN, by which nodes recognise each other. By default, RELEASE.NAMESPACE.
+  # The certificate's CN, by which nodes recognise each other. By default, NAME.NAMESPACE.
   commonName: ""
 
 logins:
@@ -108,6 +116,8 @@ networkPolicy:
 podMonitor:
   enabled: false
   labels: {}
+  # Whether the metrics have a series for each topic, or for each partition.
+  by: topic
 
 # Set these only to recover from lost volumes, as `heliograph guide kubernetes` describes.
 rebuild:
@@ -119,13 +129,21 @@ rebuild:
 clusterDomain: cluster.local
 terminationGracePeriodSeconds: 120
 
-# The rest applies to the nodes and to the job, and has the form that Kubernetes defines.
 serviceAccount:
+  # To use an existing account, set this to false, and give its name.
+  create: true
+  name: ""
   annotations: {}
+
+# The rest applies to the nodes and to the job, and has the form that Kubernetes defines.
 env: []
+extraVolumes: []
+extraVolumeMounts: []
 podLabels: {}
 podAnnotations: {}
 nodeSelector: {}
+# These rules apply in addition to `spread`. The job gets only the nodeAffinity.
+affinity: {}
 tolerations: []
 priorityClassName: ""
 # On OpenShift, set fsGroup to null.

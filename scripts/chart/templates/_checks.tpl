@@ -1,8 +1,45 @@
 {{/* Refuses values that contradict each other, or that would lose or expose data. */}}
 
+{{/* The bytes in a quantity of Kubernetes, such as 512Mi, 1.5G or 129e6; 0 if it is none. */}}
+{{- define "heliograph.bytes" -}}
+{{- $units := dict "" 1 "m" 1e-3 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12
+  "Ki" 0x1p10 "Mi" 0x1p20 "Gi" 0x1p30 "Ti" 0x1p40 }}
+{{- $unit := regexFind "[A-Za-z]*$" (toString .) }}
+{{- mulf (toString . | trimSuffix $unit) (get $units $unit) | int64 }}
+{{- end }}
+
 {{- define "heliograph.checks" -}}
-{{- $name := .Release.Name }}
+{{- $name := include "heliograph.name" . }}
 {{- $replicas := int .Values.replicas }}
+
+{{- if eq (toString .Values.enabled) "false" }}
+{{- fail (print "enabled=false takes effect only in an umbrella chart. Add 'condition: "
+  .Chart.Name ".enabled' to this dependency in its Chart.yaml.") }}
+{{- end }}
+
+{{- if not (regexMatch "^[a-z]([-a-z0-9]{0,49}[a-z0-9])?$" $name) }}
+{{- fail (print "Kubernetes would refuse the name " $name ". Set fullnameOverride to at most 51 "
+  "lowercase letters, digits and hyphens, beginning with a letter.") }}
+{{- end }}
+
+{{- with ((.Values.resources).limits).memory }}
+{{- if lt (include "heliograph.bytes" . | int64) (include "heliograph.bytes" "128Mi" | int64) }}
+{{- fail (print "resources.limits.memory is " . ", but a node needs at least 128Mi.") }}
+{{- end }}
+{{- end }}
+
+{{- with .Values.serviceAccount }}
+{{- if and (not .create) (or (not .name) .annotations) }}
+{{- fail (print "With serviceAccount.create=false, set serviceAccount.name to an existing "
+  "account, and put any annotations on that account instead of into the values.") }}
+{{- end }}
+{{- end }}
+
+{{- range .Values.extraVolumes }}
+{{- if eq .name "data" "tmp" "config" "tls" "logins" "kafka" }}
+{{- fail (printf "Rename %s in extraVolumes: the chart uses that name." .name) }}
+{{- end }}
+{{- end }}
 
 {{- if not .Values.image.repository }}
 {{- fail "Set image.repository. The image is not published; the README says how to build it." }}
@@ -31,6 +68,10 @@
 {{- end }}
 
 {{- with .Values.standby }}
+{{- if and (not (eq .failoverAfter "" "off")) (not .forward) }}
+{{- fail (print "standby.failoverAfter needs standby.forward=true. Without forwarding, an "
+  "automatic failover would lose acknowledged records.") }}
+{{- end }}
 {{- $hasPassword := eq .mechanism "PLAIN" "SCRAM-SHA-256" "SCRAM-SHA-512" }}
 {{- if and (or $hasPassword (eq .tls "private" "mutual")) (not .secrets) }}
 {{- fail "This standby.mechanism or standby.tls reads a Secret. Name it in standby.secrets." }}
@@ -64,8 +105,8 @@
 {{- end }}
 
 {{- range include "heliograph.nodeLabels" . | fromYaml | keys }}
-{{- if hasKey $.Values.podLabels . }}
-{{- fail (printf "Remove %s from podLabels: the chart chooses it." .) }}
+{{- if or (hasKey $.Values.podLabels .) (hasKey $.Values.commonLabels .) }}
+{{- fail (printf "Remove %s from podLabels and commonLabels: the chart chooses it." .) }}
 {{- end }}
 {{- end }}
 
@@ -83,6 +124,14 @@
 {{- fail (print "This would take the logins or the ACLs away from the cluster. If you want that, "
   "add --set logins.allowRemoval=true.") }}
 {{- end }}
+{{- end }}
+{{- end }}
+
+{{- $selector := include "heliograph.nodeLabels" . | fromYaml }}
+{{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items }}
+{{- if and (deepEqual .spec.selector.matchLabels $selector) (ne .metadata.name $name) }}
+{{- fail (print "A new name would replace the cluster " .metadata.name " with an empty one. "
+  "Set fullnameOverride=" .metadata.name ".") }}
 {{- end }}
 {{- end }}
 

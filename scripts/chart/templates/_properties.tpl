@@ -18,7 +18,8 @@
 
 {{/* The settings in which nodes differ. Takes `root` and `id`. */}}
 {{- define "heliograph.ownProperties" -}}
-{{- $host := printf "%s-%d.%s" .root.Release.Name .id (include "heliograph.domain" .root) }}
+{{- $name := include "heliograph.name" .root }}
+{{- $host := printf "%s-%d.%s" $name .id (include "heliograph.domain" .root) }}
 {{- $external := .root.Values.external.addresses }}
 {{- $isController := lt .id 3 -}}
 node.id={{ .id }}
@@ -35,7 +36,8 @@ advertised.listeners=CLIENTS://{{ $host }}:9092,BROKERS://{{ $host }}:9091
 {{- $clients := include "heliograph.clientProtocol" . }}
 {{- $nodes := trimPrefix "SASL_" $clients }}
 {{- $controllers := include "heliograph.servers" (dict "root" . "port" 9093) | splitList "," }}
-{{- $name := .Values.tls.commonName | default (printf "%s.%s" .Release.Name .Release.Namespace) -}}
+{{- $defaultName := printf "%s.%s" (include "heliograph.name" .) .Release.Namespace }}
+{{- $name := .Values.tls.commonName | default $defaultName -}}
 controller.quorum.voters=
   {{- range $id, $address := $controllers }}{{ if $id }},{{ end }}{{ $id }}@{{ $address }}{{ end }}
 controller.listener.names=CONTROLLER

@@ -1,13 +1,13 @@
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ include "heliograph.name" . }}
   namespace: {{ .Release.Namespace }}
   labels: {{- include "heliograph.labels" . | nindent 4 }}
 data:
   {{- (.Files.Glob "files/*").AsConfig | nindent 2 }}
   {{- range $id := until (int .Values.replicas) }}
-  {{ $.Release.Name }}-{{ $id }}.properties: |
+  {{ include "heliograph.name" $ }}-{{ $id }}.properties: |
     {{- include "heliograph.ownProperties" (dict "root" $ "id" $id) | nindent 4 }}
     {{- include "heliograph.sharedProperties" $ | nindent 4 }}
   {{- end }}

@@ -3,7 +3,7 @@
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: {{ .Release.Name }}-apply
+  name: {{ include "heliograph.name" . }}-apply
   namespace: {{ .Release.Namespace }}
   labels: {{- include "heliograph.labels" . | nindent 4 }}
   annotations:
@@ -17,12 +17,15 @@ spec:
   ttlSecondsAfterFinished: 604800
   template:
     metadata:
-      labels: {{- include "heliograph.labels" . | nindent 8 }}
+      labels: {{- include "heliograph.podLabels" . | nindent 8 }}
         app.kubernetes.io/component: apply
-        {{- with .Values.podLabels }}{{ toYaml . | nindent 8 }}{{ end }}
       annotations: {{ toJson .Values.podAnnotations }}
     spec:
       {{- include "heliograph.pod" . | nindent 6 }}
+      {{- /* A rule that keeps the nodes apart could leave no machine for the job. */}}
+      {{- with (.Values.affinity).nodeAffinity }}
+      affinity: {nodeAffinity: {{ toJson . }}}
+      {{- end }}
       restartPolicy: Never
       containers:
         - name: apply

@@ -2,7 +2,7 @@
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ include "heliograph.name" . }}
   namespace: {{ .Release.Namespace }}
   labels: {{- include "heliograph.labels" . | nindent 4 }}
 spec:
@@ -17,7 +17,7 @@ spec:
         {{- end }}
     - from:
         - podSelector:
-            matchLabels: {{- include "heliograph.labels" . | nindent 14 }}
+            matchLabels: {{- include "heliograph.selectorLabels" . | nindent 14 }}
     - ports:
         - port: 9404
       from:

@@ -2,13 +2,14 @@
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ include "heliograph.name" . }}
   namespace: {{ .Release.Namespace }}
-  labels: {{- include "heliograph.labels" . | nindent 4 }}
-    {{- with .Values.podMonitor.labels }}{{ toYaml . | nindent 4 }}{{ end }}
+  {{- $common := include "heliograph.labels" . | fromYaml }}
+  labels: {{ merge (dict) .Values.podMonitor.labels $common | toJson }}
 spec:
   selector:
     matchLabels: {{- include "heliograph.nodeLabels" . | nindent 6 }}
   podMetricsEndpoints:
     - port: http
+      params: {by: [{{ .Values.podMonitor.by }}]}
 {{- end }}

@@ -1,7 +1,7 @@
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ include "heliograph.name" . }}
   namespace: {{ .Release.Namespace }}
   labels: {{- include "heliograph.labels" . | nindent 4 }}
 spec:
@@ -22,7 +22,7 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ $.Release.Name }}-{{ $id }}-external
+  name: {{ include "heliograph.name" $ }}-{{ $id }}-external
   namespace: {{ $.Release.Namespace }}
   labels: {{- include "heliograph.labels" $ | nindent 4 }}
   annotations: {{ toJson $external.annotations | replace "{host}" $host }}
@@ -33,7 +33,7 @@ spec:
   loadBalancerSourceRanges: {{ toJson . }}
   {{- end }}
   selector:
-    statefulset.kubernetes.io/pod-name: {{ $.Release.Name }}-{{ $id }}
+    statefulset.kubernetes.io/pod-name: {{ include "heliograph.name" $ }}-{{ $id }}
   ports:
     - name: external
       port: {{ $port }}

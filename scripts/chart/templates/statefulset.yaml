@@ -2,11 +2,11 @@
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ include "heliograph.name" . }}
   namespace: {{ .Release.Namespace }}
   labels: {{- include "heliograph.labels" . | nindent 4 }}
 spec:
-  serviceName: {{ .Release.Name }}
+  serviceName: {{ include "heliograph.name" . }}
   replicas: {{ .Values.replicas }}
   # No controller becomes ready alone. An upgrade still replaces one pod at a time.
   podManagementPolicy: Parallel
@@ -17,8 +17,8 @@ spec:
     matchLabels: {{- include "heliograph.nodeLabels" . | nindent 6 }}
   template:
     metadata:
-      labels: {{- include "heliograph.nodeLabels" . | nindent 8 }}
-        {{- with .Values.podLabels }}{{ toYaml . | nindent 8 }}{{ end }}
+      labels: {{- include "heliograph.podLabels" . | nindent 8 }}
+        app.kubernetes.io/component: node
       annotations:
         kubectl.kubernetes.io/default-container: node
         {{- $settings := list (include "heliograph.sharedProperties" .) .Values.external.addresses
@@ -42,17 +42,7 @@ spec:
           {{- end }}
           labelSelector:
             matchLabels: {{- include "heliograph.nodeLabels" . | nindent 14 }}
-      {{- $nodes := dict "matchLabels" (include "heliograph.nodeLabels" . | fromYaml) }}
-      {{- $machine := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $nodes }}
-      affinity:
-        podAntiAffinity:
-          {{- if eq .Values.spread.machines "required" }}
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - {{ toJson $machine }}
-          {{- else }}
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - {weight: 100, podAffinityTerm: {{ toJson $machine }}}
-          {{- end }}
+      affinity: {{ include "heliograph.nodeAffinity" . }}
       containers:
         - name: node
           {{- include "heliograph.container" . | nindent 10 }}

@@ -1,6 +1,7 @@
 """The manifests that Helm renders from scripts/chart/, for what a Kubernetes of one machine cannot
 show. test_kubernetes.py runs them. These tests are long only because the gate has no Helm."""
 
+import shutil
 import subprocess
 
 import harness
@@ -17,18 +18,21 @@ CHART = harness.ROOT / "scripts" / "chart"
 PRODUCTION, OUTSIDE = map(yaml.safe_load, guides.blocks("yaml", (CHART / "README.md").read_text()))
 
 
-def template(values):
-    command = [box.TOOLS / "bin" / "helm", "template", "standby", CHART, "-n", "dr", "-f", "-"]
+def template(values, chart=CHART):
+    command = [box.TOOLS / "bin" / "helm", "template", "standby", chart, "-n", "dr", "-f", "-"]
     return subprocess.run(command, input=yaml.safe_dump(PRODUCTION | values), text=True,
                           capture_output=True, timeout=60)
 
 
 def render(**values):
     """The objects by kind and name, for the README's values with these on top."""
-    done = template(values)
+    return objects_of(template(values))
+
+
+def objects_of(done):
     assert done.returncode == 0, done.stderr
     return {f"{one['kind']}/{one['metadata']['name']}": one
-            for one in yaml.safe_load_all(done.stdout)}
+            for one in yaml.safe_load_all(done.stdout) if one}
 
 
 def pod(objects, owner="StatefulSet/standby"):
@@ -122,9 +126,9 @@ def test_forwarding_is_changed_only_if_the_values_say_so():
 
 def test_automatic_failover_is_changed_only_if_the_values_say_so():
     for value in "", "30s", "off":
-        objects = render(standby={"from": "a:1", "failoverAfter": value})
+        objects = render(standby={"from": "a:1", "forward": True, "failoverAfter": value})
         options = objects["ConfigMap/standby"]["data"]["standby.options"].split()
-        assert options[3:] == ([f"--failover-after={value}"] if value else [])
+        assert options[4:] == ([f"--failover-after={value}"] if value else [])
 
 
 def test_network_policy_opens_only_the_ports_for_clients_to_everybody():
@@ -146,6 +150,88 @@ def test_default_image_tag_is_the_version_of_the_binary():
     assert node["image"] == f"ours:{version}"
 
 
+EVERYTHING = {"podMonitor": {"enabled": True}, "networkPolicy": {"enabled": True}, **OUTSIDE}
+
+
+def test_fullname_replaces_the_name_of_the_release_in_objects_and_addresses():
+    objects = render(fullnameOverride="spare", **EVERYTHING)
+    assert all(name.split("/")[1].startswith("spare") for name in objects)
+    settings = objects["ConfigMap/spare"]["data"]["spare-1.properties"]
+    assert "CLIENTS://spare-1.spare.dr.svc.cluster.local:9092" in settings
+    assert "standby" not in settings
+    spec = pod(objects, "StatefulSet/spare")["spec"]
+    assert spec["serviceAccountName"] == spec["volumes"][1]["configMap"]["name"] == "spare"
+
+
+def test_common_and_version_labels_are_on_all_objects_but_in_no_selector():
+    plain = render(**EVERYTHING)
+    objects = render(commonLabels={"team": "data"}, podLabels={"team": "pods"}, **EVERYTHING,
+                     image={"repository": "ours", "tag": "7.1@sha256:" + "0" * 64})
+    common = {"app.kubernetes.io/version": "7.1", "app.kubernetes.io/managed-by": "Helm"}
+    for name, one in objects.items():
+        labels = one["metadata"]["labels"]
+        assert (common | {"team": "data"}).items() <= labels.items(), name
+        assert labels["helm.sh/chart"].startswith("heliograph-")
+        for key in "selector", "podSelector", "ingress":
+            assert one.get("spec", {}).get(key) == plain[name].get("spec", {}).get(key)
+    for owner in "StatefulSet/standby", "Job/standby-apply":
+        labels = pod(objects, owner)["metadata"]["labels"]
+        assert (common | {"team": "pods"}).items() <= labels.items()
+
+
+def test_affinity_from_the_values_does_not_replace_the_spread():
+    required = "requiredDuringSchedulingIgnoredDuringExecution"
+    pool = {required: {"nodeSelectorTerms": [{"matchExpressions": [
+        {"key": "disks", "operator": "Exists"}]}]}}
+    kafka = {"topologyKey": "rack", "labelSelector": {"matchLabels": {"app": "kafka"}}}
+    objects = render(affinity={"nodeAffinity": pool, "podAntiAffinity": {required: [kafka]}})
+    [spread] = pod(render())["spec"]["affinity"]["podAntiAffinity"][required]
+    assert pod(objects)["spec"]["affinity"] == {
+        "nodeAffinity": pool, "podAntiAffinity": {required: [kafka, spread]}}
+    assert pod(objects, "Job/standby-apply")["spec"]["affinity"] == {"nodeAffinity": pool}
+
+
+def test_nodes_and_the_job_get_extra_volumes_and_an_existing_account():
+    volume, mount = {"name": "cas", "emptyDir": {}}, {"name": "cas", "mountPath": "/cas"}
+    objects = render(extraVolumes=[volume], extraVolumeMounts=[mount],
+                     serviceAccount={"create": False, "name": "platform"})
+    assert not any(name.startswith("ServiceAccount/") for name in objects)
+    for owner in "StatefulSet/standby", "Job/standby-apply":
+        spec = pod(objects, owner)["spec"]
+        assert spec["serviceAccountName"] == "platform" and volume in spec["volumes"]
+        assert mount in spec["containers"][0]["volumeMounts"]
+
+
+def test_umbrella_chart_enables_the_chart_and_keeps_two_copies_apart(tmp_path):
+    shutil.copytree(CHART, tmp_path / "charts" / "heliograph")
+    dependencies = [{"name": "heliograph", "version": "*", "alias": alias,
+                     "condition": f"{alias}.enabled"} for alias in ("east", "west", "unused")]
+    (tmp_path / "Chart.yaml").write_text(yaml.safe_dump(
+        {"apiVersion": "v2", "name": "all", "version": "1.0.0", "dependencies": dependencies}))
+    values = {"east": PRODUCTION | {"enabled": True}, "west": PRODUCTION,
+              "unused": {"enabled": False}}
+    objects = objects_of(template(values, tmp_path))
+    east, west = (objects[f"Service/standby-{it}"]["spec"]["selector"] for it in ("east", "west"))
+    assert east != west and not any("unused" in name for name in objects)
+
+
+@pytest.mark.parametrize("limit, size", [
+    ("128Mi", 128 << 20), ("127Mi", 127 << 20), ("128M", 128 * 10**6), ("0.5Gi", 1 << 29),
+    ("135e6", 135 * 10**6), (1 << 30, 1 << 30), (512, 512), ("1000m", 1)])
+def test_chart_refuses_the_memory_limits_that_the_binary_refuses(limit, size, tmp_path):
+    chart = template({"resources": {"limits": {"memory": limit}, "requests": {"memory": limit}}})
+    binary = servers.run("server", harness.ROOT / "config" / "samples" / "server.properties",
+                         "--check", "--override", f"memory.limit.bytes={size}",
+                         "--override", f"log.dirs={tmp_path}")
+    assert (chart.returncode == 0) == (binary.returncode == 0), chart.stderr + binary.stderr
+    assert chart.returncode == 0 or "at least 128Mi" in chart.stderr
+
+
+def test_pod_monitor_can_request_the_metrics_of_partitions():
+    monitor = render(podMonitor={"enabled": True, "by": "partition"})["PodMonitor/standby"]
+    assert monitor["spec"]["podMetricsEndpoints"][0]["params"] == {"by": ["partition"]}
+
+
 @pytest.mark.parametrize("values, message", [
     ({"image": {}}, "Set image.repository"),
     ({"replicas": 2}, "replicas"),
@@ -164,6 +250,13 @@ def test_default_image_tag_is_the_version_of_the_binary():
     ({"settings": {"log.dirs": "/tmp"}}, "Remove log.dirs"),
     ({"settings": {"num": {"partitions": 3}}}, "is a map"),
     ({"rebuild": {"pod": "standby-3"}}, "must be a controller"),
+    ({"standby": {"from": "a:1", "failoverAfter": "30s"}}, "needs standby.forward"),
+    ({"standby": {"from": "a:1", "failoverAfter": "30s", "forward": False}}, "standby.forward"),
+    ({"enabled": False}, "condition: heliograph.enabled"),
+    ({"fullnameOverride": "Standby.1"}, "would refuse the name"),
+    ({"commonLabels": {"app.kubernetes.io/instance": "other"}}, "commonLabels"),
+    ({"serviceAccount": {"create": False}}, "serviceAccount.name"),
+    ({"extraVolumes": [{"name": "data", "emptyDir": {}}]}, "Rename data"),
 ])
 def test_mistaken_values_are_refused_with_a_reason(values, message):
     done = template(values)

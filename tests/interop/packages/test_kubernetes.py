@@ -316,6 +316,11 @@ def test_upgrade_that_removes_the_acls_is_refused(release):
     assert "allowRemoval" in release.shell(f"{upgrade} --set logins.acls=false", code=1)
 
 
+def test_upgrade_that_renames_the_cluster_is_refused(release):
+    upgrade = block("helm upgrade --install").strip()
+    assert "an empty one" in release.shell(f"{upgrade} --set fullnameOverride=other", code=1)
+
+
 def test_other_certificate_of_the_same_ca_is_no_node(release):
     issue = block("generic standby-tls").split("kubectl")[0]
     for name, code in ("standby.dr", 0), ("standby-dr", 1):
