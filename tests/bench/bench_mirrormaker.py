@@ -1,11 +1,12 @@
 """Compares a mirror and a backfill with MirrorMaker 2, whose figures are in the second column.
 
 Each cluster has one node, and both copy the same topics from the same source. MirrorMaker is
-tuned. Its start is not counted, but its JVM warms up during the copy. Our commands count in full.
+tuned. It warms up by copying as much data as is then measured. Our commands count in full.
 """
 
 import contextlib
 import os
+import signal
 import tempfile
 import time
 from pathlib import Path
@@ -45,6 +46,8 @@ TUNING = {
     "sync.group.offsets.enabled": "true", "sync.group.offsets.interval.seconds": 1,
     "emit.checkpoints.interval.seconds": 1, "to.offset.flush.interval.ms": 1000,
 }
+# So that its worker keeps its tasks while it is frozen.
+LONG_SESSION = {"to.session.timeout.ms": 120_000, "to.rebalance.timeout.ms": 120_000}
 SAME_NAMES = {
     "replication.policy.class": "org.apache.kafka.connect.mirror.IdentityReplicationPolicy"}
 
@@ -82,6 +85,15 @@ def rate(cluster, topic, began=None):
     return GIGABYTES * 1000 / (wait_records(cluster, topic, RECORDS) - began)
 
 
+def warm_rate(process, source, topic, target, copy):
+    """MB/s of a running MirrorMaker, which is frozen while the empty `topic` is filled."""
+    os.kill(process.pid, signal.SIGSTOP)
+    perf(source, topic, RECORDS)
+    os.sync()
+    os.kill(process.pid, signal.SIGCONT)
+    return rate(target, copy)
+
+
 def create_live(source, topic):
     create(source, topic, 1)
     for behind in BEHIND:
@@ -117,8 +129,11 @@ def our_standby(source):
 def their_standby(source):
     create_live(source, "theirs")
     with (harness.Kafka() as standby,
-          mirrormaker(source, standby, "history,theirs", **SAME_NAMES) as process):
-        return (rate(standby, "history"), (standby.memory() + process.memory()) / 1e6,
+          mirrormaker(source, standby, "warm-up,history,theirs", **SAME_NAMES,
+                      **LONG_SESSION) as process):
+        wait_records(standby, "warm-up", RECORDS)
+        return (warm_rate(process, source, "history", standby, "history"),
+                (standby.memory() + process.memory()) / 1e6,
                 *follow_live(source, standby, "theirs"))
 
 
@@ -143,8 +158,10 @@ def backfill(kafka):
         ours = rate(kafka, "back", began)
         delete(kafka, "back")
         os.sync()
-        with mirrormaker(standby, kafka, "back"):
-            return ours, rate(kafka, "from.back")
+        create(standby, "again", PARTITIONS)
+        with mirrormaker(standby, kafka, "back,again", **LONG_SESSION) as process:
+            wait_records(kafka, "from.back", RECORDS)
+            return ours, warm_rate(process, standby, "again", kafka, "from.again")
 
 
 def measure(report):
@@ -155,10 +172,13 @@ def measure(report):
     print("Beside Kafka with MirrorMaker 2:")
     with harness.Kafka(overrides={"log.segment.delete.delay.ms": 0}) as kafka:
         create(kafka, "history", PARTITIONS)
-        perf(kafka, "history", RECORDS)
-        figures = zip(rows, our_standby(kafka), their_standby(kafka), strict=True)
-        for (what, unit), ours, theirs in figures:
+        create(kafka, "warm-up", PARTITIONS)
+        perf(kafka, "warm-up", RECORDS)
+        # MirrorMaker comes first, because its measurement fills the history.
+        figures = zip(rows, their_standby(kafka), our_standby(kafka), strict=True)
+        for (what, unit), theirs, ours in figures:
             report.line(what, ours, unit, theirs)
+        delete(kafka, "warm-up")
         delete(kafka, "history")
         ours, theirs = backfill(kafka)
     report.line(f"backfill {GIGABYTES:g} GB", ours, "MB/s", theirs, 2 * theirs)

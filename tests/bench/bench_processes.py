@@ -35,7 +35,7 @@ def produce(cluster):
     def cpu():
         return sum(map(cpu_seconds, cluster.processes.values()))
     topic = harness.create_topic(cluster, "measured", 3)
-    perf(cluster, topic, RECORDS // 4)
+    perf(cluster, topic, RECORDS)
     before = cpu()
     seconds = perf(cluster, topic, RECORDS)
     megabytes = RECORDS * RECORD_BYTES / 1e6

@@ -6,12 +6,15 @@ million bytes.
 
 import os
 import re
+from collections import namedtuple
 
 import harness
 from confluent_kafka.admin import NewTopic
 
 RECORD_BYTES = 1024
 TICKS = os.sysconf("SC_CLK_TCK")
+
+Row = namedtuple("Row", "what value unit other")
 
 
 def cpu_seconds(process):
@@ -46,9 +49,11 @@ def perf(cluster, topic, records, record_bytes=RECORD_BYTES, **settings):
 class Report:
     def __init__(self):
         self.broken = False
+        self.rows = []
 
     def line(self, what, value, unit, kafka=None, target=None, at_most=False):
         """Prints a row. The target is a minimum, or a maximum if `at_most`."""
+        self.rows.append(Row(what, value, unit, kafka))
         verdict = ""
         if target is not None:
             share = target / max(value, target) if at_most else value / target
