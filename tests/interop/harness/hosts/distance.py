@@ -44,8 +44,8 @@ class DelayRelay(socketserver.ThreadingTCPServer):
     daemon_threads = True
     request_queue_size = 128
 
-    def __init__(self, target, round_trip=0.08, window=None):
-        super().__init__(("127.0.0.1", 0), None)
+    def __init__(self, target, round_trip=0.08, window=None, port=0):
+        super().__init__(("127.0.0.1", port), None)
         self.address = f"127.0.0.1:{self.server_address[1]}"
         self.target, self.round_trip, self.window = target, round_trip, window
         self.bandwidth, self.largest_response = None, 0
@@ -85,8 +85,13 @@ class DelayRelay(socketserver.ThreadingTCPServer):
             sent_at = max(sent_at, time.monotonic())
             if window := self.window:
                 sent_at += size / window * self.round_trip
-            in_flight.put((sent_at + self.round_trip / 2, buffer, size))
+            due = sent_at + self.round_trip / 2
+            self._observe(sender, receiver, memoryview(buffer)[:size], due)
+            in_flight.put((due, buffer, size))
         writer.join()
+
+    def _observe(self, sender, receiver, data, due):
+        """Shows a subclass the bytes that the receiver will get at the time `due`."""
 
     def __exit__(self, *_):
         self.shutdown()
@@ -108,9 +113,9 @@ def _deliver(in_flight, spare, receiver):
 class DistantKafka(harness.Kafka):
     """A Kafka of one node that is near at `bootstrap`, and behind `relay` at `far`."""
 
-    def __init__(self, round_trip=0.08, overrides=None):
+    def __init__(self, round_trip=0.08, overrides=None, relay=DelayRelay):
         super().__init__()
-        self.relay = DelayRelay(harness.free_ports(1)[0], round_trip)
+        self.relay = relay(harness.free_ports(1)[0], round_trip)
         self.far = self.relay.address
         self.overrides = {
             "listeners": f"PLAINTEXT://{self.bootstrap},FAR://127.0.0.1:{self.relay.target},"

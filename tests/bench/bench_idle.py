@@ -1,0 +1,36 @@
+"""Measures what an idle standby costs Kafka in the standard case.
+
+The bytes are those of requests and responses together. BENCH_IDLE_SECONDS sets the length of the
+measurement; the default covers the mirror's longest interval.
+"""
+
+import os
+import time
+
+import standard_case
+from measure import broker, cpu_seconds
+
+SECONDS = float(os.environ.get("BENCH_IDLE_SECONDS", 300))
+KB_PER_S_MAX = 100
+
+
+def processor_share(kafka, seconds):
+    """Waits, and returns how much of one core Kafka has used meanwhile, in percent."""
+    before = cpu_seconds(broker(kafka))
+    time.sleep(seconds)
+    return 100 * (cpu_seconds(broker(kafka)) - before) / seconds
+
+
+def measure(report):
+    case = standard_case.shared()
+    with case.standby("--forward"):
+        # A new mirror syncs more often at first.
+        time.sleep(SECONDS / 10)
+        with case.link.recording() as traffic:
+            mirrored = processor_share(case.kafka, SECONDS)
+    report.line("idle standby: traffic with Kafka", traffic.bytes / 1000 / SECONDS, "kB/s",
+                target=KB_PER_S_MAX, at_most=True)
+    report.line("the same: requests", len(traffic) / SECONDS, "per second")
+    report.line("the same: Kafka's CPU time", mirrored, "% of a core")
+    report.line("Kafka's CPU time without a standby", processor_share(case.kafka, SECONDS / 5),
+                "% of a core")
