@@ -13,6 +13,8 @@ pub(crate) mod faults;
 pub(crate) mod forwarded_ids;
 pub mod kafka_release;
 pub(crate) mod leader_client;
+pub(crate) mod leader_offsets;
+pub(crate) mod offset_owners;
 pub mod peers;
 pub(crate) mod ports;
 pub(crate) mod reachability;
@@ -128,6 +130,7 @@ pub struct Host {
     pub drains: drains::Drains,
     /// Which transactional ids are forwarded.
     pub(crate) forwarded_ids: forwarded_ids::ForwardedIds,
+    pub(crate) offset_owners: offset_owners::OffsetOwners,
     /// Limits what its leaders send to throttled followers.
     pub leader_rate: ThrottledRate,
     /// Limits what its throttled followers fetch.
@@ -206,6 +209,7 @@ impl Host {
             identity: parts.identity,
             config: parts.config,
             clock: parts.clock,
+            offset_owners: offset_owners::OffsetOwners::new(parts.entropy.next_u64()),
             entropy: parts.entropy,
             runtimes: parts.runtimes,
             stopped: CancellationToken::new(),

@@ -11,6 +11,7 @@ mod modern;
 pub(crate) mod offsets;
 pub(crate) mod share;
 pub(crate) mod share_offsets;
+mod share_resets;
 pub(crate) mod streams;
 pub(crate) mod txn_offsets;
 
@@ -30,6 +31,8 @@ use raft::acl::{Operation, ResourceType};
 
 use super::{batching, merging};
 use crate::coordinators::locate;
+use crate::error::{ActorRefusal, Error};
+use crate::host::Host;
 use crate::request::context::RequestContext;
 
 /// Timeout for requests that do not wait for other members.
@@ -85,10 +88,20 @@ async fn call_coordinator(
 ) -> Result<GroupResponse, ErrorCode> {
     let shard = locate::group_shard(&context.broker.shards, group_id);
     let shard = shard.map_err(|refusal| refusal.code())?;
-    match shard.call_for(context.sender(), command, timeout).await.map_err(|error| error.code())? {
+    let response = shard.call_for(context.sender(), command, timeout).await;
+    match response.map_err(|error| client_code(&context.broker.host, group_id, &error))? {
         GroupResponse::Sealed => Err(ErrorCode::CoordinatorLoadInProgress),
+        GroupResponse::NotForwarded(code) => Err(code),
         response => Ok(response),
     }
+}
+
+/// A request can time out behind others that wait for a mirror's source. Its coordinator is still
+/// available, and librdkafka would give up a partition for good if it were told otherwise.
+fn client_code(host: &Host, group_id: &str, error: &Error) -> ErrorCode {
+    let may_await_source = matches!(error, Error::Refused(ActorRefusal::CoordinatorSilent(_)))
+        && !host.offset_owners.mirrors_of(&host.image(), group_id).is_empty();
+    if may_await_source { ErrorCode::CoordinatorLoadInProgress } else { error.code() }
 }
 
 /// Whether a request for offsets comes from a mirror. Brokers send them for no other reason.
@@ -215,7 +228,15 @@ pub async fn list(context: &RequestContext, request: ListGroupsRequest) -> ListG
         groups.retain(|it| access.allows(Operation::Describe, ResourceType::Group, &it.group_id));
     }
     groups.sort_by(|left, right| left.group_id.cmp(&right.group_id));
-    ListGroupsResponse { error_code: code.code(), groups, ..ListGroupsResponse::default() }
+    let mut response =
+        ListGroupsResponse { error_code: code.code(), groups, ..Default::default() };
+    if request.include_forwarding && is_from_mirror(context) {
+        let owners = &context.broker.host.offset_owners;
+        response.local_version = owners.next_version();
+        response.conflicting_groups = owners.conflicting.list();
+        response.denied_groups = owners.denied.list();
+    }
+    response
 }
 
 /// Handles a DescribeGroups request.

@@ -4,7 +4,6 @@ pub(crate) mod delete_records;
 pub(crate) mod describe_log_dirs;
 pub(crate) mod epochs;
 pub(crate) mod fetch;
-pub(crate) mod leader_offsets;
 pub(crate) mod list_offsets;
 pub(crate) mod produce;
 pub(crate) mod serving_replica;

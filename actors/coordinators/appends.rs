@@ -9,11 +9,13 @@ use coordinator::{CoordinatorRecord, Token, TransactionalAppend};
 use protocol::batch::BatchBuilder;
 use protocol::control::end_transaction_marker;
 use protocol::error_code::ErrorCode;
-use protocol::ids::{Sequence, TimestampMs};
+use protocol::ids::{Offset, Sequence, TimestampMs};
 use protocol::transaction::TransactionGuard;
 use tokio::sync::watch;
 
 use crate::error::{ActorRefusal, Error};
+use crate::host::Host;
+use crate::partition::PartitionHandle;
 
 /// Record bytes in a batch before the next one is started.
 const BATCH_RECORD_BYTES_MAX: usize = 512 * 1024;
@@ -151,6 +153,14 @@ impl InFlight {
 impl Drop for AppendGuard {
     fn drop(&mut self) {
         self.count.send_modify(|count| *count -= 1);
+    }
+}
+
+/// Makes a committed append durable on the leader, whose log then wins after a power cut.
+pub(super) async fn sync(host: &Host, partition: &PartitionHandle) -> Outcome {
+    match partition.shared().sync_log(host, Offset(i64::MAX)).await {
+        Ok(_) => Outcome::Committed,
+        Err(error) => Outcome::Unknown(error.code()),
     }
 }
 

@@ -10,8 +10,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coordinator::forwarding_call::{ForwardingCall, ForwardingResult};
+use coordinator::forwarding_call::ForwardingResult;
 use coordinator::{Effect, Machine, Markers, RequestId, Token};
+use futures_util::future::BoxFuture;
 use net::Grant;
 use protocol::ids::{LeaderEpoch, TimestampMs};
 use protocol::transaction::TransactionGuard;
@@ -26,6 +27,7 @@ use super::sender::Sender;
 use super::shard_machine::ShardMachine;
 use super::stale::Stale;
 use super::timers::Timers;
+use super::{ShardKind, hanging_offsets};
 use crate::error::{ActorRefusal, Error};
 use crate::host::Host;
 use crate::limits::admission::AppendPermit;
@@ -80,7 +82,7 @@ pub enum CoordinatorShardMsg<M: ShardMachine> {
         /// Which markers.
         token: Token,
     },
-    /// A step of a forwarded transaction has ended.
+    /// A call to a mirror's source has ended.
     Forwarded {
         /// The generation in which it began.
         generation: u64,
@@ -154,6 +156,8 @@ struct Serving<M: ShardMachine> {
     tasks: BTreeMap<Token, AbortOnDrop>,
     /// The scheduled wake-up, and when it comes.
     wake: Option<(TimestampMs, AbortOnDrop)>,
+    /// A group coordinator's search for pending offsets that will never get a marker.
+    _hanging_offsets: Option<AbortOnDrop>,
 }
 
 struct PendingRequest<M: ShardMachine> {
@@ -262,10 +266,13 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
         let Phase::Serving(serving) = &mut self.phase else {
             return respond(reply, Err(ActorRefusal::CoordinatorLoading.into()));
         };
-        self.last_request += 1;
+        let (now, mut effects) = (self.host.clock.wall_time(), Vec::new());
+        for command in M::prerequisite(&self.source, &command).into_iter().chain([command]) {
+            self.last_request += 1;
+            effects.extend(serving.machine.handle(now, RequestId(self.last_request), command));
+        }
         let request = RequestId(self.last_request);
         self.waiting.insert(request, PendingRequest { reply, _permit: permit });
-        let effects = serving.machine.handle(self.host.clock.wall_time(), request, command);
         self.execute(effects);
     }
 
@@ -279,6 +286,10 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
             reports: Reports::default(),
             tasks: BTreeMap::new(),
             wake: None,
+            _hanging_offsets: (M::KIND == ShardKind::Group).then(|| {
+                let search = hanging_offsets::abort_all(self.source.clone(), self.markers.clone());
+                AbortOnDrop::new(self.host.runtimes.spawn_data(Box::pin(search)))
+            }),
         });
         let effects = serving.machine.on_loaded(self.host.clock.wall_time());
         self.phase = Phase::Serving(serving);
@@ -433,7 +444,12 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
                 }
                 Effect::Reply { to, response } => self.reply(to, response),
                 Effect::WriteMarkers { markers, token } => self.write_markers(markers, token),
-                Effect::Forward { call, token } => self.forward(*call, token),
+                Effect::Forward { call, token } => {
+                    self.forward(self.forwarder.start(*call), token)
+                }
+                Effect::ForwardOffsets { call, token } => {
+                    self.forward(self.forwarder.start_offsets(*call), token);
+                }
                 Effect::SetTimer { timer, after_ms } => {
                     if let Phase::Serving(serving) = &mut self.phase {
                         let at = TimestampMs(self.host.clock.now().0 + i64::from(after_ms));
@@ -469,13 +485,18 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
         // Handed over here and not in the task, so that appends keep their order.
         let LoadSource { partitions, partition, .. } = &self.source;
         let appending = partitions.get(partition).map(|found| found.append(append));
+        let to_sync = partitions.get(partition).filter(|_| serving.machine.needs_sync(token));
+        let host = Arc::clone(&self.host);
         let (myself, generation) = (self.myself.clone(), self.generation);
         self.host.runtimes.spawn_data(async move {
             let result = match appending {
                 Some(appending) => appending.await,
                 None => Err(Error::NoReply { what: "the coordinator's partition" }),
             };
-            let outcome = Outcome::of(&result);
+            let outcome = match to_sync.filter(|_| result.is_ok()) {
+                Some(partition) => appends::sync(&host, &partition).await,
+                None => Outcome::of(&result),
+            };
             drop(in_flight);
             let ended = CoordinatorShardMsg::AppendEnded { generation, token, outcome };
             if myself.cast(ended).is_err() {
@@ -499,16 +520,15 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
         serving.tasks.insert(token, AbortOnDrop::new(task));
     }
 
-    fn forward(&mut self, call: ForwardingCall, token: Token) {
+    fn forward(&mut self, running: BoxFuture<'static, ForwardingResult>, token: Token) {
         let Phase::Serving(serving) = &mut self.phase else {
             return;
         };
-        let running = self.forwarder.start(call);
         let (myself, generation) = (self.myself.clone(), self.generation);
         let task = self.host.runtimes.spawn_data(async move {
             let result = running.await;
             if myself.cast(CoordinatorShardMsg::Forwarded { generation, token, result }).is_err() {
-                tracing::trace!("the coordinator ended before a step of a forwarded transaction");
+                tracing::trace!("the coordinator ended before a call to a mirror's source");
             }
         });
         serving.tasks.insert(token, AbortOnDrop::new(task));

@@ -66,6 +66,26 @@ impl MirroredPartitions for CurrentImage {
         })
     }
 
+    fn source_owns(&self, group_id: &str, topic_id: TopicId) -> bool {
+        self.0.offset_owners.of(&self.0.image(), group_id, topic_id).is_some()
+    }
+
+    fn forwards_group(&self, group_id: &str) -> bool {
+        !self.0.offset_owners.mirrors_of(&self.0.image(), group_id).is_empty()
+    }
+
+    fn next_version(&self) -> i64 {
+        self.0.offset_owners.next_version()
+    }
+
+    fn has_swapped_records(&self, id: TopicIdPartition) -> bool {
+        let image = self.0.image();
+        let membership = image.topics.by_id(id.topic_id).and_then(|topic| topic.mirror.as_ref());
+        image.topics.partition(id).is_some_and(|found| found.history.is_swapped)
+            && membership
+                .is_some_and(|it| !self.0.offset_owners.has_truncated_swap(&image, &it.mirror))
+    }
+
     fn last_mirrored(&self, id: TopicIdPartition, now: TimestampMs) -> TimestampMs {
         if self.is_mirrored(id) {
             return now;

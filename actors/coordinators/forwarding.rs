@@ -9,6 +9,7 @@ use std::time::Duration;
 use coordinator::forwarding_call::{
     FirstOffsets, ForwardingCall, ForwardingResult, ForwardingStep, PartState, SourceAnswer,
 };
+use coordinator::offset_call::{OffsetCall, OffsetResult};
 use coordinator::transactions::Producer;
 use futures_util::future::{BoxFuture, join_all};
 use protocol::error_code::ErrorCode;
@@ -31,18 +32,20 @@ const CLIENT_TIMEOUT: Duration = Duration::from_secs(4);
 /// Timeout for one request to a leader, which responds much sooner even if it has to wait.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The transaction coordinators of the mirrors' sources. Each call is repeated until the source
-/// gives a final answer, and returns `None` if the mirror is stopping before that.
+/// The coordinators of the mirrors' sources. Each call for a transaction is repeated until the
+/// source gives a final answer, and returns `None` if the mirror is stopping before that.
 pub(crate) trait SourceCoordinators: fmt::Debug + Send + Sync {
     fn init<'a>(&'a self, mirror: &'a str, request: InitProducerIdRequest) -> SourceCall<'a>;
 
     fn end<'a>(&'a self, mirror: &'a str, request: EndTxnRequest) -> SourceCall<'a>;
+
+    fn offsets(&self, call: OffsetCall) -> BoxFuture<'_, OffsetResult>;
 }
 
 /// Yields the identity that the producer continues with, or the source's error.
 pub(crate) type SourceCall<'a> = BoxFuture<'a, Option<Result<Producer, ErrorCode>>>;
 
-/// Serves all transaction coordinators of a node.
+/// Serves all coordinators of a node.
 #[derive(Debug, Clone)]
 pub struct Forwarder {
     pub(super) host: Arc<Host>,
@@ -52,6 +55,11 @@ pub struct Forwarder {
 impl Forwarder {
     pub(super) fn start(&self, call: ForwardingCall) -> BoxFuture<'static, ForwardingResult> {
         Box::pin(self.clone().run(call))
+    }
+
+    pub(super) fn start_offsets(&self, call: OffsetCall) -> BoxFuture<'static, ForwardingResult> {
+        let sources = Arc::clone(&self.sources);
+        Box::pin(async move { ForwardingResult::Offsets(sources.offsets(call).await) })
     }
 
     async fn run(self, call: ForwardingCall) -> ForwardingResult {

@@ -87,7 +87,7 @@ pub(crate) struct RecentNames {
 }
 
 impl RecentNames {
-    fn new(kept_for: Duration) -> RecentNames {
+    pub(super) fn new(kept_for: Duration) -> RecentNames {
         RecentNames { kept_for, added_at: Mutex::default() }
     }
 

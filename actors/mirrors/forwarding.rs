@@ -1,6 +1,8 @@
 //! Sends to a mirror's source what clients ask of a mirror that forwards: writes, transactions and
 //! changes of topics.
 
+mod coordinators;
 pub(super) mod forwarder;
+pub(super) mod offsets;
 pub(crate) mod source_admin;
 pub(crate) mod transactions;

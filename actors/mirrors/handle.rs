@@ -187,6 +187,13 @@ impl MirrorHandle {
         mailbox::call(&self.actor, Some(timeout), message).await.ok()
     }
 
+    /// Whether all of the source's brokers refuse connections right now. Only the mirror's own
+    /// client knows those that are not in the bootstrap list.
+    pub(crate) async fn source_refuses_connections(&self) -> bool {
+        let Some(client) = self.own_client(RESPONSE_TIMEOUT).await else { return false };
+        !client.view().brokers.is_empty() && client.is_refused_everywhere().await
+    }
+
     /// Whether the source responds right now, if only to refuse the login. Fetches would notice
     /// a frozen source late, and a paused mirror sends none.
     pub(crate) async fn source_responds(&self, host: &Host) -> bool {
@@ -250,6 +257,9 @@ impl MirrorHandle {
         if let Some(reason) = self.shared.refusal.load().as_ref() {
             let cause = Problem::NotAuthenticated { message: reason.to_string() }.into();
             problems.push(Problem::SourceUnusable { cause });
+        }
+        if image.is_forwarding(&self.shared.name) {
+            problems.extend(self.shared.syncs.refused_commits.lock().iter().cloned());
         }
         let mut written = self.shared.written_topics.lock().clone();
         written.retain(|name| image.topics.by_name(name).is_some_and(|it| !it.is_read_only()));

@@ -16,3 +16,4 @@ pub(crate) mod rewinds;
 pub(super) mod rounds;
 pub(super) mod share_groups;
 pub(super) mod stored;
+mod versions;

@@ -13,6 +13,7 @@ use protocol::ids::TimestampMs;
 use raft::MirrorName;
 use tokio::sync::{Notify, Semaphore};
 
+use super::forwarding::offsets::lanes::Lanes;
 use super::shared_budget::SharedBudget;
 use super::source::scan::TopicListing;
 use super::source_offsets::SourceOffsets;
@@ -47,6 +48,8 @@ pub struct MirrorShared {
     pub(super) changed: Notify,
     /// The source's brokers that coordinate groups and transactional ids, by key type and key.
     pub(super) coordinators: Mutex<BTreeMap<(i8, String), i32>>,
+    /// The connections for forwarded offsets.
+    pub(super) offset_lanes: Lanes,
     /// Why the source refused the last login.
     pub(super) refusal: ArcSwapOption<String>,
     /// Whether the source has responded on any connection since the last tick of `failover`.
@@ -80,6 +83,7 @@ impl MirrorShared {
             written_topics: Mutex::default(),
             failover: Mutex::default(),
             coordinators: Mutex::default(),
+            offset_lanes: Lanes::default(),
         }
     }
 

@@ -16,6 +16,7 @@ use super::offsets::expiry_state::Expiry;
 use super::offsets::rounds::Round;
 use super::offsets::share_groups::Floors;
 use super::sync::delayed_settings::DelayedSettings;
+use super::sync::settings_cache::SettingsCache;
 
 /// The results of a step so far.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -100,6 +101,11 @@ pub struct SyncStatus {
     pub(super) expiry: Mutex<Expiry>,
     /// The offsets that wait for their records.
     pub(super) pending_round: Mutex<Option<Round>>,
+    /// The latest round, if its records had all been copied.
+    pub(super) released_round: Mutex<Option<Round>>,
+    pub(super) settings_cache: Mutex<SettingsCache>,
+    /// Why the source has refused forwarded commits, as of the last copy of offsets.
+    pub(super) refused_commits: Mutex<Vec<Problem>>,
     pub(super) share_floors: Floors,
     /// The source's share groups that read the topics, as of the last copy of offsets.
     pub(super) share_readers: Mutex<BTreeSet<String>>,
@@ -122,9 +128,12 @@ impl SyncStatus {
     pub fn clear(&self) {
         self.steps.lock().clear();
         self.topics.lock().clear();
+        self.refused_commits.lock().clear();
         *self.offset_changes.lock() = OffsetChanges::default();
         *self.expiry.lock() = Expiry::default();
         *self.pending_round.lock() = None;
+        *self.released_round.lock() = None;
+        self.settings_cache.lock().clear();
     }
 
     /// The results for a topic.
@@ -139,12 +148,17 @@ impl SyncStatus {
     /// Forgets the topics that have left the mirror.
     pub(super) fn retain_topics(&self, is_member: impl Fn(TopicId) -> bool) {
         self.topics.lock().retain(|id, _| is_member(*id));
+        self.settings_cache.lock().retain_topics(&is_member);
         self.offset_changes.lock().retain_topics(is_member);
     }
 
     /// The pause after a copy of offsets that keeps copying busy for a tenth of the time at most.
     /// One slow copy, as during an election, does not count: the offsets would go stale.
     pub(super) fn pause_after_offset_copy(&self, took: Duration) -> Duration {
+        // A repeated round takes three round trips instead of five. That is meant to relieve the
+        // source, and not to make copies more frequent.
+        let is_repeat = self.released_round.lock().as_ref().is_some_and(|round| round.is_repeat);
+        let took = if is_repeat { took * 5 / 3 } else { took };
         std::mem::replace(&mut *self.last_offset_copy.lock(), took).min(took) * 9
     }
 

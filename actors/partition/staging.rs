@@ -101,7 +101,8 @@ impl PartitionShared {
         Ok(facts)
     }
 
-    async fn sync_log(&self, host: &Host, end: Offset) -> Result<Offset, Error> {
+    /// Makes the log durable up to `end`, or up to its own end if that is lower.
+    pub(crate) async fn sync_log(&self, host: &Host, end: Offset) -> Result<Offset, Error> {
         let (sender, receiver) = oneshot::channel();
         host.log_dir()?.sync(
             self.log_id(),

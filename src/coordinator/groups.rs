@@ -4,6 +4,8 @@
 mod cluster_metadata;
 mod commands;
 mod consumer;
+mod dispatch;
+mod forwarding;
 mod group;
 mod join;
 mod listing;
@@ -32,6 +34,7 @@ use protocol::error_code::ErrorCode;
 use protocol::ids::{ProducerId, TimestampMs};
 use protocol::messages::{JoinGroupResponse, LeaveGroupResponse};
 
+use crate::forwarding_call::ForwardingResult;
 use crate::machine::{
     CoordinatorRecord, Effect, Effects, Machine, RequestId, Token, UnreadableRecord,
 };
@@ -42,14 +45,14 @@ pub use commands::{
 };
 pub use consumer::{Assignor, ConsumerLimits};
 use consumer::{Consumer, ConsumerGroup};
+use forwarding::{Forwarding, Versions};
 use group::{Group, GroupState, Member};
-use join::Join;
 pub use listing::GroupFilter;
 pub use mirrored::MirroredPartitions;
 pub use modern::GroupKind;
 use modern::journal::Journal;
 use offset_store::OffsetStore;
-use offsets::{Commit, Sender};
+use offsets::Commit;
 pub use records::GroupRecord;
 use refusals::join_refusal;
 use removal::{Removal, RemovalReply};
@@ -133,6 +136,11 @@ pub enum GroupTimer {
         /// The group.
         group_id: String,
     },
+    /// Time to compare a group's offsets with those of the mirror's source that owns them.
+    Repair {
+        /// The group.
+        group_id: String,
+    },
     /// Time to check for expired offsets.
     Expiry,
 }
@@ -193,6 +201,7 @@ pub struct GroupMachine {
     metadata: Box<dyn ClusterMetadata>,
     groups: Groups,
     offsets: OffsetStore,
+    forwarding: Forwarding,
     pending: BTreeMap<Token, Pending>,
     last_token: u64,
 }
@@ -319,6 +328,7 @@ impl GroupMachine {
             metadata,
             groups: Groups::default(),
             offsets: OffsetStore::default(),
+            forwarding: Forwarding::default(),
             pending: BTreeMap::new(),
             last_token: 0,
         }
@@ -326,8 +336,9 @@ impl GroupMachine {
 
     /// Splits the shard's state, so that a group and the rest can change together.
     fn split(&mut self, now: TimestampMs) -> (&mut Groups, Context<'_>) {
-        let GroupMachine { config, mirrored, metadata, groups, offsets, pending, last_token } =
-            self;
+        let GroupMachine {
+            config, mirrored, metadata, groups, offsets, pending, last_token, ..
+        } = self;
         let (mirrored, metadata, out) = (&**mirrored, &**metadata, Vec::new());
         (groups, Context { now, config, mirrored, metadata, offsets, pending, last_token, out })
     }
@@ -369,6 +380,8 @@ impl Machine for GroupMachine {
     }
 
     fn on_loaded(&mut self, now: TimestampMs) -> Effects<Self> {
+        self.forwarding.versions = Versions::since(self.mirrored.next_version());
+        let timers = self.track_running_groups();
         let (groups, mut cx) = self.split(now);
         cx.set_timer(GroupTimer::Expiry, cx.config.offsets_retention_check_interval_ms);
         for group in groups.classic.values() {
@@ -377,6 +390,7 @@ impl Machine for GroupMachine {
             }
         }
         groups.start_modern(&mut cx);
+        cx.out.extend(timers);
         cx.out
     }
 
@@ -386,62 +400,11 @@ impl Machine for GroupMachine {
         request: RequestId,
         command: GroupCommand,
     ) -> Effects<Self> {
-        let reply = |response| vec![Effect::Reply { to: request, response }];
-        match command {
-            _ if self.names_sealed_topic(&command) => reply(GroupResponse::Sealed),
-            GroupCommand::JoinGroup { request: body, api_version, client, fresh_id } => {
-                let join = Join { to: request, request: body, api_version, client, fresh_id };
-                self.on_join(now, join)
-            }
-            GroupCommand::SyncGroup(body) => self.on_sync(now, request, body),
-            GroupCommand::Heartbeat(body) => self.on_heartbeat(now, request, &body),
-            GroupCommand::LeaveGroup { request: body, api_version } => {
-                self.on_leave(now, request, &body, api_version)
-            }
-            GroupCommand::ConsumerHeartbeat(body) => {
-                self.on_consumer_heartbeat(now, request, *body)
-            }
-            GroupCommand::DescribeConsumerGroup { group_id } => {
-                let group = self.describe_consumer_group(now, group_id);
-                reply(GroupResponse::DescribeConsumerGroup(group))
-            }
-            GroupCommand::Share(id, command) => self.on_share(now, request, &id, command),
-            GroupCommand::StreamsHeartbeat(body) => self.on_streams_heartbeat(now, request, *body),
-            GroupCommand::DescribeStreamsGroup(id) => reply(self.describe_streams_group(now, &id)),
-            GroupCommand::CommitOffsets { request: body, api_version } => {
-                self.on_commit(now, request, body, api_version, Sender::Client)
-            }
-            GroupCommand::CopyOffsets(body) => {
-                self.on_commit(now, request, body, i16::MAX, Sender::Mirror)
-            }
-            GroupCommand::CommitInTransaction { request: body, producer } => {
-                self.on_commit(now, request, body, i16::MAX, Sender::Transaction(producer))
-            }
-            GroupCommand::EndTransaction { marker, guard } => {
-                self.on_end_transaction(now, request, marker, guard)
-            }
-            GroupCommand::FetchOffsets(body) => {
-                reply(self.offsets_response(self.fetch_offsets(&body)))
-            }
-            GroupCommand::FetchStableOffsets(body) => {
-                reply(self.offsets_response(self.fetch_stable_offsets(&body)))
-            }
-            GroupCommand::ListGroups(body) => reply(GroupResponse::ListGroups(self.list(&body))),
-            GroupCommand::DescribeGroup { group_id, api_version } => {
-                reply(GroupResponse::DescribeGroup(self.describe(&group_id, api_version)))
-            }
-            GroupCommand::DeleteGroup { group_id } => {
-                self.on_delete_group(now, request, &group_id)
-            }
-            GroupCommand::DeleteOffsets(body) => self.on_delete_offsets(now, request, body),
-            GroupCommand::ExpireOffsets { group_id } => {
-                self.on_expire_offsets(now, request, group_id.as_deref())
-            }
-            GroupCommand::DeleteAll => self.on_delete_all(now, request),
-            GroupCommand::TopicsDeleted { topics, until } => {
-                self.on_topics_deleted(now, request, &topics, until)
-            }
-        }
+        self.route(now, request, command)
+    }
+
+    fn needs_sync(&self, token: Token) -> bool {
+        self.forwarding.synced_appends.contains(&token)
     }
 
     fn on_appended(
@@ -450,37 +413,19 @@ impl Machine for GroupMachine {
         token: Token,
         result: Result<(), ErrorCode>,
     ) -> Effects<Self> {
-        let Some(pending) = self.pending.remove(&token) else { return Vec::new() };
-        let (groups, mut cx) = self.split(now);
-        match pending {
-            Pending::Assignment { group_id, generation, assignments } => {
-                if let Some(group) = groups.classic.get_mut(&group_id) {
-                    group.on_assignment_appended(&mut cx, generation, assignments, result);
-                }
-            }
-            Pending::EmptyGeneration { leave } => {
-                if let Some(reply) = leave {
-                    reply.after(result, &mut cx);
-                }
-            }
-            Pending::StaticMember { group_id, old, new_id, reply } => {
-                let group = groups.classic.get_mut(&group_id);
-                join::on_static_member_appended(group, &mut cx, *old, &new_id, reply, result);
-            }
-            Pending::Journal { group_id } => {
-                groups.on_journal_appended(&mut cx, &group_id, token, result)
-            }
-            Pending::Offsets { group_id, to, commit } => {
-                offsets::on_appended(&mut cx, &group_id, to, commit, result);
-            }
-            Pending::Marker { to, producer_id, end } => {
-                offsets::on_marker_appended(&mut cx, to, producer_id, end, result);
-            }
-            Pending::Removal { removal, reply } => {
-                removal::on_appended(groups, &mut cx, removal, reply, result);
-            }
-        }
-        cx.out
+        self.after_append(now, token, result)
+    }
+
+    fn on_forwarded(
+        &mut self,
+        now: TimestampMs,
+        token: Token,
+        result: ForwardingResult,
+    ) -> Effects<Self> {
+        let ForwardingResult::Offsets(result) = result else {
+            unreachable!("a group coordinator forwards only offsets");
+        };
+        self.on_call_ended(now, token, &result)
     }
 
     fn on_timer(&mut self, now: TimestampMs, timer: GroupTimer) -> Effects<Self> {
@@ -514,6 +459,7 @@ impl Machine for GroupMachine {
                 }
                 group_id
             }
+            GroupTimer::Repair { group_id } => return self.on_repair_timeout(now, &group_id),
             GroupTimer::Expiry => return self.on_expiry_check(now),
         };
         groups.drop_if_pristine(&group_id);
@@ -522,8 +468,12 @@ impl Machine for GroupMachine {
 
     fn on_resigned(&mut self) -> Effects<Self> {
         let pending = std::mem::take(&mut self.pending);
+        let forwarding = std::mem::take(&mut self.forwarding);
         let (groups, mut cx) = self.split(TimestampMs(0));
         let code = ErrorCode::NotCoordinator;
+        for to in forwarding.into_requests() {
+            cx.reply(to, GroupResponse::NotForwarded(code));
+        }
         for group in groups.classic.values_mut() {
             for member in group.members.values_mut() {
                 member.fail_waiting(&mut cx, code);
@@ -559,6 +509,7 @@ impl Machine for GroupMachine {
 #[cfg(test)]
 mod tests {
     mod copied_offsets;
+    mod forwarded_offsets;
     mod missing_offsets;
     mod properties;
     mod scripted;

@@ -23,7 +23,8 @@
 //!    does no harm.
 //! 5. sends the markers of an [`Effect::WriteMarkers`] to the leaders of their partitions until
 //!    each is written or no longer needed, and then calls [`Machine::on_markers_written`].
-//!    Likewise, it reports the result of an [`Effect::Forward`] to [`Machine::on_forwarded`].
+//!    Likewise, it reports the result of an [`Effect::Forward`] or [`Effect::ForwardOffsets`]
+//!    to [`Machine::on_forwarded`].
 //! 6. calls [`Machine::on_resigned`] when its broker stops leading, sends the replies that it
 //!    returns, and drops the machine. Appends still pending are not reported.
 //!
@@ -39,6 +40,7 @@ pub mod groups;
 pub mod internal_topics;
 pub mod machine;
 pub mod mirror_state;
+pub mod offset_call;
 pub mod partition_for;
 mod producer;
 pub mod record_form;

@@ -10,6 +10,7 @@ use protocol::ids::{ProducerEpoch, ProducerId, TimestampMs, TopicPartition};
 use protocol::transaction::TransactionGuard;
 
 use crate::forwarding_call::{ForwardingCall, ForwardingResult};
+use crate::offset_call::OffsetCall;
 
 /// Identifies a request until its response. Assigned by the actor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -99,6 +100,13 @@ pub enum Effect<Response, Timer> {
         /// Identifies the call in the report.
         token: Token,
     },
+    /// Like [`Effect::Forward`], for offsets that a mirror's source owns.
+    ForwardOffsets {
+        /// What to do.
+        call: Box<OffsetCall>,
+        /// Identifies the call in the report.
+        token: Token,
+    },
 }
 
 /// The markers that end one transaction.
@@ -185,6 +193,11 @@ pub trait Machine: Sized {
         command: Self::Command,
     ) -> Effects<Self>;
 
+    /// Whether the leader syncs an append to its disk before it reports it.
+    fn needs_sync(&self, _token: Token) -> bool {
+        false
+    }
+
     /// Called when an append is committed, or has failed with the log's error code.
     fn on_appended(
         &mut self,
@@ -198,7 +211,7 @@ pub trait Machine: Sized {
         Vec::new()
     }
 
-    /// Called with the result of an [`Effect::Forward`].
+    /// Called with the result of an [`Effect::Forward`] or an [`Effect::ForwardOffsets`].
     fn on_forwarded(
         &mut self,
         _now: TimestampMs,

@@ -3,8 +3,8 @@
 //!
 //! Records and messages carry the origin in a tagged field: the author (1 byte), the copied offset
 //! (8 bytes), the time of the stop (8 bytes), the missing time (8 bytes), the transaction's offset
-//! (8 bytes), and two flags (1 byte each). All offsets in ordinary topics have the default origin,
-//! which is encoded as an empty field.
+//! (8 bytes), and four flags (1 byte each). All offsets in ordinary topics have the default
+//! origin, which is encoded as an empty field.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
@@ -13,13 +13,9 @@ use crate::ids::TimestampMs;
 /// Who has stored an offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetAuthor {
-    /// A client, whose group has committed only while the partition was writable: after a
-    /// failover, or in a drill.
+    /// A client. The source is not known to have this offset.
     Client = 0,
-    /// A client whose group has moved here: since the mirror's last copy, the group has committed
-    /// while the partition was being mirrored.
-    MovedClient = 1,
-    /// The mirror, which copied it from the source.
+    /// The mirror, which copied it from the source, or forwarded it there.
     Mirror = 2,
 }
 
@@ -43,6 +39,12 @@ pub struct OffsetOrigin {
     pub may_be_raised: bool,
     /// Whether `copied_offset` comes from the swap of a failback, and not from a sync.
     pub is_swapped: bool,
+    /// Whether the group has committed here since the sync's last copy, while the mirror forwarded
+    /// writes. The source may then have a commit that was in flight at a stop.
+    pub is_forwarded: bool,
+    /// Whether the group has made progress here during mirroring that the source knows nothing of:
+    /// it is a share group, or the mirror did not forward writes.
+    pub has_local_progress: bool,
 }
 
 impl Default for OffsetOrigin {
@@ -55,6 +57,8 @@ impl Default for OffsetOrigin {
             transaction_offset: -1,
             may_be_raised: false,
             is_swapped: false,
+            is_forwarded: false,
+            has_local_progress: false,
         }
     }
 }
@@ -67,22 +71,36 @@ impl OffsetOrigin {
         Self { author: OffsetAuthor::Mirror, copied_offset, stopped_at, ..Self::default() }
     }
 
-    /// The origin after a client's commit in a partition that is being mirrored.
+    /// The origin after a client's commit during mirroring that stays on this cluster.
     #[must_use]
     pub fn after_commit_while_mirrored(self, stopped_at: TimestampMs) -> Self {
-        Self { author: OffsetAuthor::MovedClient, stopped_at, missing_ms: 0, ..self }
+        Self { has_local_progress: true, stopped_at, ..self.after_commit_while_writable() }
+    }
+
+    /// The origin after a client's commit that may reach the source, such as a transaction's.
+    #[must_use]
+    pub fn after_commit_while_forwarding(self, stopped_at: TimestampMs) -> Self {
+        Self {
+            is_forwarded: true,
+            has_local_progress: false,
+            stopped_at,
+            ..self.after_commit_while_writable()
+        }
     }
 
     /// The origin after a client's commit in a writable partition.
     #[must_use]
     pub fn after_commit_while_writable(self) -> Self {
-        match self.author {
-            OffsetAuthor::Mirror => Self { author: OffsetAuthor::Client, missing_ms: 0, ..self },
-            OffsetAuthor::Client | OffsetAuthor::MovedClient => self,
-        }
+        Self { author: OffsetAuthor::Client, missing_ms: 0, ..self }
     }
 
-    /// Whether no client has committed here since the mirror copied the offset.
+    /// Whether the group has committed here during mirroring, since the sync's last copy.
+    #[must_use]
+    pub fn has_run_here(self) -> bool {
+        self.is_forwarded || self.has_local_progress
+    }
+
+    /// Whether the source had this offset when it was stored.
     #[must_use]
     pub fn is_copy(self) -> bool {
         self.author == OffsetAuthor::Mirror
@@ -100,6 +118,8 @@ impl OffsetOrigin {
             bytes.put_i64(self.transaction_offset);
             bytes.put_u8(self.may_be_raised.into());
             bytes.put_u8(self.is_swapped.into());
+            bytes.put_u8(self.is_forwarded.into());
+            bytes.put_u8(self.has_local_progress.into());
         }
         bytes.freeze()
     }
@@ -112,7 +132,7 @@ impl OffsetOrigin {
 
     fn try_decode(mut bytes: &[u8]) -> Option<Self> {
         let code = bytes.try_get_u8().ok()?;
-        let authors = [OffsetAuthor::Client, OffsetAuthor::MovedClient, OffsetAuthor::Mirror];
+        let authors = [OffsetAuthor::Client, OffsetAuthor::Mirror];
         Some(Self {
             author: authors.into_iter().find(|author| *author as u8 == code)?,
             copied_offset: bytes.try_get_i64().ok()?,
@@ -121,6 +141,8 @@ impl OffsetOrigin {
             transaction_offset: bytes.try_get_i64().ok()?,
             may_be_raised: bytes.try_get_u8().ok()? != 0,
             is_swapped: bytes.try_get_u8().ok()? != 0,
+            is_forwarded: bytes.try_get_u8().ok()? != 0,
+            has_local_progress: bytes.try_get_u8().ok()? != 0,
         })
     }
 }
@@ -130,10 +152,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn author_stays_moved_client_after_a_commit_in_a_writable_partition() {
+    fn local_progress_is_remembered_after_a_commit_in_a_writable_partition() {
         let copy = OffsetOrigin::of_copy(10, TimestampMs::NONE);
         let moved = copy.after_commit_while_mirrored(TimestampMs(5)).after_commit_while_writable();
-        assert_eq!((moved.author, moved.copied_offset), (OffsetAuthor::MovedClient, 10));
+        assert_eq!((moved.has_local_progress, moved.copied_offset), (true, 10));
         assert_eq!(copy.after_commit_while_writable().author, OffsetAuthor::Client);
         assert_eq!(OffsetOrigin::decode(&moved.encode()), moved);
     }

@@ -107,6 +107,7 @@ pub fn commands(mirror: &str, finding: &Finding) -> Vec<Command> {
         Remedy::AllowWriting => allow(&["Write"], "--topic", &topics),
         Remedy::AllowGroups => allow(&["Describe"], "--group", &names),
         Remedy::AllowAllGroups => allow(&["Describe"], "--group", &["*"]),
+        Remedy::AllowCommitting => allow(&["Read"], "--group", &["*"]),
         Remedy::AllowGroupSettings => allow(&["DescribeConfigs"], "--group", &names),
         Remedy::AllowCluster => allow_on_cluster("Describe"),
         Remedy::AllowClusterSettings => allow_on_cluster("DescribeConfigs"),
@@ -181,6 +182,7 @@ pub fn coverage(finding: &Finding) -> usize {
         | Remedy::CopyAcls
         | Remedy::CopyQuotas
         | Remedy::AllowAllGroups
+        | Remedy::AllowCommitting
         | Remedy::AllowCluster
         | Remedy::AllowClusterSettings
         | Remedy::AllowTransactions

@@ -31,8 +31,8 @@ use uuid::Uuid;
 use super::{CALL_TIMEOUT, call_coordinator, is_from_mirror};
 use crate::api::batching;
 use crate::api::merging;
-use crate::api::records::leader_offsets;
 use crate::api::records::list_offsets::EARLIEST;
+use crate::host::leader_offsets;
 use crate::request::context::RequestContext;
 
 /// First version of both that names topics by id.
@@ -163,7 +163,10 @@ pub async fn fetch(context: &RequestContext, request: OffsetFetchRequest) -> Off
     let mut groups: Vec<OffsetFetchResponseGroup> = batching::call_all(fetches).await;
     if !includes_origins {
         let topics = groups.iter_mut().flat_map(|group| &mut group.topics);
-        topics.flat_map(|topic| &mut topic.partitions).for_each(|offset| offset.origin.clear());
+        for offset in topics.flat_map(|topic| &mut topic.partitions) {
+            offset.origin.clear();
+            offset.local_version = 0;
+        }
     }
     response_of(groups, context.version)
 }

@@ -2,13 +2,14 @@
 //! DeleteShareGroupOffsets (version 0). The group's coordinator knows the partitions and allows
 //! changes; the share coordinators have the offsets.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use coordinator::GroupResponse;
 use coordinator::groups::{GroupKind, ShareCommand};
 use coordinator::shares::{Operation, ShareKey};
 use protocol::error_code::ErrorCode;
+use protocol::ids::TopicIdPartition;
 use protocol::messages::alter_share_group_offsets_response::{
     AlterShareGroupOffsetsResponsePartition as AlteredPartition,
     AlterShareGroupOffsetsResponseTopic as AlteredTopic,
@@ -31,11 +32,12 @@ use uuid::Uuid;
 
 use super::modern::check_enabled;
 use super::share::{call, delete_state, initialize_state};
+use super::share_resets::check_lasts;
 use super::{GroupError, check_group_id, is_from_mirror};
 use crate::api::batching;
-use crate::api::records::leader_offsets;
 use crate::api::records::list_offsets::LATEST;
 use crate::coordinators::share_states;
+use crate::host::leader_offsets;
 use crate::request::context::RequestContext;
 
 type RequestedTopic = requested::DescribeShareGroupOffsetsRequestTopic;
@@ -245,6 +247,7 @@ async fn try_alter(
         });
         topics.push(AlteredTopic { topic_name: topic.topic_name.clone(), topic_id, partitions });
     }
+    Box::pin(check_reset_lasts(context, &request)).await?;
     match call(context, &group_id, ShareCommand::AlterOffsets(request)).await? {
         GroupResponse::ResetShareState(mut request) => {
             for topic in &mut request.topics {
@@ -258,6 +261,24 @@ async fn try_alter(
         other => return Err(other.into()),
     }
     Ok(topics)
+}
+
+async fn check_reset_lasts(
+    context: &RequestContext,
+    request: &AlterShareGroupOffsetsRequest,
+) -> Result<(), GroupError> {
+    let (mut names, mut targets) = (Vec::new(), BTreeMap::new());
+    for topic in &request.topics {
+        let id = find(context, &topic.topic_name).id;
+        names.push(topic.topic_name.as_str());
+        for partition in &topic.partitions {
+            targets.insert((id, partition.partition_index), partition.start_offset);
+        }
+    }
+    let is_undone_by = |id: TopicIdPartition, at_source: i64| {
+        targets.get(&(id.topic_id.0, id.partition.0)).is_some_and(|target| *target < at_source)
+    };
+    check_lasts(context, &request.group_id, names, &is_undone_by).await
 }
 
 /// Handles a DeleteShareGroupOffsets request.
@@ -277,6 +298,8 @@ async fn try_delete(
 ) -> Result<Vec<DeletedTopic>, GroupError> {
     check_enabled(context, GroupKind::Share)?;
     check_group_id(&request.group_id)?;
+    let names = request.topics.iter().map(|topic| topic.topic_name.as_str()).collect();
+    Box::pin(check_lasts(context, &request.group_id, names, &|_, _| true)).await?;
     let ids = request.topics.iter().map(|topic| find(context, &topic.topic_name).id).collect();
     let command = ShareCommand::DeleteOffsets(ids);
     let deletion = match call(context, &request.group_id, command).await? {

@@ -23,11 +23,13 @@ use raft::{ExplicitSettings, Listing, MetadataImage, ResourceKind};
 use tokio::time::{Instant, timeout_at};
 
 use super::certificates;
+use super::watch::check_interval;
 use crate::mirrors::error::Error;
 use crate::mirrors::offsets::groups;
 use crate::mirrors::source::scan::TopicListing;
 use crate::mirrors::source::{self, SourceSettings};
 use crate::mirrors::sync::group_settings::SourceGroupSettings;
+use crate::mirrors::sync::settings_cache::{ALWAYS_READ_TOPICS, Freshness};
 use crate::mirrors::sync::write_rules::{OLD_TIMESTAMP_LIMIT, refuses_more};
 use crate::mirrors::sync::{
     SOURCE_TIMEOUT, SyncContext, group_settings, join_errors, list_source, settings,
@@ -66,7 +68,11 @@ pub fn patterns(image: &MetadataImage, mirror: &str, key: &str) -> PatternSet {
 ///
 /// # Errors
 /// The source does not respond, or is another cluster.
-pub async fn run(context: &SyncContext, until: Instant) -> Result<Comparison, Error> {
+pub async fn run(
+    context: &SyncContext,
+    freshness: Freshness,
+    until: Instant,
+) -> Result<Comparison, Error> {
     let time_ms = context.host.clock.wall_time().0;
     let time_left = || until.saturating_duration_since(Instant::now());
     context.client.refresh(time_left()).await?;
@@ -88,9 +94,9 @@ pub async fn run(context: &SyncContext, until: Instant) -> Result<Comparison, Er
     let listing = scan.listing();
     let parts: [Vec<Finding>; 8] = tokio::join!(
         comparer.part(Subject::Topics, until, Box::pin(comparer.topics(&listing))),
-        comparer.part(Subject::Writes, until, Box::pin(comparer.writes())),
+        comparer.part(Subject::Writes, until, Box::pin(comparer.writes(&scan))),
         comparer.part(Subject::Groups, until, Box::pin(comparer.groups())),
-        comparer.part(Subject::Settings, until, Box::pin(comparer.settings())),
+        comparer.part(Subject::Settings, until, Box::pin(comparer.settings(freshness))),
         comparer.part(Subject::Logins, until, Box::pin(comparer.users())),
         comparer.part(Subject::Acls, until, Box::pin(comparer.acls())),
         comparer.part(Subject::Quotas, until, Box::pin(comparer.quotas())),
@@ -215,6 +221,7 @@ impl Comparer<'_> {
                 differing.push(group);
             }
         }
+        let commits_denied = Box::pin(self.denied_commits(&at_source, &copied)).await?;
         let left_out =
             readers.into_iter().filter(is_checked).filter(|group| !copied.matches(group));
         let denied =
@@ -224,35 +231,60 @@ impl Comparer<'_> {
             settings_differ: differing.iter().map(Item::group).collect(),
             settings_denied: unreadable.iter().map(Item::group).collect(),
             offsets_denied: denied.map(Item::group).collect(),
+            commits_denied,
         })))
     }
 
-    async fn settings(&self) -> Compared {
-        let SyncContext { host, client, .. } = self.context;
-        let names =
-            self.image.protected_topics(self.context.mirror()).map(|topic| topic.name.clone());
-        let names = names.filter(|name| !self.ignored.matches(name)).collect();
-        let found = source::topic_configs(client.clone(), names, SOURCE_TIMEOUT).await?;
-        let mut topics = Vec::new();
-        let mut errors = Vec::new();
+    async fn settings(&self, freshness: Freshness) -> Compared {
+        let topics = self.image.protected_topics(self.context.mirror());
+        let names = topics.map(|topic| topic.name.clone());
+        let names = Vec::from_iter(names.filter(|name| !self.ignored.matches(name)));
+        if freshness == Freshness::Recent
+            && names.len() > ALWAYS_READ_TOPICS
+            && let Some(differences) = self.unchanged_settings(&names)
+        {
+            return Ok(differences);
+        }
+        let found = settings::read(self.context, names).await?;
+        let errors = found.values().filter_map(|result| result.as_ref().err());
+        join_errors(errors.map(|error| error.clone().into()).collect())?;
+        let topics = found.iter().filter_map(|(name, result)| Some((name, result.as_ref().ok()?)));
+        Ok(self.compare_topics(topics))
+    }
+
+    /// Compares the settings that the syncs have read. Returns the result only if it confirms the
+    /// stored comparison, which may be newer.
+    fn unchanged_settings(&self, names: &[TopicName]) -> Option<Differences> {
+        let (host, mirror) = (&self.context.host, self.context.mirror());
+        let spread =
+            config::settings_spread(self.image.configs.settings(ResourceKind::Mirror, mirror));
+        let cached: Vec<_> = {
+            let mut cache = self.context.shared.syncs.settings_cache.lock();
+            cache.expire(check_interval(host).saturating_mul(u32::from(spread) + 1));
+            let found = names.iter().map(|name| cache.get(self.image.topics.id_of(name)?));
+            found.collect::<Option<_>>()?
+        };
+        let differences = self.compare_topics(names.iter().zip(cached.iter().map(AsRef::as_ref)));
+        let mut earlier = stored(self.image, mirror)?.findings;
+        earlier.retain(|it| it.subject == Subject::Settings || it.problem == Problem::MinIsrLower);
+        (differences.clone().findings() == earlier).then_some(differences)
+    }
+
+    fn compare_topics<'t>(
+        &self,
+        topics: impl Iterator<Item = (&'t TopicName, &'t SourceSettings)>,
+    ) -> Differences {
+        let host = &self.context.host;
         // Most topics have the same explicit settings, so the values in force are cached.
         let mut effective_cache = BTreeMap::new();
-        for (name, result) in found {
-            let at_source = match result {
-                Ok(at_source) => at_source,
-                Err(error) => {
-                    errors.push(error.into());
-                    continue;
-                }
-            };
-            let explicit = self.image.configs.topic_settings(&name);
+        let compared = topics.map(|(name, at_source)| {
+            let explicit = self.image.configs.topic_settings(name);
             let local = effective_cache
                 .entry(explicit)
                 .or_insert_with(|| settings::effective(explicit, host.settings().broker()));
-            topics.push(self.compare_topic(&name, local, &at_source));
-        }
-        join_errors(errors)?;
-        Ok(Differences::Settings(topics))
+            self.compare_topic(name, local, at_source)
+        });
+        Differences::Settings(compared.collect())
     }
 
     /// Compares one topic's settings. `local` holds all values in force on this cluster.

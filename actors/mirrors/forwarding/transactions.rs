@@ -4,22 +4,24 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator::offset_call::{OffsetCall, OffsetResult};
 use coordinator::partition_for;
 use coordinator::transactions::Producer;
+use futures_util::future::BoxFuture;
 use net::Client;
 use protocol::api::{Request, Response};
 use protocol::error_code::ErrorCode;
 use protocol::messages::{
-    ApiVersionsRequest, ApiVersionsResponse, EndTxnRequest, FindCoordinatorRequest,
-    FindCoordinatorResponse, InitProducerIdRequest, TxnOffsetCommitRequest,
+    ApiVersionsRequest, ApiVersionsResponse, EndTxnRequest, InitProducerIdRequest,
+    TxnOffsetCommitRequest,
 };
 use raft::MetadataImage;
 
+use super::coordinators::{self, GROUP, TRANSACTION};
 use crate::coordinators::forwarding::{SourceCall, SourceCoordinators};
 use crate::host::Host;
 use crate::limits::log_limit::Shortened;
 use crate::mirrors::RunningMirrors;
-use crate::mirrors::source::check_cluster;
 use crate::runtime::retries::Retries;
 
 /// Connections to each broker, opened on demand. Kafka handles one request of each at a time.
@@ -32,13 +34,6 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 /// The first pauses are short, because usually the previous transaction is just ending.
 const RETRIES: Retries = Retries::doubling_ms(2, 250);
 
-/// The most coordinators that a mirror remembers.
-const COORDINATORS_MAX: usize = 4_096;
-
-/// The key types of FindCoordinator.
-const GROUP: i8 = 0;
-const TRANSACTION: i8 = 1;
-
 /// A node's access to the coordinators of its mirrors' sources.
 #[derive(Debug)]
 pub(crate) struct SourceTransactions {
@@ -49,8 +44,7 @@ pub(crate) struct SourceTransactions {
 /// A request, and where it goes.
 struct Call<'a> {
     mirror: &'a str,
-    /// The type and the name of the coordinator's key.
-    key: (i8, String),
+    key: coordinators::Key,
     transactional_id: String,
     request: Request,
 }
@@ -66,6 +60,10 @@ impl SourceCoordinators for SourceTransactions {
         let transactional_id = request.transactional_id.clone();
         let key = (TRANSACTION, transactional_id.clone());
         Box::pin(self.send(Call { mirror, key, transactional_id, request: request.into() }))
+    }
+
+    fn offsets(&self, call: OffsetCall) -> BoxFuture<'_, OffsetResult> {
+        Box::pin(super::offsets::run(&self.host, &self.mirrors, call))
     }
 }
 
@@ -117,11 +115,10 @@ impl SourceTransactions {
         if matches!(call.request, Request::InitProducerId(_)) {
             check_protocol(&client).await?;
         }
-        let coordinators = &mirror.shared().coordinators;
-        let known = coordinators.lock().get(&call.key).copied();
+        let known = mirror.shared().coordinators.lock().get(&call.key).copied();
         let broker = match known {
             Some(broker) => broker,
-            None => self.find_coordinator(&client, call).await?,
+            None => coordinators::find(&self.host, &client, call.mirror, &call.key).await?,
         };
         let lane = partition_for(&call.transactional_id, LANES).0;
         let lane = FIRST_LANE + u16::try_from(lane).unwrap_or(0);
@@ -133,30 +130,12 @@ impl SourceTransactions {
                 Err(link_failed(&error))
             }
         };
-        let mut coordinators = coordinators.lock();
         if answer.is_err_and(|code| code != ErrorCode::ConcurrentTransactions) {
-            coordinators.remove(&call.key);
+            mirror.shared().coordinators.lock().remove(&call.key);
         } else if known.is_none() {
-            if coordinators.len() >= COORDINATORS_MAX {
-                coordinators.pop_first();
-            }
-            coordinators.insert(call.key.clone(), broker);
+            coordinators::remember(mirror.shared(), call.key.clone(), broker);
         }
         answer
-    }
-
-    async fn find_coordinator(&self, client: &Client, call: &Call<'_>) -> Result<i32, ErrorCode> {
-        let unavailable = ErrorCode::CoordinatorNotAvailable;
-        let view = client.refresh(TIMEOUT).await.map_err(|error| link_failed(&error))?;
-        check_cluster(&self.host, call.mirror, view.cluster_id.as_deref())
-            .map_err(|_| unavailable)?;
-        let (key_type, key) = call.key.clone();
-        let request =
-            FindCoordinatorRequest { key_type, coordinator_keys: vec![key], ..Default::default() };
-        let response = client.call_any(request, TIMEOUT).await.map_err(|it| link_failed(&it))?;
-        let response = FindCoordinatorResponse::try_from(response).unwrap_or_default();
-        let found = response.coordinators.first().ok_or(unavailable)?;
-        check_code(found.error_code).map(|()| found.node_id)
     }
 
     /// These responses have no place for a message, so the log says what the client's error means.

@@ -1,7 +1,6 @@
 //! Decides when a copied offset may move backwards: at the first copy after a start, which undoes
 //! what a drill has left behind, and when the source's offset changes. An idle source never
-//! rewinds consumers that have moved here, and in a mirror that forwards writes, neither does a
-//! start (`offsets/origins.rs`).
+//! rewinds consumers that have moved here.
 
 use std::collections::{BTreeMap, BTreeSet};
 

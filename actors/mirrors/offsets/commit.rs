@@ -1,6 +1,7 @@
 //! Commits the offsets of the source's groups here. An offset is clamped to the part of the log
 //! that has been copied, and gets the epoch of the record before it. It is rewound only when
-//! `offsets/changes.rs` allows that. A group with members here is left alone.
+//! `offsets/changes.rs` allows that, and a group with members here is left alone. Neither applies
+//! to offsets that the source owns, because their commits are forwarded.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,10 +38,11 @@ pub(super) async fn commit(
     }
     let names: Vec<_> =
         groups.keys().map(|name| GroupQuery { name, is_share: shares.contains(name) }).collect();
-    let StoredOffsets { offsets: known, origins } =
+    let StoredOffsets { offsets: known, origins, versions } =
         load_stored(context, &names, &mut committed.errors).await;
+    let groups = &without_overtaken(groups.clone(), &versions);
     Box::pin(expiry::reset_returned(context, groups, &origins)).await;
-    let mut due = due_offsets(context, groups, &known, &origins);
+    let mut due = due_offsets(context, groups, shares, &known, &origins);
     if let Some(release) = release {
         committed.at_log_start = hold_back(&mut due, &known, release);
     }
@@ -73,6 +75,21 @@ pub(super) async fn commit(
     ready.retain(|group, _| !failed.contains(group));
     note_results(context, groups, &known, (&due, &ready), &mut committed);
     committed
+}
+
+/// Leaves out the offsets that were committed through this cluster after they were read. Their
+/// coordinators would drop them too, but here they would look like resets at the source.
+fn without_overtaken(
+    mut groups: GroupOffsets,
+    versions: &BTreeMap<String, BTreeMap<TopicIdPartition, i64>>,
+) -> GroupOffsets {
+    for (group, offsets) in &mut groups {
+        let changed = |id: &TopicIdPartition| versions.get(group)?.get(id).copied();
+        offsets.retain(|id, found| {
+            found.local_version < 0 || changed(id) <= Some(found.local_version)
+        });
+    }
+    groups
 }
 
 /// Removes the offsets that would move a group back, if the source may have lost data.
@@ -138,26 +155,28 @@ fn note_results(
 fn due_offsets(
     context: &SyncContext,
     groups: &GroupOffsets,
+    shares: &BTreeSet<String>,
     known: &LocalOffsets,
     origins: &Origins,
 ) -> GroupOffsets {
     let image = context.host.image();
     // Once results of the outage are truncated, groups must go back to produce them again.
-    let has_all_results = !image
-        .mirror_topics(context.mirror())
-        .flat_map(|topic| topic.partitions.values())
-        .any(|partition| partition.history.is_swapped && partition.history.has_truncated_swap);
+    let has_all_results = !image.has_truncated_swap(context.mirror());
     let changes = context.shared.syncs.offset_changes.lock();
     let due = groups.iter().filter_map(|(group, offsets)| {
         let known = known.get(group)?;
         let mut offsets = offsets.clone();
         offsets.retain(|id, found| match known.get(id) {
             Some(at_destination) if found.offset < *at_destination => {
-                let has_moved =
-                    origins.has_moved(group, *id) && image.forwards_writes(id.topic_id);
-                let may_rewind = match has_moved {
+                let origin = origins.get(group, *id).unwrap_or_default();
+                let is_forwarded = image.forwards_writes(id.topic_id);
+                let follows_source = is_forwarded
+                    && !shares.contains(group)
+                    && !origin.may_be_raised
+                    && found.offset >= origin.transaction_offset;
+                let may_rewind = match is_forwarded && origin.has_local_progress {
                     true => changes.has_changed(*id, group, found.offset),
-                    false => changes.may_rewind(*id, group, found.offset),
+                    false => follows_source || changes.may_rewind(*id, group, found.offset),
                 };
                 let floor = origins.swapped_offset(&image, group, *id);
                 if floor.is_some_and(|floor| found.offset < floor && floor <= *at_destination) {
@@ -198,7 +217,7 @@ fn hold_back(
             {
                 at_log_start.entry(id.topic_id).or_default().insert(group.clone());
             }
-            *found = SourceOffset { offset: START, metadata: String::new() };
+            (found.offset, found.metadata) = (START, String::new());
             at_destination.is_none()
         });
     }
@@ -227,6 +246,7 @@ fn commit_request(
             committed_leader_epoch: at_destination.leader_epoch,
             committed_metadata: Some(found.metadata.clone()),
             is_raised: at_destination.offset > found.offset,
+            local_version: found.local_version,
         });
     }
     let topics = topics.into_iter().map(|(topic_id, partitions)| OffsetCommitRequestTopic {
@@ -254,7 +274,7 @@ mod tests {
             topic_id: TopicId(Uuid::from_u128(1)),
             partition: PartitionIndex(index),
         };
-        let found = |offset| SourceOffset { offset, metadata: "m".to_owned() };
+        let found = |offset| SourceOffset::new(offset, "m".to_owned());
         let offsets = BTreeMap::from([(id(0), found(9)), (id(1), found(9)), (id(2), found(9))]);
         let known = BTreeMap::from([(id(0), 4), (id(1), 7)]);
         let at_destination = |offset| LocatedOffset { offset, leader_epoch: 2 };

@@ -15,6 +15,7 @@ use super::commit::commit;
 use super::groups::{self, SourceGroups};
 use super::rounds::{self, Release};
 use super::stored::{self, Committed};
+use super::versions::LocalVersions;
 use crate::mirrors::error::Error;
 use crate::mirrors::history;
 use crate::mirrors::source::{CallError, check_cluster};
@@ -50,6 +51,7 @@ pub async fn copy_offsets(
     if image.followed_topics(context.mirror()).next().is_none() {
         // A success would be reported as the age of offsets that were never copied.
         syncs.skip(SyncStep::Groups);
+        syncs.refused_commits.lock().clear();
         return Ok(UncopiedOffsets::default());
     }
     let began_at = context.host.clock.wall_time();
@@ -79,12 +81,17 @@ async fn copy(
 ) -> Result<Copied, Error> {
     let config = image.mirror_config(context.mirror())?;
     let (mut partitions, first_copies) = begin(context, image);
-    let source = read(context, image, &config).await?;
+    let versions = Box::pin(LocalVersions::query(context, image)).await;
+    let mut source = read(context, image, &config).await?;
+    if let Some(versions) = versions {
+        versions.attach(image, &mut source.offsets);
+    }
     Box::pin(group_settings::note_readers(context, &source)).await;
     let release = if config.offsets_wait_for_records {
         Some(Box::pin(rounds::advance(context, image, &config, &source, began_at, purpose)).await?)
     } else {
         *context.shared.syncs.pending_round.lock() = None;
+        *context.shared.syncs.released_round.lock() = None;
         None
     };
     let as_of = release.as_ref().map_or(Some(began_at), Release::offsets_read_at);

@@ -255,7 +255,7 @@ async fn fetch_part(
 }
 
 /// The offsets in topics that the mirror copies.
-pub(super) fn mirrored(
+pub(in crate::mirrors) fn mirrored(
     found: Vec<OffsetFetchResponseTopics>,
     topics: &BTreeMap<&str, TopicId>,
     by_source_id: &BTreeMap<TopicId, TopicId>,
@@ -272,7 +272,7 @@ pub(super) fn mirrored(
                 let at = PartitionIndex(partition.partition_index);
                 let id = TopicIdPartition { topic_id, partition: at };
                 let metadata = partition.metadata.unwrap_or_default();
-                offsets.insert(id, SourceOffset { offset: partition.committed_offset, metadata });
+                offsets.insert(id, SourceOffset::new(partition.committed_offset, metadata));
             }
         }
     }

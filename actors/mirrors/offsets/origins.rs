@@ -1,12 +1,9 @@
 //! Tracks who wrote each committed offset on this cluster: a client, or a mirror's copy.
-//!
-//! If a mirror forwards writes, consumers may run on this cluster while it is the standby. Their
-//! progress must survive when the mirror is stopped and started again.
 
 use std::collections::BTreeMap;
 
 use protocol::ids::TopicIdPartition;
-use protocol::offset_origin::{OffsetAuthor, OffsetOrigin};
+use protocol::offset_origin::OffsetOrigin;
 use raft::MetadataImage;
 
 /// The origins of this cluster's committed offsets, by group and partition.
@@ -43,10 +40,9 @@ impl Origins {
         image.topics.partition(id)?.history.is_swapped.then_some(origin.copied_offset)
     }
 
-    /// Whether the group has committed on this cluster while the partition was being mirrored. If
-    /// the mirror forwards writes, such a commit is real progress and not a drill, so starting the
-    /// mirror does not rewind the group.
-    pub(super) fn has_moved(&self, group: &str, id: TopicIdPartition) -> bool {
-        self.get(group, id).is_some_and(|origin| origin.author == OffsetAuthor::MovedClient)
+    /// Whether the group has made progress during mirroring that was not forwarded, as a share
+    /// group does. If the mirror forwards writes, that is no drill, and a start does not undo it.
+    pub(super) fn has_local_progress(&self, group: &str, id: TopicIdPartition) -> bool {
+        self.get(group, id).is_some_and(|origin| origin.has_local_progress)
     }
 }

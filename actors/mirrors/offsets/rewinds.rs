@@ -36,7 +36,7 @@ pub(crate) async fn predict(
     start: &PlannedStart,
 ) -> Result<Rewinds, Error> {
     let image = context.host.image();
-    let StoredOffsets { mut offsets, origins } = local_offsets(context, &image).await?;
+    let StoredOffsets { mut offsets, origins, .. } = local_offsets(context, &image).await?;
     for (group, offsets) in &mut offsets {
         offsets.retain(|id, _| {
             start.topics.contains(&id.topic_id)
@@ -68,7 +68,7 @@ pub(crate) async fn predict(
                 Some(at_source) if backfilled_from.is_some() => at_source.offset,
                 // The sync keeps any progress that the group made locally during mirroring.
                 Some(at_source)
-                    if is_active || (forwards_writes && origins.has_moved(group, id)) =>
+                    if is_active || (forwards_writes && origins.has_local_progress(group, id)) =>
                 {
                     truncated.max(at_source.offset)
                 }

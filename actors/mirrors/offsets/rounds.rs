@@ -6,6 +6,9 @@
 //! of offsets reads a new round. One older round stays pending until it is released, because a
 //! mirror that lags would never reach the newest watermarks.
 //!
+//! If no offset has changed since the last round was released, the records before them are here
+//! already. That round is then repeated, without a query about the source's partitions.
+//!
 //! The topics in `mirror.offset.topics` store offsets as records. A round also reads their log
 //! ends, and once it is released, these topics may be copied up to those ends.
 
@@ -38,6 +41,11 @@ const RELEASE_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The pause between two checks during that wait.
 const CHECK_PAUSE: Duration = Duration::from_millis(50);
 
+/// How long a round may be repeated. New watermarks show early what the next offsets would wait
+/// for, so they are read as often as their number allows.
+const REPEAT_PER_PARTITION: Duration = Duration::from_millis(50);
+const REPEAT_MAX: Duration = Duration::from_secs(300);
+
 /// The offsets of the source's groups, and the watermarks that the mirror's logs must reach first.
 #[derive(Debug, Clone)]
 pub(in crate::mirrors) struct Round {
@@ -51,6 +59,9 @@ pub(in crate::mirrors) struct Round {
     watermarks: Watermarks,
     /// The number of the last truncation of each partition here, before the offsets were read.
     truncations: BTreeMap<TopicIdPartition, i32>,
+    repeatable_until: Instant,
+    /// Whether its watermarks are those of an earlier round with the same offsets.
+    pub(in crate::mirrors) is_repeat: bool,
 }
 
 /// What one copy of offsets may commit.
@@ -93,7 +104,9 @@ pub(super) async fn advance(
     if let Some(round) = pending.lock().as_mut() {
         round.lower_to(&groups.offsets);
     }
-    let newest = Round::read(context, image_before_read, config, groups, began_at).await?;
+    let last_released = &context.shared.syncs.released_round;
+    let last = last_released.lock().take().filter(|_| matches!(purpose, CopyPurpose::Periodic));
+    let newest = Round::read(context, image_before_read, config, groups, began_at, last).await?;
     let CopyStatus { copies, mut holdup } =
         await_copies(context, &newest.watermarks, purpose).await;
     let image = context.host.image();
@@ -111,6 +124,7 @@ pub(super) async fn advance(
             CopyPurpose::Drain { .. } => is_released.then(|| newest.restricted(&image, purpose)),
             CopyPurpose::Periodic | CopyPurpose::Start if is_released => {
                 *pending = None;
+                *last_released.lock() = Some(newest.clone());
                 Some(newest)
             }
             CopyPurpose::Periodic | CopyPurpose::Start => {
@@ -168,6 +182,7 @@ impl Round {
         config: &MirrorConfig,
         groups: &SourceGroups,
         began_at: TimestampMs,
+        last_released: Option<Round>,
     ) -> Result<Round, Error> {
         let image = context.host.image();
         let offset_topics = PatternSet::new(&config.offset_topics)?;
@@ -183,6 +198,16 @@ impl Round {
         if !with_offsets.is_empty() {
             let scan = scan(context, Some(names(&with_offsets))).await?;
             offset_topic_ends = query_ends(context, &scan, &with_offsets).await;
+        }
+        let is_complete = groups.errors.is_empty();
+        if let Some(last) = last_released
+            && last.offsets == groups.offsets
+            && last.offset_topic_ends == offset_topic_ends
+            && Instant::now() < last.repeatable_until
+            && !last.was_truncated(&image)
+        {
+            let offsets = groups.offsets.clone();
+            return Ok(Round { began_at, offsets, is_complete, is_repeat: true, ..last });
         }
 
         let discovers_topics = !config.topics_include.is_empty();
@@ -201,13 +226,16 @@ impl Round {
                 (id, partition.history.last_truncation())
             })
         });
+        let count = u32::try_from(watermarks.0.len()).unwrap_or(u32::MAX);
         Ok(Round {
             began_at,
             offsets: groups.offsets.clone(),
-            is_complete: groups.errors.is_empty(),
+            is_complete,
             offset_topic_ends,
             watermarks,
             truncations: partitions.collect(),
+            repeatable_until: Instant::now() + (REPEAT_PER_PARTITION * count).min(REPEAT_MAX),
+            is_repeat: false,
         })
     }
 

@@ -31,10 +31,25 @@ const LOADING_PAUSE: Duration = Duration::from_millis(100);
 const COMMITS_MAX: usize = net::LINK_REQUESTS_MAX / 2;
 
 /// An offset that a group committed at the source.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Eq)]
 pub(in crate::mirrors) struct SourceOffset {
     pub offset: i64,
     pub metadata: String,
+    /// The version of the group's coordinator here, from before the offset was read.
+    pub local_version: i64,
+}
+
+impl SourceOffset {
+    pub(super) fn new(offset: i64, metadata: String) -> SourceOffset {
+        SourceOffset { offset, metadata, local_version: 0 }
+    }
+}
+
+/// Two reads of one commit are equal.
+impl PartialEq for SourceOffset {
+    fn eq(&self, other: &Self) -> bool {
+        (self.offset, &self.metadata) == (other.offset, &other.metadata)
+    }
 }
 
 /// Offsets by group.
@@ -64,6 +79,8 @@ impl GroupQuery<'_> {
 pub(super) struct StoredOffsets {
     pub(super) offsets: LocalOffsets,
     pub(super) origins: Origins,
+    /// The versions of the last changes that were forwarded to the source.
+    pub(super) versions: BTreeMap<String, BTreeMap<TopicIdPartition, i64>>,
 }
 
 /// The result of the commits.
@@ -108,8 +125,11 @@ pub(super) async fn send_all<'a>(
             part.iter().map(|(group, request)| send(context, group, shares, request.clone()));
         for ((group, request), sent) in part.iter().zip(join_all(sent).await) {
             match sent {
-                Ok(true) => {}
-                Ok(false) => committed.note_in_use(group, request),
+                Ok(CopyOutcome::Stored) => {}
+                Ok(CopyOutcome::Outdated) => {
+                    failed.insert(*group);
+                }
+                Ok(CopyOutcome::GroupInUse) => committed.note_in_use(group, request),
                 Err(error) => {
                     committed.errors.push(error);
                     failed.insert(*group);
@@ -152,7 +172,7 @@ pub(super) async fn load_stored(
     }
 }
 
-fn coordinator(image: &MetadataImage, group: &str) -> Option<NodeId> {
+pub(super) fn coordinator(image: &MetadataImage, group: &str) -> Option<NodeId> {
     let partition = locate::group_partition(image, group)?;
     locate::leader(image, ShardId { kind: ShardKind::Group, partition })
 }
@@ -225,12 +245,14 @@ async fn known_offsets(
                 continue;
             }
             let origins = known.origins.of_group(&group.group_id);
+            let versions = known.versions.entry(group.group_id.clone()).or_default();
             let offsets = known.offsets.entry(group.group_id).or_default();
             for topic in &group.topics {
                 for found in &topic.partitions {
                     let partition = PartitionIndex(found.partition_index);
                     let id = TopicIdPartition { topic_id: TopicId(topic.topic_id), partition };
                     offsets.insert(id, found.committed_offset);
+                    versions.insert(id, found.local_version);
                     origins.insert(id, OffsetOrigin::decode(&found.origin));
                 }
             }
@@ -239,13 +261,19 @@ async fn known_offsets(
     known
 }
 
-/// Returns false if the group has members here.
+enum CopyOutcome {
+    Stored,
+    GroupInUse,
+    /// The group's coordinator has changed since the source was read.
+    Outdated,
+}
+
 async fn send(
     context: &SyncContext,
     group: &str,
     shares: &BTreeSet<String>,
     request: OffsetCommitRequest,
-) -> Result<bool, Error> {
+) -> Result<CopyOutcome, Error> {
     let Some(node) = coordinator(&context.host.image(), group) else {
         return Err(Problem::NoLocalCoordinator { group: group.to_owned() }.into());
     };
@@ -265,8 +293,9 @@ async fn send(
         partitions.map(|partition| partition.error_code).collect()
     };
     match codes.into_iter().find(|code| *code != 0).map(ErrorCode::from_code) {
-        None => Ok(true),
-        Some(ErrorCode::UnknownMemberId | ErrorCode::NonEmptyGroup) => Ok(false),
+        None => Ok(CopyOutcome::Stored),
+        Some(ErrorCode::UnstableOffsetCommit) => Ok(CopyOutcome::Outdated),
+        Some(ErrorCode::UnknownMemberId | ErrorCode::NonEmptyGroup) => Ok(CopyOutcome::GroupInUse),
         Some(code) => Err(refusal(group, code)),
     }
 }

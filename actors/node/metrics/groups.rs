@@ -15,10 +15,10 @@ use tokio::time::Instant;
 
 use super::families::{Definition, Families, PartitionMetric};
 use super::topics::Aggregation;
-use crate::api::records::leader_offsets;
 use crate::api::records::list_offsets::LATEST;
 use crate::coordinators::{ShardKind, locate};
 use crate::error::ActorRefusal;
+use crate::host::leader_offsets;
 use crate::request::broker::Broker;
 
 /// The time for all coordinators to respond.

@@ -143,6 +143,8 @@ pub enum GroupCommand {
 pub enum GroupResponse {
     /// To a commit or a fetch of offsets in a sealed topic. The client has to retry.
     Sealed,
+    /// To a request for offsets that a mirror's source owns, which has failed as a whole.
+    NotForwarded(ErrorCode),
     /// To JoinGroup.
     JoinGroup(JoinGroupResponse),
     /// To SyncGroup.

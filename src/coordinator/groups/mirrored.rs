@@ -75,6 +75,26 @@ pub trait MirroredPartitions: Debug + Send {
         false
     }
 
+    /// Whether a mirror's source owns the group's offsets in a topic.
+    fn source_owns(&self, _group_id: &str, _topic_id: TopicId) -> bool {
+        false
+    }
+
+    /// Whether that is true of any topic.
+    fn forwards_group(&self, _group_id: &str) -> bool {
+        false
+    }
+
+    /// Advances the node's counter that orders forwarded changes and the reads of a mirror's sync.
+    fn next_version(&self) -> i64 {
+        1
+    }
+
+    /// Whether its log comes from a swap, and its mirror still has all records of that failback.
+    fn has_swapped_records(&self, _partition: TopicIdPartition) -> bool {
+        false
+    }
+
     /// The last wall time at which it was mirrored: `now` until its stop, `NONE` if it never was.
     fn last_mirrored(&self, partition: TopicIdPartition, now: TimestampMs) -> TimestampMs;
 

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use protocol::error_code::ErrorCode;
+use protocol::ids::TopicIdPartition;
 use protocol::messages::offset_fetch_request::{
     OffsetFetchRequestGroup, OffsetFetchRequestTopics,
 };
@@ -133,19 +134,26 @@ fn partition_response(
         metadata: Some(committed.map_or_else(String::new, |committed| committed.metadata.clone())),
         error_code: 0,
         origin: committed.map(|committed| committed.origin.encode()).unwrap_or_default(),
+        local_version: 0,
     }
 }
 
 impl GroupMachine {
-    /// Adds the partitions that have been mirrored since their offsets were committed.
-    pub(super) fn offsets_response(&self, offsets: OffsetFetchResponseGroup) -> GroupResponse {
-        let (mut mirrored, find) = (BTreeSet::new(), self.offsets.finder(&offsets.group_id));
-        for topic in &offsets.topics {
+    /// Adds to `mirrored` the partitions that have been mirrored since their last commit.
+    pub(super) fn offsets_response(
+        &self,
+        mut offsets: OffsetFetchResponseGroup,
+        mut mirrored: BTreeSet<TopicIdPartition>,
+    ) -> GroupResponse {
+        let find = self.offsets.finder(&offsets.group_id);
+        for topic in &mut offsets.topics {
             let mut place = (topic.name.clone(), 0);
-            for partition in topic.partitions.iter().filter(|it| it.committed_offset >= 0) {
+            for partition in topic.partitions.iter_mut().filter(|it| it.committed_offset >= 0) {
                 place.1 = partition.partition_index;
                 if find(&place).is_some_and(|it| it.may_be_outdated(place.1, &*self.mirrored)) {
-                    mirrored.insert(partition_id(topic.topic_id, place.1));
+                    let id = partition_id(topic.topic_id, place.1);
+                    partition.local_version = self.forwarding.versions.of(&offsets.group_id, id);
+                    mirrored.insert(id);
                 }
             }
         }

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use protocol::control::{EndTransactionMarker, TransactionEnd};
 use protocol::error_code::ErrorCode;
-use protocol::ids::{LeaderEpoch, ProducerId, TimestampMs, TopicIdPartition};
+use protocol::ids::{LeaderEpoch, ProducerId, TimestampMs, TopicId, TopicIdPartition};
 use protocol::messages::offset_commit_response::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
@@ -17,7 +17,7 @@ use protocol::transaction::TransactionGuard;
 use super::commands::Committer;
 use super::mirrored::partition_id;
 use super::offset_store::{CommittedOffset, Place, name_of};
-use super::{Context, GroupMachine, GroupResponse, OffsetName, Pending, records};
+use super::{Context, GroupMachine, GroupResponse, Groups, OffsetName, Pending, records};
 use crate::machine::{
     Effect, Effects, RequestId, TransactionalAppend, TransactionalProducer, client_code,
 };
@@ -44,7 +44,7 @@ impl Sender {
 #[derive(Debug)]
 pub(super) struct Commit {
     response: OffsetCommitResponse,
-    offsets: Vec<((String, i32), CommittedOffset)>,
+    pub offsets: Vec<(Place, CommittedOffset)>,
     /// The producer in whose transaction it is.
     pub producer_id: Option<ProducerId>,
 }
@@ -61,6 +61,17 @@ impl Commit {
         group_id: &'a str,
     ) -> impl Iterator<Item = (OffsetName, &'a CommittedOffset)> + 'a {
         self.offsets.iter().map(move |(place, committed)| (name_of(group_id, place), committed))
+    }
+
+    /// Takes out the offsets for which `error_of` has a code, and responds to them with it.
+    pub(super) fn refuse(&mut self, error_of: impl Fn(TopicIdPartition) -> Option<ErrorCode>) {
+        self.offsets.retain(|(place, it)| error_of(partition_id(it.topic_id, place.1)).is_none());
+        for topic in &mut self.response.topics {
+            for result in topic.partitions.iter_mut().filter(|it| it.error_code == 0) {
+                let error = error_of(partition_id(topic.topic_id, result.partition_index));
+                result.error_code = error.map_or(0, ErrorCode::code);
+            }
+        }
     }
 
     /// The response once the append has ended with this code; offsets refused earlier keep theirs.
@@ -84,52 +95,10 @@ impl GroupMachine {
         api_version: i16,
         sender: Sender,
     ) -> Effects<Self> {
-        let producer = sender.producer();
         let (groups, mut cx) = self.split(now);
-        let committer = Committer {
-            group_id: &request.group_id,
-            member_id: &request.member_id,
-            instance_id: request.group_instance_id.as_deref(),
-            generation: request.generation_id_or_member_epoch,
-            api_version,
-            is_transactional: producer.is_some(),
-        };
-        let partitions = request.topics.iter().flat_map(|topic| {
-            topic.partitions.iter().map(|partition| (topic.topic_id, partition.partition_index))
-        });
-        let checked = groups.check_commit(&mut cx, &committer, partitions);
-        if let Err(code) = checked.and_then(|()| check_size(&request)) {
-            let commit =
-                Commit { response: accept_all(&request), offsets: Vec::new(), producer_id: None };
-            cx.reply(to, GroupResponse::CommitOffsets(commit.into_response(code)));
-            return cx.out;
-        }
         let group_id = request.group_id.clone();
-        let commit = if matches!(sender, Sender::Mirror) && request.missing_ms >= 0 {
-            with_missing_time(&cx, &request)
-        } else {
-            take(&cx, request, sender)
-        };
-        if commit.offsets.is_empty() {
-            cx.reply(to, GroupResponse::CommitOffsets(commit.response));
-        } else {
-            let records = commit
-                .offsets
-                .iter()
-                .map(|((topic, partition), committed)| {
-                    records::offset(&group_id, topic, *partition, committed)
-                })
-                .collect();
-            let pending = Pending::Offsets { group_id: group_id.clone(), to, commit };
-            let token = cx.begin_append(pending);
-            cx.out.push(match producer {
-                None => Effect::Append { records, token },
-                Some(producer) => {
-                    let append = TransactionalAppend::Records(producer, records);
-                    Effect::AppendTransactional { append, token }
-                }
-            });
-        }
+        let commit = check(groups, &mut cx, request, api_version, sender);
+        store(&mut cx, &group_id, to, commit, sender.producer());
         cx.out
     }
 
@@ -146,6 +115,72 @@ impl GroupMachine {
         let append = TransactionalAppend::Marker(marker, guard);
         vec![Effect::AppendTransactional { append, token }]
     }
+}
+
+/// Checks the sender and the offsets. A commit that is refused has only a response.
+pub(super) fn check(
+    groups: &Groups,
+    cx: &mut Context<'_>,
+    request: OffsetCommitRequest,
+    api_version: i16,
+    sender: Sender,
+) -> Commit {
+    let group_id = &request.group_id;
+    let committer = Committer {
+        group_id,
+        member_id: &request.member_id,
+        instance_id: request.group_instance_id.as_deref(),
+        generation: request.generation_id_or_member_epoch,
+        api_version,
+        is_transactional: sender.producer().is_some(),
+    };
+    let partitions = request.topics.iter().flat_map(|topic| {
+        topic.partitions.iter().map(|partition| (topic.topic_id, partition.partition_index))
+    });
+    let is_copy = matches!(sender, Sender::Mirror);
+    let is_from_owner = is_copy
+        && request.topics.iter().all(|it| cx.mirrored.source_owns(group_id, TopicId(it.topic_id)));
+    let checked = match groups.check_commit(cx, &committer, partitions) {
+        // The members commit at the source too, so its offsets cannot undo their progress.
+        Err(ErrorCode::UnknownMemberId) if is_from_owner => Ok(()),
+        checked => checked,
+    };
+    if let Err(code) = checked.and_then(|()| check_size(&request)) {
+        let mut commit =
+            Commit { response: accept_all(&request), offsets: Vec::new(), producer_id: None };
+        commit.refuse(|_| Some(code));
+        commit
+    } else if is_copy && request.missing_ms >= 0 {
+        with_missing_time(cx, &request)
+    } else {
+        take(cx, request, sender)
+    }
+}
+
+/// Appends a commit's offsets, or responds at once if it has none.
+pub(super) fn store(
+    cx: &mut Context<'_>,
+    group_id: &str,
+    to: RequestId,
+    commit: Commit,
+    producer: Option<TransactionalProducer>,
+) {
+    if commit.offsets.is_empty() {
+        return cx.reply(to, GroupResponse::CommitOffsets(commit.response));
+    }
+    let records = commit
+        .offsets
+        .iter()
+        .map(|((topic, partition), offset)| records::offset(group_id, topic, *partition, offset))
+        .collect();
+    let token = cx.begin_append(Pending::Offsets { group_id: group_id.to_owned(), to, commit });
+    cx.out.push(match producer {
+        None => Effect::Append { records, token },
+        Some(producer) => {
+            let append = TransactionalAppend::Records(producer, records);
+            Effect::AppendTransactional { append, token }
+        }
+    });
 }
 
 fn check_size(request: &OffsetCommitRequest) -> Result<(), ErrorCode> {
@@ -236,7 +271,7 @@ fn take(cx: &Context<'_>, request: OffsetCommitRequest, sender: Sender) -> Commi
 }
 
 /// The partitions for which a transaction has an offset of this group, or is appending one.
-fn places_in_transactions(cx: &Context<'_>, group: &str) -> BTreeSet<Place> {
+pub(super) fn places_in_transactions(cx: &Context<'_>, group: &str) -> BTreeSet<Place> {
     let mut places: BTreeSet<_> =
         cx.offsets.transactional.of(group).map(|(place, _)| place).collect();
     for pending in cx.pending.values() {
@@ -267,6 +302,8 @@ fn next_origin(
             return None;
         }
         cx.mirrored.origin_of_copy(id, offset, cx.now, previous_origin)
+    } else if cx.mirrored.is_forwarded(id) {
+        previous_origin.after_commit_while_forwarding(cx.mirrored.stopped_at(id))
     } else {
         cx.mirrored.origin_after_commit(id, previous_origin)
     };

@@ -60,6 +60,10 @@ impl RemovalReply {
 }
 
 impl Removal {
+    pub(super) fn has_offsets_of(&self, group_id: &str) -> bool {
+        self.offsets.range(first_name_of(group_id)..).next().is_some_and(|(id, ..)| id == group_id)
+    }
+
     fn records(&self) -> Vec<CoordinatorRecord> {
         let offsets = self.offsets.iter().map(|(group_id, topic, partition)| {
             records::offset_tombstone(group_id, topic, *partition)
@@ -207,15 +211,36 @@ impl GroupMachine {
         cx.out
     }
 
+    /// Follows the source that owns the group's offsets. A member that has joined in the meantime
+    /// keeps the group, without the offsets.
+    pub(super) fn on_group_deleted_at_source(
+        &mut self,
+        now: TimestampMs,
+        to: RequestId,
+        group_id: &str,
+    ) -> Effects<Self> {
+        let (groups, mut cx) = self.split(now);
+        if cx.knows(groups, group_id, &cx.pending_places(group_id))
+            && !groups.has_members(group_id)
+        {
+            return self.on_delete_group(now, to, group_id);
+        }
+        let offsets = cx.offsets.of(group_id).map(|(place, _)| name_of(group_id, place)).collect();
+        cx.remove(Removal { offsets, ..Removal::default() }, RemovalReply::DeleteGroup(to));
+        cx.out
+    }
+
+    /// `at_source` has the results for the offsets that a mirror's source owns. They are final.
     pub(super) fn on_delete_offsets(
         &mut self,
         now: TimestampMs,
         to: RequestId,
         request: OffsetDeleteRequest,
+        at_source: &BTreeMap<Place, ErrorCode>,
     ) -> Effects<Self> {
         let (groups, mut cx) = self.split(now);
         let (group_id, pending) = (&request.group_id, cx.pending_places(&request.group_id));
-        let subscriptions = if cx.knows(groups, group_id, &pending) {
+        let subscriptions = if cx.knows(groups, group_id, &pending) || !at_source.is_empty() {
             groups.subscriptions(group_id)
         } else {
             Err(ErrorCode::GroupIdNotFound)
@@ -236,12 +261,14 @@ impl GroupMachine {
             let mut partitions = Vec::with_capacity(topic.partitions.len());
             for partition in topic.partitions {
                 let partition_index = partition.partition_index;
+                let place = (topic.name.clone(), partition_index);
+                let code = at_source.get(&place).copied().unwrap_or(code);
                 partitions.push(OffsetDeleteResponsePartition {
                     partition_index,
                     error_code: code.code(),
                 });
-                let place = (topic.name.clone(), partition_index);
-                if !is_read && (find(&place).is_some() || pending.contains(&place)) {
+                if code == ErrorCode::None && (find(&place).is_some() || pending.contains(&place))
+                {
                     places.insert(place);
                 }
             }
@@ -256,11 +283,15 @@ impl GroupMachine {
 
     /// Removes the offsets that have expired, and the groups that are left with nothing.
     pub(super) fn on_expiry_check(&mut self, now: TimestampMs) -> Effects<Self> {
+        self.forwarding.versions.sweep(now, self.mirrored.next_version());
+        // Forwarding may have been turned on under a group whose topics are quiet.
+        let timers = self.track_running_groups();
         let (groups, mut cx) = self.split(now);
         cx.set_timer(GroupTimer::Expiry, cx.config.offsets_retention_check_interval_ms);
         let retention_ms = cx.config.offsets_retention_ms;
         let removal = groups.expire(&mut cx, retention_ms, None);
         cx.remove(removal, RemovalReply::Nobody);
+        cx.out.extend(timers);
         cx.out
     }
 

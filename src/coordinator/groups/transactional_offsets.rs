@@ -56,6 +56,11 @@ impl TransactionalOffsets {
         })
     }
 
+    /// The offsets of a producer's open transaction.
+    pub(super) fn names_of(&self, producer_id: ProducerId) -> impl Iterator<Item = &OffsetName> {
+        self.by_producer.get(&producer_id).into_iter().flatten()
+    }
+
     fn entries(&mut self, (group_id, topic, index): &OffsetName) -> Option<&mut Vec<Entry>> {
         self.by_group.get_mut(group_id)?.get_mut(&(topic.clone(), *index))
     }

@@ -57,6 +57,7 @@ impl TransactionMachine {
             }
             ForwardingResult::Aborted(answer) => self.end_forwarding(&id, Some(answer)),
             ForwardingResult::CommitsWritten => self.end_forwarding(&id, None),
+            ForwardingResult::Offsets(_) => unreachable!("only groups forward offsets"),
         }
         self.run_held(now, &id);
     }

@@ -171,6 +171,7 @@ impl World {
                     self.timers.insert(timer, TimestampMs(self.now.0 + i64::from(after_ms)));
                 }
                 Effect::CancelTimer { timer } => drop(self.timers.remove(&timer)),
+                Effect::ForwardOffsets { .. } => panic!("only groups forward offsets"),
                 Effect::Forward { call, token } => self.calls.push_back((token, *call)),
                 Effect::WriteMarkers { markers, token } => {
                     self.unwritten.push_back((token, markers));

@@ -147,6 +147,8 @@ codes! {
         AwaitedEndUnknown = "awaited-end-unknown",
         AwaitedInTransaction = "awaited-in-transaction",
         AwaitedBehind = "awaited-behind",
+        CommitsConflict { groups: List<String> } = "commits-conflict",
+        CommitsDenied { groups: List<String> } = "commits-denied",
         GroupsInUse { groups: List<String> } = "groups-in-use",
         GroupsAhead { groups: List<String> } = "groups-ahead",
         GroupsVanished { groups: List<String> } = "groups-vanished",

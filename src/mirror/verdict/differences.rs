@@ -68,6 +68,8 @@ pub struct GroupFacts {
     pub settings_differ: Vec<Item>,
     pub settings_denied: Vec<Item>,
     pub offsets_denied: Vec<Item>,
+    /// Those whose forwarded commits the source would refuse.
+    pub commits_denied: Vec<String>,
 }
 
 /// How the settings of one topic differ.
@@ -180,6 +182,9 @@ fn groups(facts: GroupFacts) -> Vec<Finding> {
         Finding::about(Problem::ShareGroupsDiffer, facts.settings_differ),
         Finding::about(Problem::ShareGroupSettingsDenied, facts.settings_denied),
         Finding::about(Problem::GroupsDenied, facts.offsets_denied),
+        List::abbreviated(facts.commits_denied)
+            .non_empty()
+            .map(|groups| Problem::CommitsDenied { groups }.into()),
     ];
     or_ok(faults, Problem::GroupsComplete)
 }

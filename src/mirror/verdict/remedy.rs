@@ -35,6 +35,7 @@ pub enum Remedy {
     AllowWriting,
     AllowGroups,
     AllowAllGroups,
+    AllowCommitting,
     AllowGroupSettings,
     AllowCluster,
     AllowClusterSettings,
@@ -78,6 +79,7 @@ impl Remedy {
             | Remedy::AllowWriting
             | Remedy::AllowGroups
             | Remedy::AllowAllGroups
+            | Remedy::AllowCommitting
             | Remedy::AllowGroupSettings
             | Remedy::AllowCluster
             | Remedy::AllowClusterSettings

@@ -60,6 +60,7 @@ fn while_copying(facts: &Facts<'_>, compared: &[Finding]) -> Vec<Finding> {
     let mut findings = topic_problems(facts);
     findings.extend(sync_problems(facts, compared));
     findings.extend(failing_writes(facts));
+    findings.extend(refused_commits(facts, compared));
     if is_offset_sync_failing(facts) && !has_blocker(compared, Subject::Groups) {
         findings.push(Problem::OffsetSyncFailing.into());
     }
@@ -263,6 +264,15 @@ fn sync_problems(facts: &Facts<'_>, compared: &[Finding]) -> Vec<Finding> {
         (!has_own_finding).then_some(Problem::SyncIncomplete { step, cause })
     });
     problems.map(Finding::from).collect()
+}
+
+/// The forwarded commits that the source has just refused, unless the comparison has foreseen it.
+fn refused_commits(facts: &Facts<'_>, compared: &[Finding]) -> Vec<Finding> {
+    let refusals = facts.mirror_problems.iter().filter(|problem| {
+        matches!(problem, Problem::CommitsConflict { .. } | Problem::CommitsDenied { .. })
+            && compared.iter().all(|finding| finding.problem.code() != problem.code())
+    });
+    refusals.cloned().map(Finding::from).collect()
 }
 
 /// The topics whose last forwarded write failed, each with one cause.

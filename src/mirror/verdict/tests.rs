@@ -118,6 +118,16 @@ const CASES: &[Case] = &[
     (|m| m.offsets(waiting(), NOW - 299_999, 9), Ready, &["offsets-old"]),
     (|m| m.offsets(waiting(), NOW - 300_000, 9), NotReady, &["offsets-old"]),
     (|m| m.offsets(waiting(), -1, 0), NotReady, &["offsets-never-copied"]),
+    (
+        |m| m.with(|f| f.mirror_problems.push(Problem::CommitsConflict { groups: one_group() })),
+        NotReady,
+        &["commits-conflict"],
+    ),
+    (
+        |m| m.compared(Problem::CommitsDenied { groups: one_group() }),
+        NotReady,
+        &["commits-denied"],
+    ),
     (|m| m.topic_has(Problem::MayLackTombstones), Ready, &["topics-affected"]),
     (|m| m.topic_has(Problem::WritingDenied), Ready, &[]),
 ];
@@ -253,6 +263,10 @@ fn alice() -> Item {
 
 fn denial() -> Problem {
     Problem::NotAuthorized { permission: "READ on topic t".to_owned() }
+}
+
+fn one_group() -> List<String> {
+    List::complete(["billing".to_owned()])
 }
 
 fn waiting() -> Problem {

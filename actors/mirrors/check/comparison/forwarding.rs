@@ -1,6 +1,7 @@
-//! Checks whether the source would accept what a mirror forwards: writes, changes of topics and
-//! transactions.
+//! Checks whether the source would accept what a mirror forwards: writes, commits, changes of
+//! topics and transactions.
 
+use futures_util::future::try_join_all;
 use mirror::patterns::TopicPatterns;
 use mirror::problem::{Item, Problem};
 use mirror::verdict::differences::{DeniedWrites, Differences, TransactionProbe};
@@ -14,7 +15,8 @@ use raft::acl::Operation;
 
 use super::{Compared, Comparer, patterns};
 use crate::mirrors::error::Error;
-use crate::mirrors::source::scan::metadata_request;
+use crate::mirrors::offsets::groups::SourceGroups;
+use crate::mirrors::source::scan::{MetadataScan, metadata_request};
 use crate::mirrors::sync::{SOURCE_TIMEOUT, acls, expect, write_permissions};
 
 /// A transactional id and a group that no application uses.
@@ -23,16 +25,19 @@ const PROBE: &str = "heliograph-check";
 /// How many names of topics, and how many ids, a check tries at the source.
 const PROBES_MAX: usize = 10;
 
+/// How many groups it tries. The refused commits of others are reported when they happen.
+const GROUP_PROBES_MAX: usize = 200;
+
 /// The level of `transaction.version` at which each transaction has an epoch of its own (KIP-890).
 const TRANSACTION_VERSION_MIN: i16 = 2;
 
 impl Comparer<'_> {
-    pub(super) async fn writes(&self) -> Compared {
+    pub(super) async fn writes(&self, scan: &MetadataScan) -> Compared {
         let mut topics = self.image.mirror_topics(self.context.mirror());
         if !topics.any(|topic| self.image.forwards_writes(topic.id)) {
             return Ok(Differences::Writes(None));
         }
-        let permissions = write_permissions::read(self.context).await?;
+        let permissions = write_permissions::of_scan(self.context, scan)?;
         let denied = |operation| -> Vec<Item> {
             permissions
                 .denied(operation)
@@ -47,6 +52,37 @@ impl Comparer<'_> {
             alter: denied(Operation::Alter),
             delete: denied(Operation::Delete),
         })))
+    }
+
+    /// The groups whose commits the mirror's user may not forward. `*` stands for future groups.
+    pub(super) async fn denied_commits(
+        &self,
+        at_source: &SourceGroups,
+        included: &TopicPatterns,
+    ) -> Result<Vec<String>, Error> {
+        // Usually one ACL covers all groups, and then this is the only request.
+        if !self.image.is_forwarding(self.context.mirror())
+            || !self.is_group_denied(PROBE).await?
+        {
+            return Ok(Vec::new());
+        }
+        let is_checked = |group: &str| included.matches(group) && !self.ignored.matches(group);
+        let groups = at_source.offsets.keys().filter(|it| !at_source.shares.contains(*it));
+        let groups = Vec::from_iter(groups.filter(|it| is_checked(it)).take(GROUP_PROBES_MAX));
+        if at_source.offsets.is_empty() && is_checked(PROBE) {
+            return Ok(vec!["*".to_owned()]);
+        }
+        let probes = Vec::from_iter(groups.iter().map(|group| self.is_group_denied(group)));
+        let results = try_join_all(probes).await?;
+        let denied = groups.into_iter().zip(results).filter(|(_, is_denied)| *is_denied);
+        Ok(denied.map(|(group, _)| group.clone()).collect())
+    }
+
+    /// A heartbeat needs READ, like a commit. Without a member, it changes nothing.
+    async fn is_group_denied(&self, group: &str) -> Result<bool, Error> {
+        let request = HeartbeatRequest { group_id: group.to_owned(), ..Default::default() };
+        let code = self.context.client.call_any(request, SOURCE_TIMEOUT).await?.error_code();
+        Ok(code == ErrorCode::GroupAuthorizationFailed.code())
     }
 
     /// Also removes from the source's transactional `ids` those that can be forwarded.
@@ -139,12 +175,8 @@ impl Comparer<'_> {
     /// authorized first and then always fail: their producer and their member do not exist.
     async fn is_transaction_denied(&self, ids: &[String]) -> Result<bool, Error> {
         let client = &self.context.client;
-        if !self.ignored.matches(PROBE) {
-            let request = HeartbeatRequest { group_id: PROBE.to_owned(), ..Default::default() };
-            let code = client.call_any(request, SOURCE_TIMEOUT).await?.error_code();
-            if code == ErrorCode::GroupAuthorizationFailed.code() {
-                return Ok(true);
-            }
+        if !self.ignored.matches(PROBE) && self.is_group_denied(PROBE).await? {
+            return Ok(true);
         }
         for id in ids {
             let request = EndTxnRequest {

@@ -105,10 +105,7 @@ impl Group {
         // From version 10 on, topics have ids instead of names.
         let unnamed = group.topics.iter().filter(|topic| topic.name.is_empty());
         let ids: Vec<TopicId> = unnamed.map(|topic| TopicId(topic.topic_id)).collect();
-        let named =
-            if ids.is_empty() { Vec::new() } else { self.admin.topics_by_id(&ids).await? };
-        let names: BTreeMap<TopicId, String> =
-            named.into_iter().map(|topic| (topic.id, topic.name)).collect();
+        let names = self.topic_names(&ids).await?;
         let mut commits = Commits::new();
         let mut metadata = CommitMetadata::new();
         for topic in &group.topics {
@@ -151,6 +148,7 @@ impl Group {
                 committed_leader_epoch: commit.leader_epoch,
                 committed_metadata: Some(metadata.get(partition).cloned().unwrap_or_default()),
                 is_raised: false,
+                local_version: 0,
             };
             (partition, committed)
         });

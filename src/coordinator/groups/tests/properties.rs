@@ -184,7 +184,9 @@ impl World {
                     self.timers.retain(|set| *set != timer);
                     self.timers.push(timer);
                 }
-                Effect::WriteMarkers { .. } | Effect::Forward { .. } => {
+                Effect::WriteMarkers { .. }
+                | Effect::Forward { .. }
+                | Effect::ForwardOffsets { .. } => {
                     unreachable!("groups send no markers")
                 }
                 Effect::CancelTimer { timer } => self.timers.retain(|set| *set != timer),
@@ -354,6 +356,7 @@ fn commit(
                 committed_leader_epoch: -1,
                 committed_metadata: None,
                 is_raised: false,
+                local_version: 0,
             }],
         }],
         ..OffsetCommitRequest::default()

@@ -255,7 +255,9 @@ impl Script {
                     writeln!(out, "set {timer:?} at {at}")
                         .expect("writing to a String cannot fail");
                 }
-                Effect::WriteMarkers { .. } | Effect::Forward { .. } => {
+                Effect::WriteMarkers { .. }
+                | Effect::Forward { .. }
+                | Effect::ForwardOffsets { .. } => {
                     unreachable!("groups send no markers")
                 }
                 Effect::CancelTimer { timer } => {
@@ -311,6 +313,7 @@ impl Script {
             "marker" => marker(words),
             "list" => {
                 GroupCommand::ListGroups(crate::groups::GroupFilter::of(&ListGroupsRequest {
+                    include_forwarding: false,
                     states_filter: words.list("states"),
                     types_filter: words.list("types"),
                 }))
@@ -413,6 +416,7 @@ fn commit(words: &Words<'_>) -> GroupCommand {
                     committed_leader_epoch: words.number("epoch", -1),
                     committed_metadata: words.text("metadata"),
                     is_raised: false,
+                    local_version: 0,
                 })
                 .collect(),
         }],
@@ -516,6 +520,7 @@ fn show(response: GroupResponse) -> String {
         GroupResponse::TopicsDeleted(code) => format!("topics not deleted: {code:?}"),
         other @ (GroupResponse::Refused(..)
         | GroupResponse::Sealed
+        | GroupResponse::NotForwarded(_)
         | GroupResponse::ShareHeartbeat(..)
         | GroupResponse::DescribeShareGroup(_)
         | GroupResponse::DeleteShareState(_)

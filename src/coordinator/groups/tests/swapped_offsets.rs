@@ -120,7 +120,7 @@ fn swapped_offset_counts_as_a_copy_and_later_commits_are_not_translated() {
     let mut shard = group_at_20(Failback::Swapped(5));
     assert_eq!(stored(&mut shard), (25, OffsetAuthor::Mirror, 25));
     commit(&mut shard, 26);
-    assert_eq!(stored(&mut shard), (26, OffsetAuthor::MovedClient, 25));
+    assert_eq!(stored(&mut shard), (26, OffsetAuthor::Client, 25));
 }
 
 #[test]

@@ -54,7 +54,9 @@ impl World {
                 }
                 Effect::Reply { to, response } => self.replies.push((to, response)),
                 Effect::SetTimer { timer, .. } | Effect::CancelTimer { timer } => match timer {},
-                Effect::WriteMarkers { .. } | Effect::Forward { .. } => {
+                Effect::WriteMarkers { .. }
+                | Effect::Forward { .. }
+                | Effect::ForwardOffsets { .. } => {
                     unreachable!("only transactions have markers")
                 }
             }

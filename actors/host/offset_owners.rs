@@ -1,0 +1,109 @@
+//! Says which offsets of groups a mirror's source owns: those of the mirror's groups, in the
+//! topics whose writes it forwards.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use mirror::patterns::TopicPatterns;
+use protocol::ids::TopicId;
+use raft::{MetadataImage, MirrorName, ResourceKind, TopicImage};
+
+use super::forwarded_ids::RecentNames;
+
+/// For how long a refused commit is reported, unless a later one succeeds.
+const REFUSAL_REPORTED_FOR: Duration = Duration::from_secs(30);
+
+/// The mirrors whose sources own any offsets.
+type Owners = BTreeMap<MirrorName, Owner>;
+
+#[derive(Debug)]
+struct Owner {
+    groups: TopicPatterns,
+    has_truncated_swap: bool,
+}
+
+/// What one broker knows about forwarded offsets.
+#[derive(Debug)]
+pub(crate) struct OffsetOwners {
+    /// The owners, and the image that they are from. Finding them is too slow for a request.
+    cached: ArcSwap<(Weak<MetadataImage>, Arc<Owners>)>,
+    version: AtomicI64,
+    /// The groups whose commits a source refuses, because they have members there.
+    pub(crate) conflicting: RecentNames,
+    /// The groups on which a mirror's user lacks a permission.
+    pub(crate) denied: RecentNames,
+}
+
+impl OffsetOwners {
+    /// Versions begin at a `random` number, so that none is taken for that of another node or run.
+    pub(super) fn new(random: u64) -> OffsetOwners {
+        OffsetOwners {
+            cached: ArcSwap::default(),
+            version: AtomicI64::new((random >> 2).cast_signed() + 1),
+            conflicting: RecentNames::new(REFUSAL_REPORTED_FOR),
+            denied: RecentNames::new(REFUSAL_REPORTED_FOR),
+        }
+    }
+
+    /// Orders this node's forwarded changes of offsets and the reads of the mirrors' syncs.
+    pub(crate) fn next_version(&self) -> i64 {
+        self.version.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// The mirror whose source owns a group's offsets in a topic.
+    pub(crate) fn of(
+        &self,
+        image: &Arc<MetadataImage>,
+        group: &str,
+        topic: TopicId,
+    ) -> Option<MirrorName> {
+        let topic = image.topics.by_id(topic).filter(|topic| is_owned(image, topic))?;
+        let mirror = &topic.mirror.as_ref()?.mirror;
+        self.owners(image).get(mirror)?.groups.matches(group).then(|| mirror.clone())
+    }
+
+    /// The mirrors whose sources own the group's offsets in any topic.
+    pub(crate) fn mirrors_of(&self, image: &Arc<MetadataImage>, group: &str) -> Vec<MirrorName> {
+        let owners = self.owners(image);
+        let including = owners.iter().filter(|(_, owner)| owner.groups.matches(group));
+        including.map(|(mirror, _)| mirror.clone()).collect()
+    }
+
+    /// [`MetadataImage::has_truncated_swap`] for a mirror that forwards, without its search.
+    pub(crate) fn has_truncated_swap(
+        &self,
+        image: &Arc<MetadataImage>,
+        mirror: &MirrorName,
+    ) -> bool {
+        self.owners(image).get(mirror).is_some_and(|owner| owner.has_truncated_swap)
+    }
+
+    fn owners(&self, image: &Arc<MetadataImage>) -> Arc<Owners> {
+        let cached = self.cached.load();
+        if std::ptr::eq(cached.0.as_ptr(), Arc::as_ptr(image)) {
+            return Arc::clone(&cached.1);
+        }
+        let forwarding = image.mirror_names().filter(|mirror| {
+            config::forwards_writes(image.configs.settings(ResourceKind::Mirror, mirror))
+                && image.mirror_topics(mirror).any(|topic| is_owned(image, topic))
+        });
+        let owners = Arc::new(Owners::from_iter(forwarding.filter_map(|mirror| {
+            // The controller has validated the settings.
+            let config = image.mirror_config(&mirror).ok()?;
+            let groups =
+                TopicPatterns::new(&config.groups_include, &config.groups_exclude).ok()?;
+            let has_truncated_swap = image.has_truncated_swap(&mirror);
+            Some((mirror, Owner { groups, has_truncated_swap }))
+        })));
+        self.cached.store(Arc::new((Arc::downgrade(image), Arc::clone(&owners))));
+        owners
+    }
+}
+
+/// The offsets of a copy mean nothing to a source that has lost the topic or some of its records.
+fn is_owned(image: &MetadataImage, topic: &TopicImage) -> bool {
+    image.forwards_writes(topic.id) && image.mirrors.loss(topic.id).is_none() && !topic.is_frozen()
+}

@@ -1,0 +1,184 @@
+//! Sends OffsetCommit, OffsetDelete and DeleteGroups to the source, and translates its errors.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coordinator::offset_call::{OffsetFailure, OffsetReport, OffsetResult, Positions};
+use protocol::error_code::ErrorCode;
+use protocol::ids::TopicIdPartition;
+use protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use protocol::messages::offset_delete_request::{
+    OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
+};
+use protocol::messages::{
+    DeleteGroupsRequest, DeleteGroupsResponse, OffsetCommitRequest, OffsetCommitResponse,
+    OffsetDeleteRequest, OffsetDeleteResponse,
+};
+use uuid::Uuid;
+
+use super::SourceGroup;
+use crate::limits::log_limit::Shortened;
+use crate::mirrors::offsets::locate;
+
+impl SourceGroup<'_> {
+    /// The source gets no member, because the group is here, and no leader epochs.
+    pub(super) async fn commit(&self, positions: &Positions) -> OffsetResult {
+        if !self.has_only_copied_records(positions).await {
+            return Err(OffsetFailure::Refused(OffsetFailure::RETRY));
+        }
+        let request = self.commit_request(positions);
+        let host = &self.context.host;
+        host.forwarded_ids.groups.add(self.group_id);
+        let first_error = |response: &OffsetCommitResponse| {
+            let results = response.topics.iter().flat_map(|topic| &topic.partitions);
+            results.map(|it| it.error_code).find(|code| *code != 0)
+        };
+        let response = self.call(|_| request.clone().into(), first_error).await;
+        let response = response.map_err(|failure| self.hide_denial(failure))?;
+        let mut report = self.unanswered(positions.keys());
+        for topic in &response.topics {
+            for result in &topic.partitions {
+                let id = self.local_id(&topic.name, topic.topic_id, result.partition_index);
+                note(&mut report, id, self.commit_code(ErrorCode::from_code(result.error_code))?);
+            }
+        }
+        host.offset_owners.conflicting.remove(self.group_id);
+        host.offset_owners.denied.remove(self.group_id);
+        Ok(report)
+    }
+
+    fn commit_request(&self, positions: &Positions) -> OffsetCommitRequest {
+        let topics = self.by_topic(positions.iter().map(|(id, position)| {
+            let partition = OffsetCommitRequestPartition {
+                partition_index: id.partition.0,
+                committed_offset: position.offset,
+                committed_metadata: Some(position.metadata.clone()),
+                ..Default::default()
+            };
+            (id.topic_id, partition)
+        }));
+        let topics = topics.into_iter().map(|(name, topic_id, partitions)| {
+            OffsetCommitRequestTopic { name, topic_id, partitions }
+        });
+        let group_id = self.group_id.to_owned();
+        OffsetCommitRequest { group_id, topics: topics.collect(), ..Default::default() }
+    }
+
+    /// A log that was writable keeps its own records after a start, until it has been compared
+    /// with the source's. An offset in those would make the group skip the source's records.
+    async fn has_only_copied_records(&self, positions: &Positions) -> bool {
+        let is_in_doubt = |id: &&TopicIdPartition| {
+            let topics = &self.image.topics;
+            topics.by_id(id.topic_id).zip(topics.partition(**id)).is_some_and(|(topic, it)| {
+                let was_writable = topic.adopted_after_start() || it.stop.last().is_some();
+                // The leader of a paused partition does not report whether it has a copy.
+                let is_paused_copy =
+                    !topic.is_active_in(self.context.mirror()) && it.history.has_copied_offsets;
+                self.topics.contains(&topic.id)
+                    && was_writable
+                    && !it.history.is_swapped
+                    && !is_paused_copy
+            })
+        };
+        let in_doubt = Vec::from_iter(positions.keys().filter(is_in_doubt).copied());
+        in_doubt.is_empty() || Box::pin(locate::are_copies(&self.context, &in_doubt)).await
+    }
+
+    /// The client's code for the source's. An error about membership would make the client rejoin
+    /// its group here, which cannot help.
+    fn commit_code(&self, code: ErrorCode) -> Result<ErrorCode, OffsetFailure> {
+        match code {
+            ErrorCode::None
+            | ErrorCode::OffsetMetadataTooLarge
+            | ErrorCode::InvalidCommitOffsetSize
+            | ErrorCode::InvalidGroupId
+            | ErrorCode::GroupIdNotFound => Ok(code),
+            ErrorCode::UnknownMemberId
+            | ErrorCode::IllegalGeneration
+            | ErrorCode::StaleMemberEpoch
+            | ErrorCode::RebalanceInProgress => {
+                self.context.host.offset_owners.conflicting.add(self.group_id);
+                self.warn("the source refuses a group's commits, because it has members there");
+                Err(OffsetFailure::Refused(OffsetFailure::RETRY))
+            }
+            ErrorCode::GroupAuthorizationFailed => {
+                self.warn("to forward a group's commits, the mirror's user needs READ on it");
+                Err(self.hide_denial(OffsetFailure::Refused(code)))
+            }
+            _ => Ok(OffsetFailure::RETRY),
+        }
+    }
+
+    pub(super) async fn delete_offsets(&self, ids: &BTreeSet<TopicIdPartition>) -> OffsetResult {
+        let topics = self.by_topic(ids.iter().map(|id| {
+            (id.topic_id, OffsetDeleteRequestPartition { partition_index: id.partition.0 })
+        }));
+        let topics = topics.into_iter();
+        let topics =
+            topics.map(|(name, _, partitions)| OffsetDeleteRequestTopic { name, partitions });
+        let request =
+            OffsetDeleteRequest { group_id: self.group_id.to_owned(), topics: topics.collect() };
+        let code = |response: &OffsetDeleteResponse| Some(response.error_code);
+        let response = self.call(|_| request.clone().into(), code).await?;
+        self.check_deletion(response.error_code)?;
+        let mut report = self.unanswered(ids.iter());
+        for topic in &response.topics {
+            for result in &topic.partitions {
+                let code = match ErrorCode::from_code(result.error_code) {
+                    // The source has deleted the topic, and the offsets with it.
+                    ErrorCode::UnknownTopicOrPartition => ErrorCode::None,
+                    code => code,
+                };
+                note(
+                    &mut report,
+                    self.local_id(&topic.name, Uuid::nil(), result.partition_index),
+                    code,
+                );
+            }
+        }
+        Ok(report)
+    }
+
+    pub(super) async fn delete_group(&self) -> OffsetResult {
+        let request = DeleteGroupsRequest { groups_names: vec![self.group_id.to_owned()] };
+        let code = |response: &DeleteGroupsResponse| Some(response.results.first()?.error_code);
+        let response = self.call(|_| request.clone().into(), code).await?;
+        self.check_deletion(code(&response).ok_or(OffsetFailure::Unanswered)?)?;
+        Ok(OffsetReport::default())
+    }
+
+    /// An operator waits for a deletion, and gets the source's own error.
+    fn check_deletion(&self, code: i16) -> Result<(), OffsetFailure> {
+        let code = ErrorCode::from_code(code);
+        if code == ErrorCode::GroupAuthorizationFailed {
+            self.warn("to delete a group or its offsets, the mirror's user needs DELETE on it");
+        }
+        if code == ErrorCode::None { Ok(()) } else { Err(OffsetFailure::Refused(code)) }
+    }
+
+    /// A partition counts as refused until the response says otherwise.
+    fn unanswered<'i>(&self, ids: impl Iterator<Item = &'i TopicIdPartition>) -> OffsetReport {
+        let own = ids.filter(|id| self.topics.contains(&id.topic_id));
+        let refused = own.map(|id| (*id, OffsetFailure::RETRY)).collect();
+        OffsetReport { refused, found: BTreeMap::new() }
+    }
+
+    /// These responses have no place for a message, so the log explains the client's error.
+    fn warn(&self, message: &'static str) {
+        let (host, mirror) = (&self.context.host, self.context.mirror());
+        let limit = &host.log_limits.forwarded_transactions;
+        limit.admit((self.group_id, message), host.clock.now(), || {
+            tracing::warn!(mirror, group = ?Shortened(self.group_id), "{message}");
+        });
+    }
+}
+
+fn note(report: &mut OffsetReport, id: Option<TopicIdPartition>, code: ErrorCode) {
+    if let Some(id) = id
+        && report.refused.remove(&id).is_some()
+        && code != ErrorCode::None
+    {
+        report.refused.insert(id, code);
+    }
+}

@@ -1,0 +1,199 @@
+//! Reads a group's offsets at the source, for a consumer or to put back what the source lacks.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use coordinator::offset_call::{
+    LocalPositions, OffsetFailure, OffsetReport, OffsetResult, Position, Positions,
+};
+use mirror::watermarks::Watermark;
+use net::Connection;
+use protocol::api::{ApiKey, Request};
+use protocol::error_code::ErrorCode;
+use protocol::ids::TopicIdPartition;
+use protocol::messages::offset_fetch_request::{
+    OffsetFetchRequestGroup, OffsetFetchRequestTopics,
+};
+use protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
+use protocol::queries::LATEST;
+use raft::TopicImage;
+use tokio::time::{Instant, sleep};
+
+use super::{SourceGroup, TIMEOUT};
+use crate::host::leader_offsets;
+use crate::limits::log_limit::Shortened;
+use crate::mirrors::offsets::rounds::query_ends;
+use crate::mirrors::source::{self, ScanPlan, check_cluster};
+use crate::mirrors::sync::loss;
+
+/// How long a read waits for the logs here to reach its offsets. After that, its client retries.
+const LOG_WAIT_MAX: Duration = Duration::from_millis(500);
+const LOG_WAIT_PAUSE: Duration = Duration::from_millis(50);
+
+/// The offsets of the partitions for which the source has answered without an error.
+#[derive(Default)]
+struct Compared {
+    /// The source's positions that count.
+    at_source: Positions,
+    /// The copies that count in place of the source's positions.
+    overriding: Positions,
+}
+
+impl SourceGroup<'_> {
+    /// The positions at which a consumer can continue.
+    pub(super) async fn read(
+        &self,
+        local: &LocalPositions,
+        requires_stable: bool,
+    ) -> OffsetResult {
+        let Compared { at_source: mut found, overriding } =
+            self.compare(local, requires_stable).await?;
+        let is_rewound = |id: &&TopicIdPartition| found[*id].offset < local[*id].position.offset;
+        let rewound = Vec::from_iter(found.keys().filter(is_rewound).copied());
+        // A lower offset is a reset, unless the source has been restored from a backup.
+        if !rewound.is_empty() && Box::pin(loss::rule_out(&self.context)).await.is_err() {
+            let has_lost_data = self.context.host.image().has_lost_data(self.context.mirror());
+            for id in rewound {
+                match has_lost_data {
+                    true => found.insert(id, local[&id].position.clone()),
+                    false => found.remove(&id),
+                };
+            }
+        }
+        found.extend(overriding);
+        for id in Box::pin(self.await_logs(&found)).await {
+            found.remove(&id);
+        }
+        Ok(OffsetReport { found, ..OffsetReport::default() })
+    }
+
+    /// Commits the copies that override the source's offsets, if it still has their records.
+    pub(super) async fn repair(&self, local: &LocalPositions) -> OffsetResult {
+        let Compared { at_source: mut found, mut overriding } = self.compare(local, true).await?;
+        found.extend(overriding.clone());
+        if !overriding.is_empty() {
+            let ends = Box::pin(self.source_ends(&overriding.keys().copied().collect())).await;
+            overriding.retain(|id, copy| ends.get(id).is_some_and(|end| copy.offset <= *end));
+        }
+        let mirror = self.context.mirror();
+        if !overriding.is_empty() && !self.context.host.image().has_lost_data(mirror) {
+            let refused = Box::pin(self.commit(&overriding)).await?.refused.len();
+            tracing::info!(
+                mirror, group = ?Shortened(self.group_id), partitions = overriding.len(), refused,
+                "committed offsets again that were missing or outdated at the source"
+            );
+        }
+        Ok(OffsetReport { found, ..OffsetReport::default() })
+    }
+
+    async fn compare(
+        &self,
+        local: &LocalPositions,
+        requires_stable: bool,
+    ) -> Result<Compared, OffsetFailure> {
+        let request =
+            |connection: &Connection| self.fetch_request(connection, local, requires_stable);
+        let code = |response: &OffsetFetchResponse| {
+            Some(response.groups.first().map_or(response.error_code, |group| group.error_code))
+        };
+        let mut response = self.call(request, code).await.map_err(|it| self.hide_denial(it))?;
+        let group =
+            response.groups.pop().unwrap_or_else(|| response.into_single_group(self.group_id));
+        if group.error_code != 0 {
+            let code = ErrorCode::from_code(group.error_code);
+            return Err(self.hide_denial(OffsetFailure::Refused(code)));
+        }
+        let mut compared = Compared::default();
+        for topic in group.topics {
+            for result in topic.partitions.into_iter().filter(|it| it.error_code == 0) {
+                let id = self.local_id(&topic.name, topic.topic_id, result.partition_index);
+                let Some((id, copy)) = id.and_then(|id| local.get_key_value(&id)) else {
+                    continue;
+                };
+                let offset = result.committed_offset.max(-1);
+                if copy.overrides(offset, result.committed_leader_epoch) {
+                    compared.overriding.insert(*id, copy.position.clone());
+                } else {
+                    let metadata = result.metadata.unwrap_or_default();
+                    compared.at_source.insert(*id, Position { offset, metadata });
+                }
+            }
+        }
+        Ok(compared)
+    }
+
+    fn fetch_request(
+        &self,
+        connection: &Connection,
+        local: &LocalPositions,
+        requires_stable: bool,
+    ) -> Request {
+        let topics = self.by_topic(local.keys().map(|id| (id.topic_id, id.partition.0)));
+        let topics = topics.into_iter().map(|(name, topic_id, partition_indexes)| {
+            OffsetFetchRequestTopics { name, topic_id, partition_indexes }
+        });
+        let group = OffsetFetchRequestGroup {
+            topics: Some(topics.collect()),
+            ..OffsetFetchRequestGroup::all_offsets(self.group_id)
+        };
+        let version = connection.version(ApiKey::OffsetFetch);
+        let request = match version >= Some(OffsetFetchRequest::MANY_GROUPS_VERSION) {
+            true => OffsetFetchRequest { groups: vec![group], ..Default::default() },
+            false => OffsetFetchRequest::for_single_group(group),
+        };
+        let require_stable =
+            requires_stable && version >= Some(OffsetFetchRequest::STABLE_VERSION);
+        OffsetFetchRequest { require_stable, ..request }.into()
+    }
+
+    /// Returns the partitions whose logs here have reached neither their position nor the source's
+    /// end. A consumer would find such a position out of range, and reset it.
+    async fn await_logs(&self, positions: &Positions) -> BTreeSet<TopicIdPartition> {
+        let mut targets = BTreeMap::from_iter(positions.iter().map(|(id, it)| (*id, it.offset)));
+        targets.retain(|_, offset| *offset > 0);
+        self.remove_reached(&mut targets).await;
+        if !targets.is_empty() {
+            for (id, end) in self.source_ends(&targets.keys().copied().collect()).await {
+                targets.entry(id).and_modify(|offset| *offset = end.min(*offset));
+            }
+        }
+        let until = Instant::now() + LOG_WAIT_MAX;
+        while !targets.is_empty() && Instant::now() < until {
+            sleep(LOG_WAIT_PAUSE).await;
+            self.remove_reached(&mut targets).await;
+        }
+        targets.into_keys().collect()
+    }
+
+    async fn remove_reached(&self, targets: &mut BTreeMap<TopicIdPartition, i64>) {
+        let (host, ids) = (&self.context.host, targets.keys().copied().collect());
+        let ends = leader_offsets::query(host, &host.image(), &ids, LATEST).await;
+        targets.retain(|id, offset| ends.get(id).is_none_or(|end| *end < *offset));
+    }
+
+    /// The source's high watermarks, if its cluster id and the topics' ids are unchanged.
+    async fn source_ends(
+        &self,
+        ids: &BTreeSet<TopicIdPartition>,
+    ) -> BTreeMap<TopicIdPartition, i64> {
+        let topics = BTreeSet::from_iter(ids.iter().map(|id| id.topic_id));
+        let topics: Vec<&TopicImage> =
+            topics.into_iter().filter_map(|id| Some(&**self.image.topics.by_id(id)?)).collect();
+        let names = topics.iter().map(|topic| topic.name.clone()).collect();
+        let plan = ScanPlan { topics: Some(names), mirrors_of: None };
+        let context = &self.context;
+        let scan = source::scan(context.client.clone(), plan, TIMEOUT).await.ok().filter(|scan| {
+            check_cluster(&context.host, context.mirror(), scan.cluster_id.as_deref()).is_ok()
+        });
+        let Some(scan) = scan else { return BTreeMap::new() };
+        let ends = query_ends(context, &scan.with_local_ids(self.image), &topics).await;
+        let known = ends.0.into_iter().filter_map(|((name, partition), end)| {
+            let Watermark::At(end) = end else { return None };
+            Some((
+                TopicIdPartition { topic_id: self.image.topics.id_of(&name)?, partition },
+                end.0,
+            ))
+        });
+        known.collect()
+    }
+}

@@ -1,0 +1,82 @@
+//! Queries this cluster's group coordinators before the sync of a forwarding mirror reads the
+//! source. Their versions let them drop a copy that a later commit or reset has overtaken. They
+//! also report the groups whose commits the source refuses.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use mirror::problem::{List, Problem};
+use protocol::ids::NodeId;
+use protocol::messages::{ListGroupsRequest, ListGroupsResponse};
+use raft::MetadataImage;
+use tokio::time::{Instant, sleep};
+
+use super::stored::{GroupOffsets, coordinator};
+use crate::host::leader_client;
+use crate::mirrors::sync::{SyncContext, expect};
+
+/// How long a node may take to respond and to load its coordinators, and how often it is polled.
+const TIMEOUT: Duration = Duration::from_secs(1);
+const LOADING_PAUSE: Duration = Duration::from_millis(100);
+
+/// A version that no coordinator accepts.
+const UNKNOWN: i64 = -1;
+
+/// The version of each node that has responded.
+pub(super) struct LocalVersions(BTreeMap<NodeId, i64>);
+
+impl LocalVersions {
+    /// `None` if no commit can have been forwarded yet.
+    pub(super) async fn query(context: &SyncContext, image: &MetadataImage) -> Option<Self> {
+        let topic = image.topics.by_name(raft::CONSUMER_OFFSETS);
+        let topic = topic.filter(|_| image.is_forwarding(context.mirror()))?;
+        let nodes = BTreeSet::from_iter(topic.partitions.values().filter_map(|it| it.leader));
+        let queries = Vec::from_iter(nodes.iter().map(|node| query_node(context, *node)));
+        let responses = join_all(queries).await;
+        note_refusals(context, &responses);
+        let versions = responses.iter().map(|response| response.local_version);
+        Some(LocalVersions(nodes.into_iter().zip(versions).collect()))
+    }
+
+    /// Gives offsets that were read after the query the versions of their coordinators.
+    pub(super) fn attach(&self, image: &MetadataImage, groups: &mut GroupOffsets) {
+        for (group, offsets) in groups {
+            let version = coordinator(image, group).and_then(|node| self.0.get(&node).copied());
+            offsets.values_mut().for_each(|it| it.local_version = version.unwrap_or(UNKNOWN));
+        }
+    }
+}
+
+/// A coordinator accepts no version from before its load, so this waits a little for all of them.
+async fn query_node(context: &SyncContext, node: NodeId) -> ListGroupsResponse {
+    let is_live = |image: &MetadataImage| image.cluster.unfenced().any(|it| it.id == node);
+    let until = Instant::now() + TIMEOUT;
+    loop {
+        // The groups themselves are not needed, and no listed group is in this state.
+        let states_filter = vec!["Dead".to_owned()];
+        let request =
+            ListGroupsRequest { states_filter, include_forwarding: true, ..Default::default() };
+        let call = leader_client::call(&context.host, node, request.into(), TIMEOUT, is_live);
+        let silence = ListGroupsResponse { local_version: UNKNOWN, ..Default::default() };
+        let response = expect(call.await).unwrap_or(silence);
+        if response.error_code == 0 || Instant::now() >= until {
+            return response;
+        }
+        sleep(LOADING_PAUSE).await;
+    }
+}
+
+fn note_refusals(context: &SyncContext, responses: &[ListGroupsResponse]) {
+    let (owners, image) = (&context.host.offset_owners, context.host.image());
+    let own = |names: fn(&ListGroupsResponse) -> &Vec<String>| {
+        let mut groups = BTreeSet::from_iter(responses.iter().flat_map(names).cloned());
+        groups.retain(|group| owners.mirrors_of(&image, group).contains(&context.shared.name));
+        List::abbreviated(groups).non_empty()
+    };
+    let problems = [
+        own(|it| &it.conflicting_groups).map(|groups| Problem::CommitsConflict { groups }),
+        own(|it| &it.denied_groups).map(|groups| Problem::CommitsDenied { groups }),
+    ];
+    *context.shared.syncs.refused_commits.lock() = problems.into_iter().flatten().collect();
+}

@@ -1,0 +1,117 @@
+//! Passes each request, and the result of each append, to the code for its kind.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use protocol::error_code::ErrorCode;
+use protocol::ids::TimestampMs;
+
+use super::join::{self, Join};
+use super::offsets::{self, Sender};
+use super::{GroupCommand, GroupMachine, GroupResponse, Pending, removal};
+use crate::machine::{Effect, Effects, RequestId, Token};
+
+impl GroupMachine {
+    /// Handles a request without a mirror's source.
+    pub(super) fn handle_here(
+        &mut self,
+        now: TimestampMs,
+        request: RequestId,
+        command: GroupCommand,
+    ) -> Effects<Self> {
+        let reply = |response| vec![Effect::Reply { to: request, response }];
+        match command {
+            _ if self.names_sealed_topic(&command) => reply(GroupResponse::Sealed),
+            GroupCommand::JoinGroup { request: body, api_version, client, fresh_id } => {
+                let join = Join { to: request, request: body, api_version, client, fresh_id };
+                self.on_join(now, join)
+            }
+            GroupCommand::SyncGroup(body) => self.on_sync(now, request, body),
+            GroupCommand::Heartbeat(body) => self.on_heartbeat(now, request, &body),
+            GroupCommand::LeaveGroup { request: body, api_version } => {
+                self.on_leave(now, request, &body, api_version)
+            }
+            GroupCommand::ConsumerHeartbeat(body) => {
+                self.on_consumer_heartbeat(now, request, *body)
+            }
+            GroupCommand::DescribeConsumerGroup { group_id } => {
+                let group = self.describe_consumer_group(now, group_id);
+                reply(GroupResponse::DescribeConsumerGroup(group))
+            }
+            GroupCommand::Share(id, command) => self.on_share(now, request, &id, command),
+            GroupCommand::StreamsHeartbeat(body) => self.on_streams_heartbeat(now, request, *body),
+            GroupCommand::DescribeStreamsGroup(id) => reply(self.describe_streams_group(now, &id)),
+            GroupCommand::CommitOffsets { request: body, api_version } => {
+                self.on_commit(now, request, body, api_version, Sender::Client)
+            }
+            GroupCommand::CopyOffsets(body) => self.on_copy(now, request, body),
+            GroupCommand::CommitInTransaction { request: body, producer } => {
+                self.on_commit(now, request, body, i16::MAX, Sender::Transaction(producer))
+            }
+            GroupCommand::EndTransaction { marker, guard } => {
+                self.on_end_transaction(now, request, marker, guard)
+            }
+            GroupCommand::FetchOffsets(body) => {
+                reply(self.offsets_response(self.fetch_offsets(&body), BTreeSet::new()))
+            }
+            GroupCommand::FetchStableOffsets(body) => {
+                reply(self.offsets_response(self.fetch_stable_offsets(&body), BTreeSet::new()))
+            }
+            GroupCommand::ListGroups(body) => reply(GroupResponse::ListGroups(self.list(&body))),
+            GroupCommand::DescribeGroup { group_id, api_version } => {
+                reply(GroupResponse::DescribeGroup(self.describe(&group_id, api_version)))
+            }
+            GroupCommand::DeleteGroup { group_id } => {
+                self.on_delete_group(now, request, &group_id)
+            }
+            GroupCommand::DeleteOffsets(body) => {
+                self.on_delete_offsets(now, request, body, &BTreeMap::new())
+            }
+            GroupCommand::ExpireOffsets { group_id } => {
+                self.on_expire_offsets(now, request, group_id.as_deref())
+            }
+            GroupCommand::DeleteAll => self.on_delete_all(now, request),
+            GroupCommand::TopicsDeleted { topics, until } => {
+                self.on_topics_deleted(now, request, &topics, until)
+            }
+        }
+    }
+
+    pub(super) fn complete(
+        &mut self,
+        now: TimestampMs,
+        token: Token,
+        pending: Pending,
+        result: Result<(), ErrorCode>,
+    ) -> Effects<Self> {
+        let (groups, mut cx) = self.split(now);
+        match pending {
+            Pending::Assignment { group_id, generation, assignments } => {
+                if let Some(group) = groups.classic.get_mut(&group_id) {
+                    group.on_assignment_appended(&mut cx, generation, assignments, result);
+                }
+            }
+            Pending::EmptyGeneration { leave } => {
+                if let Some(reply) = leave {
+                    reply.after(result, &mut cx);
+                }
+            }
+            Pending::StaticMember { group_id, old, new_id, reply } => {
+                let group = groups.classic.get_mut(&group_id);
+                join::on_static_member_appended(group, &mut cx, *old, &new_id, reply, result);
+            }
+            Pending::Journal { group_id } => {
+                groups.on_journal_appended(&mut cx, &group_id, token, result)
+            }
+            Pending::Offsets { group_id, to, commit } => {
+                offsets::on_appended(&mut cx, &group_id, to, commit, result);
+            }
+            Pending::Marker { to, producer_id, end } => {
+                offsets::on_marker_appended(&mut cx, to, producer_id, end, result);
+            }
+            Pending::Removal { removal, reply } => {
+                removal::on_appended(groups, &mut cx, removal, reply, result);
+            }
+        }
+        cx.out
+    }
+}

@@ -1,0 +1,402 @@
+//! The offsets that a mirror's source owns, because the mirror forwards writes to it.
+//!
+//! A group's requests for such offsets wait in one queue, and one call to the source is in flight
+//! at a time. A change is checked here, made at the source, stored here, and only then answered.
+//! So both clusters see the changes in the same order, and a partition's new owner sees the last
+//! commit of the previous one. Neighbours in the queue that are of one kind share a call.
+
+mod changes;
+mod late_commits;
+mod reads;
+mod versions;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use protocol::control::TransactionEnd;
+use protocol::error_code::ErrorCode;
+use protocol::ids::{TimestampMs, TopicId, TopicIdPartition};
+
+use super::mirrored::partition_id;
+use super::offset_store::Place;
+use super::offsets::Commit;
+use super::{GroupCommand, GroupMachine, GroupTimer, Pending};
+use crate::machine::{Effect, Effects, RequestId, Token};
+use crate::offset_call::{OffsetCall, OffsetFailure, OffsetResult, OffsetStep};
+use crate::partition_for;
+use late_commits::LateCommits;
+pub(super) use versions::Versions;
+
+/// How often the offsets of a group with members are compared with the source's.
+const REPAIR_INTERVAL_MS: i32 = 10_000;
+
+/// For how many of those intervals an idle group and an unanswered commit are remembered.
+const INTERVALS_REMEMBERED: u32 = 12;
+
+/// No further request joins a call that has this many partitions. Kafka stores a commit as one
+/// batch, whose size is limited.
+const MERGED_PARTITIONS_MAX: usize = 200;
+
+/// A coordinator's state of forwarding. None of it is stored.
+#[derive(Debug, Default)]
+pub(super) struct Forwarding {
+    groups: BTreeMap<String, ForwardedGroup>,
+    calls: BTreeMap<Token, Call>,
+    pub versions: Versions,
+    /// The appends whose loss in a power cut would look as if the source had lost commits.
+    pub synced_appends: BTreeSet<Token>,
+}
+
+#[derive(Debug, Default)]
+struct ForwardedGroup {
+    /// The shard's limit on requests bounds this queue.
+    waiting: VecDeque<(RequestId, GroupCommand)>,
+    has_call: bool,
+    is_repair_due: bool,
+    /// The intervals since the last request.
+    idle_intervals: u32,
+    /// The partitions whose copy was right when the source last answered for them.
+    confirmed: BTreeSet<TopicIdPartition>,
+    late_commits: LateCommits,
+}
+
+/// A step at the source, with the requests that wait for it.
+#[derive(Debug)]
+struct Call {
+    group_id: String,
+    step: OffsetStep,
+    requests: Vec<(RequestId, GroupCommand)>,
+    /// For each request that commits, what is stored once the source has accepted it.
+    commits: Vec<Commit>,
+}
+
+/// The partitions of a request whose offsets the source owns.
+type OwnedPartitions = BTreeMap<TopicIdPartition, Place>;
+
+/// The group of a command that must not overtake a call. That includes the commit of a
+/// transaction, although its handler sends it to the source. A fetch of all offsets comes from a
+/// tool or a mirror, and shows the copy.
+fn queued_group(command: &GroupCommand) -> Option<&str> {
+    use GroupCommand as C;
+    if let C::CommitOffsets { request, .. } | C::CommitInTransaction { request, .. } = command {
+        Some(&request.group_id)
+    } else if let C::FetchOffsets(request) | C::FetchStableOffsets(request) = command {
+        request.topics.is_some().then_some(request.group_id.as_str())
+    } else if let C::DeleteOffsets(request) = command {
+        Some(&request.group_id)
+    } else if let C::DeleteGroup { group_id } = command {
+        Some(group_id)
+    } else {
+        None
+    }
+}
+
+impl GroupMachine {
+    /// Handles a request, behind the earlier ones of its group if the source is involved.
+    pub(super) fn route(
+        &mut self,
+        now: TimestampMs,
+        to: RequestId,
+        command: GroupCommand,
+    ) -> Effects<Self> {
+        let is_forwarded = |id: &&str| {
+            self.forwarding.groups.contains_key(*id) || self.mirrored.forwards_group(id)
+        };
+        let Some(group_id) = queued_group(&command).filter(is_forwarded).map(str::to_owned) else {
+            return self.handle_here(now, to, command);
+        };
+        let mut out = self.track(&group_id);
+        let group = self.forwarded_group(&group_id);
+        group.idle_intervals = 0;
+        group.waiting.push_back((to, command));
+        out.extend(self.advance(now, &group_id));
+        out
+    }
+
+    fn forwarded_group(&mut self, group_id: &str) -> &mut ForwardedGroup {
+        self.forwarding.groups.get_mut(group_id).expect("only an idle group is forgotten")
+    }
+
+    /// Begins to track a group. The first delay spreads the groups' repairs over the interval.
+    fn track(&mut self, group_id: &str) -> Effects<Self> {
+        if self.forwarding.groups.contains_key(group_id) {
+            return Vec::new();
+        }
+        self.forwarding.groups.insert(group_id.to_owned(), ForwardedGroup::default());
+        let after_ms = partition_for(group_id, REPAIR_INTERVAL_MS / 100).0 * 100;
+        vec![Effect::SetTimer { timer: repair_timer(group_id), after_ms }]
+    }
+
+    /// Tracks the groups whose members may never send a request, because their topics are quiet.
+    pub(super) fn track_running_groups(&mut self) -> Effects<Self> {
+        let running = self.groups.ids().filter(|id| self.is_running_forwarded(id));
+        Vec::from_iter(running.cloned()).iter().flat_map(|id| self.track(id)).collect()
+    }
+
+    fn is_running_forwarded(&self, group_id: &str) -> bool {
+        self.groups.has_members(group_id) && self.mirrored.forwards_group(group_id)
+    }
+
+    pub(super) fn on_repair_timeout(&mut self, now: TimestampMs, group_id: &str) -> Effects<Self> {
+        let Some(group) = self.forwarding.groups.get_mut(group_id) else { return Vec::new() };
+        group.is_repair_due = true;
+        group.idle_intervals = group.idle_intervals.saturating_add(1);
+        group.late_commits.on_interval();
+        let timer = repair_timer(group_id);
+        let mut out = vec![Effect::SetTimer { timer, after_ms: REPAIR_INTERVAL_MS }];
+        out.extend(self.advance(now, group_id));
+        out
+    }
+
+    /// Applies the result of an append, and serves the queues that have waited for it.
+    pub(super) fn after_append(
+        &mut self,
+        now: TimestampMs,
+        token: Token,
+        result: Result<(), ErrorCode>,
+    ) -> Effects<Self> {
+        self.forwarding.synced_appends.remove(&token);
+        let Some(pending) = self.pending.remove(&token) else { return Vec::new() };
+        if let Pending::Marker { producer_id, end: TransactionEnd::Commit, .. } = pending {
+            self.note_committed_transaction(producer_id);
+        }
+        let awaiting = self.groups_awaiting(&pending);
+        let mut out = self.complete(now, token, pending, result);
+        for group_id in awaiting {
+            out.extend(self.advance(now, &group_id));
+        }
+        out
+    }
+
+    /// The tracked groups that an append holds up.
+    fn groups_awaiting(&self, pending: &Pending) -> Vec<String> {
+        if let Pending::Offsets { group_id, .. } = pending {
+            Vec::from_iter(self.forwarding.groups.contains_key(group_id).then(|| group_id.clone()))
+        } else if let Pending::Removal { removal, .. } = pending {
+            self.forwarding
+                .groups
+                .keys()
+                .filter(|id| removal.has_offsets_of(id))
+                .cloned()
+                .collect()
+        } else {
+            Vec::new()
+        }
+    }
+
+    /// Whether an append is about to change the group's offsets.
+    fn is_storing(&self, id: &str) -> bool {
+        self.pending.values().any(|pending| {
+            matches!(pending, Pending::Offsets { group_id, commit, .. }
+                if commit.producer_id.is_none() && group_id == id)
+                || matches!(pending, Pending::Removal { removal, .. }
+                    if removal.has_offsets_of(id))
+        })
+    }
+
+    /// Serves a group's queue until something has to be waited for.
+    fn advance(&mut self, now: TimestampMs, group_id: &str) -> Effects<Self> {
+        let mut out = Vec::new();
+        if self.forwarded_group(group_id).has_call || self.is_storing(group_id) {
+            return out;
+        }
+        self.forwarding.versions.end_changes(group_id, self.mirrored.next_version());
+        let is_repair_due = std::mem::take(&mut self.forwarded_group(group_id).is_repair_due);
+        let repair = is_repair_due.then(|| self.begin_repair(now, group_id)).flatten();
+        if let Some(call) = repair.or_else(|| self.next_call(now, group_id, &mut out)) {
+            self.last_token += 1;
+            let (token, step) = (Token(self.last_token), call.step.clone());
+            self.forwarding.versions.begin_changes(group_id, &step);
+            self.forwarding.calls.insert(token, call);
+            self.forwarded_group(group_id).has_call = true;
+            let call = Box::new(OffsetCall { group_id: group_id.to_owned(), step });
+            out.push(Effect::ForwardOffsets { call, token });
+        } else if !self.is_worth_tracking(group_id) {
+            self.forwarding.groups.remove(group_id);
+            out.push(Effect::CancelTimer { timer: repair_timer(group_id) });
+        }
+        out
+    }
+
+    /// Clients can invent group ids, so a group without offsets or members is forgotten at once.
+    fn is_worth_tracking(&self, group_id: &str) -> bool {
+        let group = &self.forwarding.groups[group_id];
+        let is_recent = group.idle_intervals < INTERVALS_REMEMBERED;
+        let has_state = self.offsets.has_group(group_id) || !group.late_commits.is_empty();
+        self.mirrored.forwards_group(group_id)
+            && (self.groups.has_members(group_id) || (is_recent && has_state))
+    }
+
+    /// Handles waiting requests here, until one of them needs the source.
+    fn next_call(
+        &mut self,
+        now: TimestampMs,
+        group_id: &str,
+        out: &mut Effects<Self>,
+    ) -> Option<Call> {
+        loop {
+            let (to, command) = self.forwarded_group(group_id).waiting.pop_front()?;
+            let Some(step) = self.empty_step(group_id, &command) else {
+                out.extend(self.handle_here(now, to, command));
+                continue;
+            };
+            let mut call = Call::new(group_id, step);
+            let mut next = Some((to, command));
+            while let Some((to, command)) = next {
+                out.extend(self.join_call(now, &mut call, to, command));
+                next = self.take_next_for(&call);
+            }
+            if !call.requests.is_empty() {
+                return Some(call);
+            }
+        }
+    }
+
+    /// The kind of step that a command needs, without its partitions.
+    fn empty_step(&self, group_id: &str, command: &GroupCommand) -> Option<OffsetStep> {
+        if matches!(command, GroupCommand::DeleteGroup { .. }) {
+            return self.is_deleted_at_source(group_id).then_some(OffsetStep::DeleteGroup);
+        }
+        if self.names_sealed_topic(command) || self.owned_partitions(group_id, command).is_empty()
+        {
+            return None;
+        }
+        Some(if matches!(command, GroupCommand::CommitOffsets { .. }) {
+            OffsetStep::Commit(BTreeMap::new())
+        } else if matches!(command, GroupCommand::DeleteOffsets(_)) {
+            OffsetStep::Delete(BTreeSet::new())
+        } else {
+            let requires_stable = matches!(command, GroupCommand::FetchStableOffsets(_));
+            OffsetStep::Read { local: BTreeMap::new(), requires_stable }
+        })
+    }
+
+    /// Takes the next waiting request, if it can share the call.
+    fn take_next_for(&mut self, call: &Call) -> Option<(RequestId, GroupCommand)> {
+        let (_, first) = call.requests.first()?;
+        let (_, next) = self.forwarding.groups[&call.group_id].waiting.front()?;
+        let fits = matches!(call.step, OffsetStep::Commit(_) | OffsetStep::Read { .. })
+            && std::mem::discriminant(first) == std::mem::discriminant(next)
+            && call.step.partitions().len() < MERGED_PARTITIONS_MAX
+            && self.empty_step(&call.group_id, next).is_some();
+        fits.then(|| self.forwarded_group(&call.group_id).waiting.pop_front()).flatten()
+    }
+
+    /// Adds a request to a call, unless it is a commit that this coordinator refuses.
+    fn join_call(
+        &mut self,
+        now: TimestampMs,
+        call: &mut Call,
+        to: RequestId,
+        command: GroupCommand,
+    ) -> Effects<Self> {
+        let owned = self.owned_partitions(&call.group_id, &command);
+        match &mut call.step {
+            OffsetStep::Commit(_) => return self.join_commit(now, call, (to, command), &owned),
+            OffsetStep::Delete(partitions) => partitions.extend(owned.into_keys()),
+            OffsetStep::Read { local, requires_stable } => {
+                local.extend(self.local_positions(now, &call.group_id, owned, *requires_stable));
+            }
+            OffsetStep::DeleteGroup | OffsetStep::Repair(_) => {}
+        }
+        call.requests.push((to, command));
+        Vec::new()
+    }
+
+    /// The existing partitions that a command would commit, fetch or delete at the source.
+    fn owned_partitions(&self, group_id: &str, command: &GroupCommand) -> OwnedPartitions {
+        let mut owned = OwnedPartitions::new();
+        let mut add = |name: &str, indexes: &mut dyn Iterator<Item = i32>| {
+            if let Some((topic_id, count)) = self.metadata.topic(name)
+                && self.mirrored.source_owns(group_id, TopicId(topic_id))
+            {
+                let existing = indexes.filter(|index| (0..count).contains(index));
+                owned.extend(
+                    existing.map(|at| (partition_id(topic_id, at), (name.to_owned(), at))),
+                );
+            }
+        };
+        if let GroupCommand::CommitOffsets { request, .. } = command {
+            for topic in &request.topics {
+                add(&topic.name, &mut topic.partitions.iter().map(|it| it.partition_index));
+            }
+        } else if let GroupCommand::FetchOffsets(request)
+        | GroupCommand::FetchStableOffsets(request) = command
+        {
+            for topic in request.topics.iter().flatten() {
+                add(&topic.name, &mut topic.partition_indexes.iter().copied());
+            }
+        } else if let GroupCommand::DeleteOffsets(request) = command
+            && let Ok(subscriptions) = self.groups.subscriptions(group_id)
+        {
+            for topic in request.topics.iter().filter(|it| !subscriptions.contain(&it.name)) {
+                add(&topic.name, &mut topic.partitions.iter().map(|it| it.partition_index));
+            }
+        }
+        owned
+    }
+
+    pub(super) fn on_call_ended(
+        &mut self,
+        now: TimestampMs,
+        token: Token,
+        result: &OffsetResult,
+    ) -> Effects<Self> {
+        let Some(call) = self.forwarding.calls.remove(&token) else { return Vec::new() };
+        let (group_id, mut out) = (call.group_id.clone(), Vec::new());
+        let is_owned = |id: &TopicIdPartition| self.mirrored.source_owns(&group_id, id.topic_id);
+        let has_same_owner = call.step.partitions().iter().all(is_owned);
+        // A group that the source lacks is still deleted here.
+        let is_deleted_here = *result == Err(OffsetFailure::Refused(ErrorCode::GroupIdNotFound))
+            && self.offsets.has_group(&group_id);
+        if matches!(result, Err(OffsetFailure::Unreachable | OffsetFailure::Refused(_)))
+            && !is_deleted_here
+        {
+            self.forwarding.versions.cancel_changes(&group_id);
+        }
+        let group = self.forwarded_group(&group_id);
+        group.has_call = false;
+        let is_silent =
+            matches!(result, Err(OffsetFailure::Unreachable | OffsetFailure::Unanswered));
+        if is_silent && !has_same_owner {
+            // A failover has come first, so the requests can now be served here.
+            call.requests.into_iter().rev().for_each(|request| group.waiting.push_front(request));
+        } else {
+            let fails_queue = is_silent && !call.requests.is_empty();
+            out = self.finish(now, call, result);
+            // If each request had its own timeout, its client would give up before its turn.
+            while fails_queue && let Some(call) = self.next_call(now, &group_id, &mut out) {
+                out.extend(self.finish(now, call, &Err(OffsetFailure::Unreachable)));
+            }
+        }
+        out.extend(self.advance(now, &group_id));
+        out
+    }
+
+    fn finish(&mut self, now: TimestampMs, call: Call, result: &OffsetResult) -> Effects<Self> {
+        match call.step {
+            OffsetStep::Commit(_) => self.finish_commits(now, call, result),
+            OffsetStep::Delete(_) | OffsetStep::DeleteGroup => {
+                self.finish_deletion(now, call, result)
+            }
+            OffsetStep::Read { .. } | OffsetStep::Repair(_) => self.finish_read(&call, result),
+        }
+    }
+}
+
+impl Call {
+    fn new(group_id: &str, step: OffsetStep) -> Call {
+        Call { group_id: group_id.to_owned(), step, requests: Vec::new(), commits: Vec::new() }
+    }
+}
+
+impl Forwarding {
+    /// Every request that waits, in a queue or for a call.
+    pub(super) fn into_requests(self) -> impl Iterator<Item = RequestId> {
+        let called = self.calls.into_values().flat_map(|call| call.requests);
+        called.chain(self.groups.into_values().flat_map(|group| group.waiting)).map(|(to, _)| to)
+    }
+}
+
+fn repair_timer(group_id: &str) -> GroupTimer {
+    GroupTimer::Repair { group_id: group_id.to_owned() }
+}

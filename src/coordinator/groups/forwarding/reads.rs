@@ -1,0 +1,166 @@
+//! Compares a group's offsets with the source's: when a consumer fetches them, and at intervals
+//! while the group has members.
+//!
+//! A consumer gets the source's offsets, since the copy is outdated after a power cut here, or if
+//! the group has just run at the source. They are not stored: only the sync knows whether the
+//! group's output has been copied too.
+
+use std::collections::BTreeSet;
+
+use protocol::error_code::ErrorCode;
+use protocol::ids::{LeaderEpoch, TimestampMs, TopicIdPartition};
+
+use super::{Call, OwnedPartitions};
+use crate::groups::mirrored::partition_id;
+use crate::groups::offset_store::{CommittedOffset, Place};
+use crate::groups::offsets::places_in_transactions;
+use crate::groups::{GroupCommand, GroupMachine, GroupResponse};
+use crate::machine::{Effect, Effects};
+use crate::offset_call::{
+    LocalPosition, LocalPositions, OffsetFailure, OffsetResult, OffsetStep, Position, Positions,
+};
+
+impl GroupMachine {
+    pub(super) fn current_offset(
+        &self,
+        group_id: &str,
+        id: TopicIdPartition,
+        place: &Place,
+    ) -> Option<CommittedOffset> {
+        let stored = self.offsets.finder(group_id)(place)?;
+        stored
+            .belongs_to(id.topic_id.0)
+            .then(|| stored.current(group_id, place.1, &*self.mirrored))
+    }
+
+    /// The offset below which only a reset on this cluster moves the group.
+    pub(super) fn floor(&self, id: TopicIdPartition, current: &CommittedOffset) -> i64 {
+        let origin = current.origin;
+        let is_swapped = origin.is_swapped && self.mirrored.has_swapped_records(id);
+        let floors = [
+            current.transaction_offset(id.partition.0, &*self.mirrored),
+            is_swapped.then_some(origin.copied_offset),
+            origin.has_local_progress.then_some(current.offset),
+        ];
+        floors.into_iter().flatten().max().unwrap_or(0).min(current.offset)
+    }
+
+    /// The copies to compare. A stable read leaves out those with a pending offset: the source
+    /// may not have received it yet, and its transaction may end before the answer arrives.
+    pub(super) fn local_positions(
+        &mut self,
+        now: TimestampMs,
+        group_id: &str,
+        mut owned: OwnedPartitions,
+        requires_stable: bool,
+    ) -> LocalPositions {
+        if requires_stable {
+            let pending = places_in_transactions(&self.split(now).1, group_id);
+            owned.retain(|_, place| !pending.contains(place));
+        }
+        let late_commits = &self.forwarding.groups[group_id].late_commits;
+        let positions = owned.into_iter().map(|(id, place)| {
+            let current = self.current_offset(group_id, id, &place);
+            let floor = current.as_ref().map_or(0, |current| self.floor(id, current));
+            let (offset, metadata) =
+                current.map_or((-1, String::new()), |it| (it.offset, it.metadata));
+            let revoked = late_commits.revoked(id).filter(|late| *late > offset).collect();
+            (id, LocalPosition { position: Position { offset, metadata }, floor, revoked })
+        });
+        positions.collect()
+    }
+
+    /// The source sees no members, so it expires the offsets of a running group. Repeated commits
+    /// would not prevent that: a classic group's offsets expire from the time that it was emptied.
+    pub(super) fn begin_repair(&mut self, now: TimestampMs, group_id: &str) -> Option<Call> {
+        let has_members = self.groups.has_members(group_id);
+        let subscriptions = self.groups.subscriptions(group_id).ok();
+        let late_commits = &self.forwarding.groups[group_id].late_commits;
+        let watched = self.offsets.of(group_id).filter_map(|(place, stored)| {
+            let id = partition_id(stored.topic_id, place.1);
+            let is_read =
+                has_members && subscriptions.as_ref().is_none_or(|it| it.contain(&place.0));
+            let is_watched = is_read || late_commits.revoked(id).next().is_some();
+            (is_watched && self.mirrored.source_owns(group_id, id.topic_id))
+                .then(|| (id, place.clone()))
+        });
+        let watched = watched.collect();
+        let local = self.local_positions(now, group_id, watched, true);
+        (!local.is_empty()).then(|| Call::new(group_id, OffsetStep::Repair(local)))
+    }
+
+    pub(super) fn finish_read(&mut self, call: &Call, result: &OffsetResult) -> Effects<Self> {
+        let (OffsetStep::Read { local, .. } | OffsetStep::Repair(local)) = &call.step else {
+            unreachable!("the caller has matched the step");
+        };
+        let found = result.as_ref().ok().map(|report| &report.found);
+        if let Some(found) = found {
+            let confirmed = &mut self.forwarded_group(&call.group_id).confirmed;
+            for (id, copy) in local {
+                match found.get(id).is_some_and(|it| it.offset == copy.position.offset) {
+                    true => confirmed.insert(*id),
+                    false => confirmed.remove(id),
+                };
+            }
+        }
+        let replies = call.requests.iter().map(|(to, command)| Effect::Reply {
+            to: *to,
+            response: self.read_response(&call.group_id, command, found),
+        });
+        replies.collect()
+    }
+
+    /// Whether a consumer may continue from the copy while the source is silent, so that its group
+    /// can still rebalance. One that uses transactions could not commit, and must repeat nothing.
+    fn is_copy_usable(&self, group_id: &str, id: TopicIdPartition, place: &Place) -> bool {
+        let current = self.current_offset(group_id, id, place);
+        self.forwarding.groups[group_id].confirmed.contains(&id)
+            && current.and_then(|it| it.transaction_offset(place.1, &*self.mirrored)).is_none()
+    }
+
+    fn read_response(
+        &self,
+        group_id: &str,
+        command: &GroupCommand,
+        found: Option<&Positions>,
+    ) -> GroupResponse {
+        let (GroupCommand::FetchOffsets(request) | GroupCommand::FetchStableOffsets(request)) =
+            command
+        else {
+            unreachable!("only fetches join a call that reads");
+        };
+        let retry = GroupResponse::NotForwarded(OffsetFailure::RETRY);
+        if self.names_sealed_topic(command) {
+            return retry;
+        }
+        let requires_stable = matches!(command, GroupCommand::FetchStableOffsets(_));
+        let mut response = match requires_stable {
+            true => self.fetch_stable_offsets(request),
+            false => self.fetch_offsets(request),
+        };
+        let (owned, mut replaced) = (self.owned_partitions(group_id, command), BTreeSet::new());
+        for topic in &mut response.topics {
+            for result in topic.partitions.iter_mut().filter(|it| it.error_code == 0) {
+                let id = partition_id(topic.topic_id, result.partition_index);
+                let Some(place) = owned.get(&id) else { continue };
+                match found.map(|found| found.get(&id)) {
+                    None if self.is_copy_usable(group_id, id, place) => {}
+                    Some(Some(position)) => {
+                        if position.offset != result.committed_offset {
+                            result.committed_offset = position.offset;
+                            result.committed_leader_epoch = LeaderEpoch::NONE.0;
+                            replaced.extend((position.offset >= 0).then_some(id));
+                        }
+                        result.metadata = Some(position.metadata.clone());
+                    }
+                    Some(None) if requires_stable => {
+                        result.committed_offset = -1;
+                        result.error_code = ErrorCode::UnstableOffsetCommit.code();
+                    }
+                    None | Some(None) => return retry,
+                }
+            }
+        }
+        self.offsets_response(response, replaced)
+    }
+}
