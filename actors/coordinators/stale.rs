@@ -90,10 +90,13 @@ pub fn remove_rows(
     image: &MetadataImage,
     stale: &Stale,
 ) -> Option<MirrorStateCommand> {
+    let own = machine.topics();
     let topics: Vec<TopicId> = match stale {
-        Stale::Anything => machine.topics().into_iter().map(TopicId).collect(),
+        Stale::Anything => own.into_iter().map(TopicId).collect(),
         Stale::Topics(StaleTopics { deleted, mirrored, since: _ }) => {
-            deleted.iter().map(|(id, _)| *id).chain(mirrored.iter().copied()).collect()
+            // A failover changes all topics, and each shard has rows for only a few of them.
+            let changed = deleted.iter().map(|(id, _)| *id).chain(mirrored.iter().copied());
+            changed.filter(|id| own.contains(&id.0)).collect()
         }
     };
     let live = topics.into_iter().map(|id| {

@@ -111,10 +111,10 @@ impl MirrorStateMachine {
         self.rows.len()
     }
 
-    /// The ids of all topics that have rows.
+    /// The ids of all topics that have rows, including rows that are still being written.
     #[must_use]
     pub fn topics(&self) -> BTreeSet<Uuid> {
-        self.rows.by_id().keys().map(|key| key.topic_id).collect()
+        self.rows.by_id().keys().chain(self.in_flight.keys()).map(|key| key.topic_id).collect()
     }
 
     /// Whether no partition has a row.

@@ -8,7 +8,8 @@
 //!
 //! After the last entry, 32 blanks encode the CRC-32C of the text before them, highest bit first:
 //! a tab for each 1, a space for each 0. Kafka's readers ignore blanks at the end of a line, but
-//! reject any other addition. Only a file without entries has no checksum.
+//! reject any other addition. Only a file without entries has no checksum. Further spaces may
+//! precede the checksum, to give a file a fixed size.
 //!
 //! `partition.metadata` is in a partition's directory: `version: 0`, `topic_id: <22 characters>`,
 //! and a line of our own that Kafka does not read, `mirror_incarnation: <number> <number>`. The
@@ -180,6 +181,14 @@ fn log_starts_checksum(disk: &Disk, dir: &Path) -> Result<u32, Error> {
 
 /// The text of a checkpoint with these entries.
 pub(crate) fn to_text<L: Display>(lines: impl ExactSizeIterator<Item = L>) -> String {
+    to_padded_text(lines, 0)
+}
+
+/// Like [`to_text`], but a text with entries has at least `bytes_min` bytes.
+pub(crate) fn to_padded_text<L: Display>(
+    lines: impl ExactSizeIterator<Item = L>,
+    bytes_min: usize,
+) -> String {
     let count = lines.len();
     let mut text = format!("{VERSION}\n{count}\n");
     for line in lines {
@@ -188,8 +197,9 @@ pub(crate) fn to_text<L: Display>(lines: impl ExactSizeIterator<Item = L>) -> St
     // Without entries there is nothing to protect, and no line that may end with blanks.
     if count > 0 {
         text.pop();
-        text.push_str(&checksum(&text));
-        text.push('\n');
+        let ending = checksum(&text) + "\n";
+        text.push_str(&" ".repeat(bytes_min.saturating_sub(text.len() + ending.len())));
+        text.push_str(&ending);
     }
     text
 }
@@ -204,7 +214,7 @@ fn check(text: &str) -> Result<(), String> {
     let text = text.strip_suffix('\n').ok_or("the last line is incomplete")?;
     let checked = text.trim_end_matches([' ', '\t']);
     let blanks = &text[checked.len()..];
-    if text.split_once('\n') == Some((VERSION, "0")) || blanks == checksum(checked) {
+    if text.split_once('\n') == Some((VERSION, "0")) || blanks.ends_with(&checksum(checked)) {
         return Ok(());
     }
     Err("the checksum does not match the text".to_owned())

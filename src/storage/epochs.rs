@@ -16,6 +16,9 @@ use crate::checkpoint;
 /// Name of the file in a partition's directory.
 pub const LEADER_EPOCH_FILE: &str = "leader-epoch-checkpoint";
 
+/// The file is padded to the size of a disk sector, which holds about 30 epochs.
+pub(crate) const SECTOR_BYTES: usize = 512;
+
 /// Where an epoch begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct EpochStart {
@@ -176,8 +179,9 @@ impl Epochs {
     /// The text of the file.
     #[must_use]
     pub fn to_text(&self) -> String {
-        checkpoint::to_text(
+        checkpoint::to_padded_text(
             self.entries.iter().map(|EpochStart { epoch, start }| format!("{epoch} {start}")),
+            SECTOR_BYTES,
         )
     }
 

@@ -36,7 +36,7 @@ use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
 use crate::aborted::AbortedTransaction;
 use crate::active_segment::ActiveSegment;
 use crate::config::LogConfig;
-use crate::epochs::{Epochs, LEADER_EPOCH_FILE};
+use crate::epochs::{Epochs, LEADER_EPOCH_FILE, SECTOR_BYTES};
 use crate::error::Error;
 use crate::last_use;
 use crate::lease::Appended;
@@ -429,15 +429,22 @@ impl PartitionLog {
 
     /// Writes the epochs file if it lacks any.
     fn complete_epochs(&mut self) -> Result<(), Error> {
-        if self.epochs_written { Ok(()) } else { self.write_epochs() }
+        if self.epochs_written { Ok(()) } else { self.write_epochs_with(overwrite_sector) }
     }
 
     /// Writes the epochs to their file, which becomes durable with the next sync of the log.
     fn write_epochs(&mut self) -> Result<(), Error> {
+        self.write_epochs_with(replace_file)
+    }
+
+    fn write_epochs_with(
+        &mut self,
+        write: impl FnOnce(&Files, &Path, &[u8]) -> Result<(), Error>,
+    ) -> Result<(), Error> {
         let path = self.dir.join(LEADER_EPOCH_FILE);
         let text = self.view.with_epochs(Epochs::to_text);
         (self.names_durable, self.epochs_durable) = (false, false);
-        replace_file(&self.files, &path, text.as_bytes())?;
+        write(&self.files, &path, text.as_bytes())?;
         self.epochs_written = true;
         Ok(())
     }
@@ -496,6 +503,21 @@ fn record_failed_sync(files: &Files, dir: &Path) {
     if let Some(parent) = dir.parent() {
         last_use::record_failed_sync(&files.disk, parent);
     }
+}
+
+/// Overwrites a file that is and remains one sector, and replaces any other.
+///
+/// A failover begins an epoch in every log at once, and ext4 writes a file to the disk before a
+/// rename lets it replace another. Disks write a sector completely or not at all. If one does not,
+/// the checksum shows that, and recovery reads the epochs from the batches.
+fn overwrite_sector(files: &Files, path: &Path, bytes: &[u8]) -> Result<(), Error> {
+    if bytes.len() == SECTOR_BYTES
+        && let Ok(file) = files.disk.open(path)
+        && file.size().is_ok_and(|size| usize::try_from(size) == Ok(SECTOR_BYTES))
+    {
+        return file.write_at(0, bytes).map_err(|error| Error::io("write", path, &error));
+    }
+    replace_file(files, path, bytes)
 }
 
 /// Replaces a file atomically for anyone who opens it, but does not wait for the disk.

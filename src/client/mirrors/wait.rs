@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use mirror::MirroringState;
+use tokio::time::Instant;
 
 use super::admin::MirrorAdmin;
 use super::count::Count;
@@ -95,6 +97,7 @@ pub(super) async fn follow(
     let poll = async {
         let mut partitions = 0;
         loop {
+            let began = Instant::now();
             match admin.describe_after_stops(mirror, partitions).await {
                 Ok(mut description) => {
                     description.rows.retain(|row| topics.contains(row.topic.as_str()));
@@ -105,6 +108,12 @@ pub(super) async fn follow(
                     on_progress(status);
                     if is_over {
                         return Ok(description);
+                    }
+                    // The broker holds the next request too, until the stop is complete.
+                    if began.elapsed() >= PAUSE
+                        && description.rows.iter().any(|row| row.is(MirroringState::Stopping))
+                    {
+                        continue;
                     }
                 }
                 // The mirror was deleted meanwhile, or its permissions changed.

@@ -71,6 +71,44 @@ fn new_leader_epoch_of_an_idle_log_is_written_only_with_its_first_batch() {
 }
 
 #[test]
+fn new_leader_epochs_rename_no_file_while_they_fit_into_a_sector() {
+    let mut bench = Bench::new();
+    bench.produce(&bench.lease(), produced(1)).unwrap();
+    let (sender, renamed) = std::sync::mpsc::channel();
+    bench.disk.on_rename(move |path, _| {
+        sender.send(path.to_string_lossy().contains(crate::epochs::LEADER_EPOCH_FILE)).ok();
+        None
+    });
+    let lease = bench.lease();
+    let renames_for = |numbers: std::ops::Range<i32>| {
+        for leader_epoch in numbers.map(|number| LeaderEpoch(1_000 * number)) {
+            bench.append(&lease, Append { leader_epoch, ..client(produced(1)) }).unwrap();
+        }
+        renamed.try_iter().filter(|is_epochs| *is_epochs).count()
+    };
+    assert_eq!(renames_for(1..30), 0);
+    assert!(renames_for(30..70) > 0);
+    bench.stop_and_cut_power();
+    assert_eq!(bench.lease().view.epoch_start(LeaderEpoch(69_000)), Some(Offset(69)));
+}
+
+#[test]
+fn power_cut_while_the_epochs_are_overwritten_loses_no_synced_record_or_epoch() {
+    for seed in 0..40 {
+        let mut bench = Bench::new();
+        let append = |epoch| Append { leader_epoch: LeaderEpoch(epoch), ..client(produced(3)) };
+        bench.append(&bench.lease(), append(4)).unwrap();
+        bench.stop_and_start();
+        bench.append(&bench.lease(), append(5)).unwrap();
+        bench.cut_power_after(|disk| disk.crash_unevenly(seed));
+        let view = &bench.lease().view;
+        assert_eq!(view.epoch_start(LeaderEpoch(4)), Some(Offset::ZERO), "seed {seed}");
+        let end = (view.log_end().0, view.last_epoch().0);
+        assert!([(3, 4), (6, 5)].contains(&end), "seed {seed}: {end:?}");
+    }
+}
+
+#[test]
 fn index_files_are_written_only_for_a_segment_larger_than_one_read() {
     let mut bench = Bench::new();
     for (time, count, is_indexed) in [(10, 1, false), (20, 1, false), (30, 200, true)] {
