@@ -27,14 +27,16 @@ use protocol::messages::offset_for_leader_epoch_request::{
 };
 use protocol::messages::{
     DescribeMirrorDetailsResponse, FetchRequest, FetchResponse, ListMirrorsRequest,
-    ListMirrorsResponse, ListOffsetsRequest, ListOffsetsResponse, MetadataResponse,
-    OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
+    ListMirrorsResponse, ListOffsetsRequest, ListOffsetsResponse, MetadataRequest,
+    MetadataResponse, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
 };
 use protocol::queries::{EARLIEST, LATEST};
 use storage::epochs::EpochStart;
 
 use self::scan::{MetadataScan, SourceMirrors, metadata_request, mirrors_of_ours};
-pub use self::topic_settings::{SourceSettings, TopicSettings, topic_configs};
+pub use self::topic_settings::{
+    SourceSettings, TopicSettings, selected_topic_configs, topic_configs,
+};
 use crate::host::Host;
 use crate::host::faults::Party;
 use crate::limits::sizes;
@@ -201,16 +203,7 @@ pub async fn scan(
     timeout: Duration,
 ) -> Result<MetadataScan, CallError> {
     let request = metadata_request(plan.topics.as_deref());
-    let metadata = MetadataResponse::try_from(client.call_any(request, timeout).await?)?;
-    match ErrorCode::from_code(metadata.error_code) {
-        ErrorCode::None => {}
-        // Its topics have become mirror topics, which makes this mirror part of a chain.
-        ErrorCode::RebootstrapRequired if !metadata.topics.is_empty() => {}
-        code => {
-            return Err(CallError::other(format!("the source's metadata: {}", code.message())));
-        }
-    }
-    let mut scan = MetadataScan::new(metadata);
+    let mut scan = read_metadata(&client, request, timeout).await?;
     if let Some(requested) = &plan.topics {
         scan.restrict_to(requested);
     }
@@ -224,6 +217,24 @@ pub async fn scan(
         Err(failure @ CallError::Link(_)) => return Err(failure),
     };
     Ok(scan.with_mirrors(mirrors))
+}
+
+/// Sends one Metadata request. Unlike [`scan()`], it does not confirm that topics are missing.
+pub(super) async fn read_metadata(
+    client: &Client,
+    request: MetadataRequest,
+    timeout: Duration,
+) -> Result<MetadataScan, CallError> {
+    let metadata = MetadataResponse::try_from(client.call_any(request, timeout).await?)?;
+    match ErrorCode::from_code(metadata.error_code) {
+        ErrorCode::None => {}
+        // Its topics have become mirror topics, which makes this mirror part of a chain.
+        ErrorCode::RebootstrapRequired if !metadata.topics.is_empty() => {}
+        code => {
+            return Err(CallError::other(format!("the source's metadata: {}", code.message())));
+        }
+    }
+    Ok(MetadataScan::new(metadata))
 }
 
 /// Scans topics that an operator named, or all. Checks missing ones again before it reports
@@ -313,7 +324,7 @@ pub async fn epoch_end(
             }],
         }],
     };
-    let response = client.call(leader, request, timeout).await?;
+    let response = client.call_merged(leader, request, timeout).await?;
     let response = OffsetForLeaderEpochResponse::try_from(response)?;
     let end = response
         .topics
@@ -457,7 +468,7 @@ async fn list_offsets(
         partitions.iter().map(|id| (id.topic.as_str(), id.partition.0)),
         timestamp,
     );
-    Ok(ListOffsetsResponse::try_from(client.call(leader, request, timeout).await?)?)
+    Ok(ListOffsetsResponse::try_from(client.call_merged(leader, request, timeout).await?)?)
 }
 
 async fn list_offset(

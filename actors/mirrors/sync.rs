@@ -14,25 +14,30 @@ pub(super) mod loss;
 mod partitions;
 pub(super) mod quotas;
 pub(crate) mod settings;
+pub(crate) mod settings_cache;
 mod topic_ids;
 mod topics;
 pub(crate) mod write_permissions;
 pub(crate) mod write_rules;
 
 use config::{MirrorConfig, StartPosition};
+use mirror::SourceError;
 use mirror::patterns::TopicPatterns;
 use mirror::problem::Problem;
 use mirror::sync_step::SyncStep;
 use protocol::api::Response;
+use protocol::messages::MetadataRequest;
+use raft::ResourceKind;
 
 pub use self::context::SyncContext;
 pub(super) use self::context::{CALL_TIMEOUT, SOURCE_TIMEOUT, expect, join_errors};
 use self::group_settings::Report;
+use self::settings_cache::Freshness;
 use super::error::Error;
 use super::offsets::copy::copy_offsets;
 use super::offsets::{expiry, locate};
-use super::source::scan::MetadataScan;
-use super::source::{self, ScanPlan, check_cluster};
+use super::source::scan::{MetadataScan, metadata_request};
+use super::source::{self, CallError, check_cluster};
 use super::sync_status::{CopyPurpose, StepResult, UncopiedOffsets};
 use crate::controller::requests::ForController;
 use crate::host::controller_client::{self, Forwarding};
@@ -67,7 +72,7 @@ pub async fn run(context: SyncContext) {
         SyncStep::Partitions,
         partitions::sync(&context, &scan, &copied.all).await.map(|()| None),
     );
-    let result = settings::sync(&context, &config, &copied).await;
+    let result = settings::sync(&context, &config, &copied, Freshness::Recent).await;
     let result = Box::pin(group_settings::sync(&context, result, Report::Failures)).await;
     // A drain's last sync reports more than this one, and the stop's summary has yet to show that.
     if !(context.is_draining() && context.shared.syncs.is_failing(SyncStep::Settings)) {
@@ -75,7 +80,7 @@ pub async fn run(context: SyncContext) {
     }
     drop(copy_offsets(&context, &CopyPurpose::Periodic).await);
     record(SyncStep::Epochs, epochs::sync(&context, &scan).await.map(|()| None));
-    Box::pin(write_permissions::note(&context)).await;
+    write_permissions::note(&context, &scan);
     Box::pin(expiry::sync(&context, &config, &scan)).await;
 }
 
@@ -93,7 +98,7 @@ pub async fn before_stop(
     Box::pin(acls::sync(context, Ok(()))).await;
     Box::pin(quotas::sync(context, Ok(()))).await;
     let copied = locate::copied_topics(context).await;
-    let result = settings::sync(context, &config, &copied).await;
+    let result = settings::sync(context, &config, &copied, Freshness::Current).await;
     drop(permit);
     // This also finds the share groups that are new.
     let uncopied = copy_offsets(context, purpose).await;
@@ -140,9 +145,21 @@ pub(super) async fn list_source(
 ) -> Result<(MirrorConfig, MetadataScan), Error> {
     let image = context.host.image();
     let config = image.mirror_config(context.mirror())?;
-    let everything = ScanPlan { topics: None, mirrors_of: None };
-    let scan = source::scan(context.client.clone(), everything, SOURCE_TIMEOUT).await?;
-    loss::update(context).await?;
+    let settings = image.configs.settings(ResourceKind::Mirror, context.mirror());
+    let list = |include_topic_authorized_operations| {
+        let request =
+            MetadataRequest { include_topic_authorized_operations, ..metadata_request(None) };
+        source::read_metadata(&context.client, request, SOURCE_TIMEOUT)
+    };
+    let needs_permissions = config::forwards_writes(settings);
+    let scan = match list(needs_permissions).await {
+        // Before Kafka 2.3, a request cannot ask for them.
+        Err(CallError::Source(SourceError::Other { .. })) if needs_permissions => {
+            list(false).await?
+        }
+        result => result?,
+    };
+    loss::update_from(context, loss::Listing { image_before: &image, scan: &scan }).await?;
     check_cluster(&context.host, context.mirror(), scan.cluster_id.as_deref())?;
     Ok((config, scan))
 }

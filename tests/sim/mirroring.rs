@@ -6,12 +6,14 @@
 
 mod backfill;
 mod delayed_deletion;
+mod distance;
 mod drain;
 mod exactly_once;
 mod failback;
 mod forwarding;
 mod gaps;
 mod group_offsets;
+mod idle_load;
 mod late_start;
 mod live_source;
 mod lost_data;
@@ -24,6 +26,7 @@ mod positions;
 mod processing;
 mod rebinding;
 mod remedies;
+mod request_counts;
 mod slow_link;
 mod staging_copy;
 mod standby;

@@ -26,6 +26,7 @@ use crate::mirrors::check::comparison::{self, security};
 use crate::mirrors::check::watch;
 use crate::mirrors::source;
 use crate::mirrors::sync::SyncContext;
+use crate::mirrors::sync::settings_cache::Freshness;
 use crate::request::access::Access;
 use crate::request::broker::Broker;
 use crate::request::context::RequestContext;
@@ -74,9 +75,13 @@ async fn compare(
     mirror: &str,
     timeout: Duration,
 ) -> Result<Comparison, Problem> {
-    if context.peer.is_none() && !context.is_from_node() {
+    // Only the periodic checks come from a broker.
+    let freshness = if context.peer.is_some() || context.is_from_node() {
+        Freshness::Recent
+    } else {
         admin_listener::check(context).map_err(Problem::other)?;
-    }
+        Freshness::Current
+    };
     let host = &context.broker.host;
     let until = Instant::now() + timeout;
     let not_running = Problem::NotRunningOn { broker: host.node_id().0 };
@@ -87,7 +92,7 @@ async fn compare(
     let config = host.image().mirror_config(mirror).map_err(Problem::other)?;
     let client = source::client(host, &config, mirror);
     let sync = SyncContext { host: Arc::clone(host), shared: Arc::clone(handle.shared()), client };
-    let fresh = comparison::run(&sync, until).await;
+    let fresh = comparison::run(&sync, freshness, until).await;
     sync.client.disconnect();
     let fresh = fresh.map_err(|error| error.problem())?;
     if comparison::stored(&host.image(), mirror).is_none_or(|stored| fresh.replaces(&stored)) {

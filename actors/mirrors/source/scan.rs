@@ -40,6 +40,8 @@ enum SourceTopic {
         /// The id as the source reports it, also after [`MetadataScan::with_local_ids`].
         source_id: TopicId,
         internal: bool,
+        /// See [`MetadataScan::authorized_operations`].
+        operations: Option<i32>,
         leaders: BTreeMap<PartitionIndex, SourceLeader>,
     },
     Missing {
@@ -193,6 +195,20 @@ impl MetadataScan {
     /// Whether the scan includes the topic.
     pub fn covers(&self, topic: &TopicName) -> bool {
         self.topics.contains_key(topic)
+    }
+
+    /// Whether the source has described the topic.
+    pub fn has_found(&self, topic: &TopicName) -> bool {
+        matches!(self.topics.get(topic), Some(SourceTopic::Found { .. }))
+    }
+
+    /// A bit for each operation that the mirror's user may perform on a topic that was described
+    /// without an error. Negative if they were not requested, or the source is too old to say.
+    pub fn authorized_operations(&self, topic: &TopicName) -> Option<i32> {
+        match self.topics.get(topic)? {
+            SourceTopic::Found { operations, .. } => *operations,
+            SourceTopic::Missing { .. } | SourceTopic::Refused(_) => None,
+        }
     }
 
     /// The topics in the scan.
@@ -387,6 +403,7 @@ impl SourceTopic {
                 topic_id: TopicId(topic.topic_id),
                 source_id: TopicId(topic.topic_id),
                 internal: topic.is_internal,
+                operations: (topic.error_code == 0).then_some(topic.topic_authorized_operations),
                 leaders: topic
                     .partitions
                     .iter()

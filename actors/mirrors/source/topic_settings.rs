@@ -29,7 +29,7 @@ const CONFIGS_BATCH: usize = 500;
 const CONFIGS_IN_FLIGHT: usize = 4;
 
 /// A topic's settings at the source.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SourceSettings {
     /// The settings that are explicitly set on the topic.
     pub explicit: ExplicitSettings,
@@ -49,12 +49,26 @@ pub async fn topic_configs(
     topics: Vec<TopicName>,
     timeout: Duration,
 ) -> Result<TopicSettings, CallError> {
+    selected_topic_configs(client, topics, None, timeout).await
+}
+
+/// Like [`topic_configs`], but reads only the settings in `keys`, if they are given.
+///
+/// # Errors
+/// The source did not respond.
+pub async fn selected_topic_configs(
+    client: Client,
+    topics: Vec<TopicName>,
+    keys: Option<&[&str]>,
+    timeout: Duration,
+) -> Result<TopicSettings, CallError> {
     let allowance = Allowance::of(&client);
-    let mut described = describe_topics(&client, &topics, &allowance, timeout).await?;
+    let mut described = describe_topics(&client, &topics, keys, &allowance, timeout).await?;
     if !described.unknown.is_empty() {
         // The broker that responded may not have learned of a new topic yet.
         tokio::time::sleep(NEW_TOPIC_PAUSE).await;
-        let retried = describe_topics(&client, &described.unknown, &allowance, timeout).await?;
+        let retried =
+            describe_topics(&client, &described.unknown, keys, &allowance, timeout).await?;
         described.settings.extend(retried.settings);
     }
     Ok(described.settings)
@@ -71,6 +85,7 @@ struct Descriptions {
 async fn describe_topics(
     client: &Client,
     topics: &[TopicName],
+    keys: Option<&[&str]>,
     allowance: &Allowance,
     timeout: Duration,
 ) -> Result<Descriptions, CallError> {
@@ -78,7 +93,7 @@ async fn describe_topics(
     for round in topics.chunks(CONFIGS_BATCH * CONFIGS_IN_FLIGHT) {
         let calls = round
             .chunks(CONFIGS_BATCH)
-            .map(|names| describe_batch(client, names, allowance, timeout));
+            .map(|names| describe_batch(client, names, keys, allowance, timeout));
         for batch in try_join_all(calls).await? {
             described.settings.extend(batch.settings);
             described.unknown.extend(batch.unknown);
@@ -91,12 +106,13 @@ async fn describe_topics(
 async fn describe_batch(
     client: &Client,
     names: &[TopicName],
+    keys: Option<&[&str]>,
     allowance: &Allowance,
     timeout: Duration,
 ) -> Result<Descriptions, CallError> {
     let request = DescribeConfigsRequest::for_resources(
         names.iter().map(|name| (TOPIC, name.as_str())),
-        None,
+        keys,
     );
     let response = DescribeConfigsResponse::try_from(client.call_any(request, timeout).await?)?;
     let mut described = Descriptions::default();

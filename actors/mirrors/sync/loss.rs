@@ -12,7 +12,7 @@ use mirror::loss::{Presence, TopicCheck, TopicLoss};
 use mirror::patterns::PatternSet;
 use mirror::problem::Problem;
 use mirror::watermarks::Watermark;
-use protocol::ids::{TopicId, TopicIdPartition};
+use protocol::ids::{TopicId, TopicIdPartition, TopicName};
 use protocol::messages::RecordMirrorStatusRequest;
 use protocol::messages::record_mirror_status_request::LossChange;
 use raft::{MetadataImage, TopicImage};
@@ -42,12 +42,32 @@ struct LossCheck {
     topics: BTreeMap<TopicId, TopicCheck>,
 }
 
+/// A scan of all topics that the caller has just made.
+#[derive(Clone, Copy)]
+pub(super) struct Listing<'a> {
+    pub(super) image_before: &'a MetadataImage,
+    pub(super) scan: &'a MetadataScan,
+}
+
+impl Listing<'_> {
+    /// Whether it says as much as a new scan of these topics would. It does not distinguish
+    /// missing topics from forbidden ones, and a later image may have a newer loss or restore.
+    fn suffices(self, image: &MetadataImage, names: &[TopicName]) -> bool {
+        std::ptr::eq(self.image_before, image) && names.iter().all(|it| self.scan.has_found(it))
+    }
+}
+
 /// Brings the recorded losses up to date.
 ///
 /// # Errors
 /// The source does not respond, or a loss could not be recorded.
 pub(in crate::mirrors) async fn update(context: &SyncContext) -> Result<(), Error> {
-    Box::pin(check_and_record(context)).await.map(drop)
+    Box::pin(check_and_record(context, None)).await.map(drop)
+}
+
+/// Like [`update`], but sends no request if the `listing` shows that no topic has gone.
+pub(super) async fn update_from(context: &SyncContext, listing: Listing<'_>) -> Result<(), Error> {
+    Box::pin(check_and_record(context, Some(listing))).await.map(drop)
 }
 
 /// Checks that what was just read from the source may be applied here.
@@ -60,7 +80,7 @@ pub(in crate::mirrors) async fn rule_out(context: &SyncContext) -> Result<(), Er
     if has_lost_data() {
         return Err(Problem::SyncSuspended.into());
     }
-    let check = Box::pin(check_and_record(context)).await?;
+    let check = Box::pin(check_and_record(context, None)).await?;
     if has_lost_data() {
         return Err(Problem::SyncSuspended.into());
     }
@@ -70,7 +90,10 @@ pub(in crate::mirrors) async fn rule_out(context: &SyncContext) -> Result<(), Er
     Ok(())
 }
 
-async fn check_and_record(context: &SyncContext) -> Result<LossCheck, Error> {
+async fn check_and_record(
+    context: &SyncContext,
+    mut listing: Option<Listing<'_>>,
+) -> Result<LossCheck, Error> {
     for _ in 0..ATTEMPTS_MAX {
         let (image, mirror) = (context.host.image(), context.mirror());
         let mut check = LossCheck::default();
@@ -78,11 +101,11 @@ async fn check_and_record(context: &SyncContext) -> Result<LossCheck, Error> {
             return Ok(check);
         }
         if image.tracks_losses(mirror) {
-            check = LossCheck::read(context, &image).await?;
+            check = LossCheck::read(context, &image, listing.take()).await?;
         }
         if check.topics.values().any(TopicCheck::has_just_gone) {
             tokio::time::sleep(CONFIRMATION_PAUSE).await;
-            check = LossCheck::read(context, &image).await?;
+            check = LossCheck::read(context, &image, None).await?;
         }
         if record(context, check.changes(&image, mirror)?).await {
             return Ok(check);
@@ -110,17 +133,24 @@ async fn record(context: &SyncContext, losses: Vec<LossChange>) -> bool {
 }
 
 impl LossCheck {
-    async fn read(context: &SyncContext, image: &MetadataImage) -> Result<LossCheck, Error> {
+    async fn read(
+        context: &SyncContext,
+        image: &MetadataImage,
+        listing: Option<Listing<'_>>,
+    ) -> Result<LossCheck, Error> {
         let topics = image.mirror_topics(context.mirror());
         let topics =
             Vec::from_iter(topics.filter(|it| !is_stopped(it) && !image.is_restoring_loss(it)));
         if topics.is_empty() {
             return Ok(LossCheck::default());
         }
-        // A list of all topics would not distinguish the missing ones from the forbidden ones.
-        let names = topics.iter().map(|topic| topic.name.clone()).collect();
-        let plan = ScanPlan { topics: Some(names), mirrors_of: None };
-        let scan = source::scan(context.client.clone(), plan, SOURCE_TIMEOUT).await?;
+        let names = Vec::from_iter(topics.iter().map(|topic| topic.name.clone()));
+        let scan = if let Some(listing) = listing.filter(|it| it.suffices(image, &names)) {
+            listing.scan.clone()
+        } else {
+            let plan = ScanPlan { topics: Some(names), mirrors_of: None };
+            source::scan(context.client.clone(), plan, SOURCE_TIMEOUT).await?
+        };
         let cluster = check_cluster(&context.host, context.mirror(), scan.cluster_id.as_deref());
         let is_other_cluster = matches!(cluster, Err(SourceError::ClusterChanged { .. }));
         let scan = scan.with_local_ids(image);

@@ -12,14 +12,15 @@ use protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
 use protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
-use raft::{ExplicitSettings, ResourceKind};
+use raft::{ExplicitSettings, MetadataImage, ResourceKind, TopicImage};
 
 use super::delayed_settings::{Delay, DelayedSettings};
+use super::settings_cache::{ALWAYS_READ_TOPICS, Freshness};
 use super::write_rules::refuses_more;
 use super::{SOURCE_TIMEOUT, SyncContext, join_errors, loss, refusal, send_to_controller};
 use crate::mirrors::error::Error;
 use crate::mirrors::offsets::locate::CopiedTopics;
-use crate::mirrors::source::{self, SourceSettings};
+use crate::mirrors::source::{self, CallError, SourceSettings, TopicSettings};
 
 /// `ConfigOperation`: set.
 pub(super) const SET: i8 = 0;
@@ -32,37 +33,19 @@ pub const MIN_ISR: &str = "min.insync.replicas";
 /// Topics per request to the controller.
 const TOPICS_MAX: usize = 500;
 
-/// Settings that decide what a topic keeps and accepts. The source's defaults for them are copied
-/// too: after a failover, ours could delete its history or refuse its producers. The defaults that
-/// tune files and flushing belong to each cluster's disks.
-const DECISIVE: [&str; 12] = [
-    "cleanup.policy",
-    "compression.type",
-    "delete.retention.ms",
-    "max.compaction.lag.ms",
-    "max.decompressed.message.bytes",
-    "max.message.bytes",
-    "message.timestamp.after.max.ms",
-    "message.timestamp.before.max.ms",
-    "message.timestamp.type",
-    "min.compaction.lag.ms",
-    "retention.bytes",
-    "retention.ms",
-];
-
 pub(super) async fn sync(
     context: &SyncContext,
     config: &MirrorConfig,
     copied: &CopiedTopics,
+    freshness: Freshness,
 ) -> Result<(), Error> {
     let excluded = PatternSet::new(&config.topic_properties_exclude)?;
     let image = context.host.image();
-    let topics = image.followed_topics(context.mirror());
-    let names: Vec<TopicName> = topics.map(|topic| topic.name.clone()).collect();
+    let names = due_topics(context, &image, &excluded, freshness);
     if names.is_empty() {
         return Ok(());
     }
-    let found = source::topic_configs(context.client.clone(), names, SOURCE_TIMEOUT).await;
+    let found = read(context, names).await;
     let (mut resources, mut errors) = (Vec::new(), Vec::new());
     let found = found.map_err(Error::from).inspect_err(|error| note_unread(context, error))?;
     let defaults = effective(&ExplicitSettings::new(), context.host.settings().broker());
@@ -114,6 +97,53 @@ pub(super) async fn sync(
     join_errors(errors)
 }
 
+/// Reads the settings of topics from the source, and remembers them.
+pub(in crate::mirrors) async fn read(
+    context: &SyncContext,
+    names: Vec<TopicName>,
+) -> Result<TopicSettings, CallError> {
+    let image = context.host.image();
+    let result = source::topic_configs(context.client.clone(), names, SOURCE_TIMEOUT).await;
+    let mut cache = context.shared.syncs.settings_cache.lock();
+    match &result {
+        Ok(found) => cache.update(&image, found),
+        Err(_) => cache.clear(),
+    }
+    result
+}
+
+/// The topics whose settings this sync reads: those that were read longest ago, and all that
+/// cannot wait for their turn.
+fn due_topics(
+    context: &SyncContext,
+    image: &MetadataImage,
+    excluded: &PatternSet,
+    freshness: Freshness,
+) -> Vec<TopicName> {
+    let syncs = &context.shared.syncs;
+    let defaults = effective(&ExplicitSettings::new(), context.host.settings().broker());
+    let can_wait = |topic: &TopicImage| {
+        let Some(theirs) = syncs.settings_cache.lock().get(topic.id) else { return false };
+        let ours = image.configs.topic_settings(&topic.name);
+        let status = syncs.topic(topic.id);
+        // With outdated settings, compaction here could remove records that the source keeps.
+        !theirs.effective.get("cleanup.policy").is_some_and(|policy| policy.contains("compact"))
+            && changes(ours, &to_copy(&theirs, &defaults), excluded).is_empty()
+            && status.delayed_settings.is_empty()
+            && status.uncopied_settings == Some(Ok(not_copied(&theirs, excluded)))
+    };
+    let mut topics = Vec::from_iter(image.followed_topics(context.mirror()));
+    let spread =
+        config::settings_spread(image.configs.settings(ResourceKind::Mirror, context.mirror()));
+    let in_turn = topics.len().div_ceil(spread.into()).max(ALWAYS_READ_TOPICS);
+    if freshness == Freshness::Recent && in_turn < topics.len() {
+        topics.sort_by_cached_key(|topic| syncs.settings_cache.lock().read_at(topic.id));
+        let others = topics.split_off(in_turn);
+        topics.extend(others.into_iter().filter(|topic| !can_wait(topic)));
+    }
+    topics.into_iter().map(|topic| topic.name.clone()).collect()
+}
+
 /// The changes that make a topic's settings equal the source's. Leaves out what this cluster
 /// refuses: it was reported when the topic was started, and must not keep the others from being
 /// copied.
@@ -141,6 +171,8 @@ fn changes(
 
 /// Notes why the settings are unknown, for the topics whose settings this broker has never read.
 pub(super) fn note_unread(context: &SyncContext, error: &Error) {
+    // The source may return with other settings.
+    context.shared.syncs.settings_cache.lock().clear();
     for topic in context.host.image().active_topics(context.mirror()) {
         context.shared.syncs.edit_topic(topic.id, |topic| {
             topic.uncopied_settings.get_or_insert_with(|| Err(error.problem()));
@@ -157,7 +189,8 @@ pub fn effective(explicit: &ExplicitSettings, broker: &DynamicConfig) -> Explici
 /// The explicit settings that a copy of a topic needs, given our defaults. Includes excluded ones.
 pub fn to_copy(theirs: &SourceSettings, defaults: &ExplicitSettings) -> ExplicitSettings {
     let decisive = theirs.effective.iter().filter(|(key, value)| {
-        (DECISIVE.contains(&key.as_str()) || refuses_more(key, defaults, &theirs.effective))
+        (config::DECISIVE_TOPIC_KEYS.contains(&key.as_str())
+            || refuses_more(key, defaults, &theirs.effective))
             && defaults.get(*key).is_none_or(|ours| differs(ours, value))
     });
     decisive.chain(&theirs.explicit).map(|(key, value)| (key.clone(), value.clone())).collect()
@@ -167,8 +200,8 @@ pub fn to_copy(theirs: &SourceSettings, defaults: &ExplicitSettings) -> Explicit
 /// here.
 pub fn not_copied(theirs: &SourceSettings, excluded: &PatternSet) -> ExplicitSettings {
     let left_out = theirs.effective.iter().filter(|(key, value)| {
-        let is_invalid =
-            DECISIVE.contains(&key.as_str()) && config::check_topic_setting(key, value).is_err();
+        let is_invalid = config::DECISIVE_TOPIC_KEYS.contains(&key.as_str())
+            && config::check_topic_setting(key, value).is_err();
         *key != MIN_ISR && !config::is_never_mirrored(key) && (excluded.matches(key) || is_invalid)
     });
     left_out.map(|(key, value)| (key.clone(), value.clone())).collect()

@@ -4,14 +4,12 @@
 use std::collections::BTreeSet;
 
 use mirror::problem::Problem;
-use protocol::messages::{
-    DescribeClusterRequest, DescribeClusterResponse, MetadataRequest, MetadataResponse,
-};
+use protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use raft::acl::Operation;
 
 use super::{SOURCE_TIMEOUT, SyncContext, expect};
 use crate::mirrors::error::Error;
-use crate::mirrors::source::scan::metadata_request;
+use crate::mirrors::source::scan::MetadataScan;
 
 /// What the mirror's user may do at the source with each topic that forwards writes.
 #[derive(Default)]
@@ -47,35 +45,27 @@ pub(in crate::mirrors) async fn is_allowed_on_cluster(
     Ok(includes(response.cluster_authorized_operations, operation))
 }
 
-pub(in crate::mirrors) async fn read(context: &SyncContext) -> Result<TopicPermissions, Error> {
+/// Takes the permissions from a scan that [`super::list_source`] has made.
+pub(in crate::mirrors) fn of_scan(
+    context: &SyncContext,
+    scan: &MetadataScan,
+) -> Result<TopicPermissions, Error> {
     let image = context.host.image();
     let topics =
         image.protected_topics(context.mirror()).filter(|topic| image.forwards_writes(topic.id));
-    let names: Vec<_> = topics.map(|topic| topic.name.clone()).collect();
-    if names.is_empty() {
-        return Ok(TopicPermissions::default());
-    }
-    let request = MetadataRequest {
-        include_topic_authorized_operations: true,
-        ..metadata_request(Some(&names))
-    };
-    let response: MetadataResponse =
-        expect(context.client.call_any(request, SOURCE_TIMEOUT).await)?;
-    let described: Vec<_> =
-        response.topics.into_iter().filter(|topic| topic.error_code == 0).collect();
-    if described.iter().any(|topic| topic.topic_authorized_operations < 0) {
+    let permissions = Vec::from_iter(topics.filter_map(|topic| {
+        Some((topic.name.to_string(), scan.authorized_operations(&topic.name)?))
+    }));
+    if permissions.iter().any(|(_, bits)| *bits < 0) {
         return Err(Problem::PermissionsNotReported.into());
     }
-    let permissions = described
-        .into_iter()
-        .filter_map(|topic| Some((topic.name?, topic.topic_authorized_operations)));
-    Ok(TopicPermissions(permissions.collect()))
+    Ok(TopicPermissions(permissions))
 }
 
-/// Records in each topic's status whether the source denies writes. If the source does not
-/// respond, the status stays as it is.
-pub(super) async fn note(context: &SyncContext) {
-    let Ok(permissions) = read(context).await else { return };
+/// Records in each topic's status whether the source denies writes. If the source does not report
+/// that, the status stays as it is.
+pub(super) fn note(context: &SyncContext, scan: &MetadataScan) {
+    let Ok(permissions) = of_scan(context, scan) else { return };
     let denied: BTreeSet<&str> = permissions.denied(Operation::Write).collect();
     for topic in context.host.image().mirror_topics(context.mirror()) {
         let is_denied = denied.contains(topic.name.as_str());

@@ -12,7 +12,8 @@ use tokio::time::{Instant, timeout_at};
 
 use super::SourceChecker;
 use crate::mirrors::error::Error;
-use crate::mirrors::source::{TopicSettings, topic_configs};
+use crate::mirrors::source::{TopicSettings, selected_topic_configs};
+use crate::mirrors::sync::settings::MIN_ISR;
 
 /// What is known of a partition that is, or may be, below its minimum ISR.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,8 +40,8 @@ impl SourceChecker<'_> {
         });
         let names = suspects.iter().map(|(name, _)| name.clone()).collect();
         let left = self.until.saturating_duration_since(Instant::now());
-        let reading = timeout_at(self.until, topic_configs(self.client.clone(), names, left));
-        let settings = match reading.await {
+        let reading = selected_topic_configs(self.client.clone(), names, Some(&[MIN_ISR]), left);
+        let settings = match timeout_at(self.until, reading).await {
             Ok(settings) => settings.map_err(|error| Error::from(error).problem()),
             Err(_) => Err(Problem::MinIsrTimedOut),
         };
@@ -73,7 +74,7 @@ impl SourceChecker<'_> {
 /// A topic's minimum ISR, or why it is not known.
 fn min_isr_of(settings: &TopicSettings, name: &TopicName) -> Result<usize, (Shortfall, Problem)> {
     let value = match settings.get(name) {
-        Some(Ok(of_topic)) => of_topic.effective.get("min.insync.replicas"),
+        Some(Ok(of_topic)) => of_topic.effective.get(MIN_ISR),
         Some(Err(error @ SourceError::NotAuthorized { .. })) => {
             return Err((Shortfall::Denied, error.problem()));
         }

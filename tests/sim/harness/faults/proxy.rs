@@ -1,7 +1,7 @@
 //! A proxy that understands requests. It can lose or delay single requests and responses, and make
 //! a simulated cluster look like Apache Kafka.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -75,6 +75,7 @@ pub struct RequestFaults {
     writes: Mutex<Writes>,
     corrupts_fetches: Mutex<bool>,
     late_apis: Mutex<Vec<ApiKey>>,
+    response_sizes: Mutex<BTreeMap<ApiKey, Vec<usize>>>,
     /// Each late request holds a read lock until it has been served.
     late_requests: RwLock<()>,
     kill: Notify,
@@ -92,6 +93,7 @@ impl RequestFaults {
             writes: Mutex::default(),
             corrupts_fetches: Mutex::default(),
             late_apis: Mutex::default(),
+            response_sizes: Mutex::default(),
             late_requests: RwLock::default(),
             kill: Notify::new(),
             kill_plan: Mutex::default(),
@@ -134,6 +136,11 @@ impl RequestFaults {
     /// The most Produce requests that one connection has had without a response.
     pub fn most_batches_in_flight(&self) -> usize {
         self.writes.lock().unwrap().most_batches_in_flight
+    }
+
+    /// The size of each response since the last call.
+    pub fn take_response_sizes(&self) -> BTreeMap<ApiKey, Vec<usize>> {
+        std::mem::take(&mut self.response_sizes.lock().unwrap())
     }
 
     /// Whether a request of this API has outlived its connection.
@@ -192,6 +199,15 @@ impl RequestFaults {
     fn fault_for(&self, call: &Call, behind: &VecDeque<Call>) -> Option<Fault> {
         let planned = self.writes.lock().unwrap().planned_fault(call, behind);
         planned.or_else(|| self.choose(call.key))
+    }
+
+    fn on_response(&self, call: &Call, frame: Bytes) -> Bytes {
+        self.response_sizes.lock().unwrap().entry(call.key).or_default().push(frame.len());
+        if *self.corrupts_fetches.lock().unwrap() {
+            call.with_corrupt_records(frame)
+        } else {
+            frame
+        }
     }
 
     async fn deliver_late(
@@ -278,8 +294,8 @@ impl Proxy {
             if self.poses_as_kafka && call.key == ApiKey::ApiVersions {
                 response = versions_of_kafka(&response, call.header.api_version);
             }
-            if self.faults.as_ref().is_some_and(|it| *it.corrupts_fetches.lock().unwrap()) {
-                response = call.with_corrupt_records(response);
+            if let Some(faults) = &self.faults {
+                response = faults.on_response(&call, response);
             }
             sleep(response_delay).await;
             client.write_all(&response).await.ok()?;
