@@ -13,13 +13,18 @@ mod contact;
 mod epoch_check;
 mod gap;
 mod history_check;
+mod lost_request;
 mod obstacles;
 mod offset_topics;
 mod pacing;
+mod parallel;
 mod positions;
+mod read_ahead;
 mod request;
 mod responses;
+mod sending;
 mod sizing;
+mod splitting;
 mod staging;
 
 use std::collections::BTreeMap;
@@ -29,11 +34,12 @@ use std::time::Duration;
 use config::MirrorFetchConfig;
 use mirror::{MirrorEvent, SourceError, SourceEvent};
 use net::Client;
+use protocol::batch::BatchHeader;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{LeaderEpoch, TimestampMs, TopicIdPartition};
 use ractor::{ActorRef, DerivedActorRef, RpcReplyPort};
 use storage::epochs::EpochStart;
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -58,7 +64,11 @@ use crate::supervision::worker::{Worker, WorkerActor};
 use contact::{Contact, ContactReports};
 use gap::PendingGap;
 use history_check::HistoryCheck;
+use lost_request::LostRequest;
 use offset_topics::{AwaitedLimit, OffsetTopics};
+use parallel::Parallel;
+use parallel::plan::Backlogs;
+use read_ahead::{ReadAheads, Streak};
 use request::SourceResponse;
 use responses::Outstanding;
 use sizing::Sizing;
@@ -66,9 +76,6 @@ use staging::StagingTopics;
 
 /// Pauses after failed appends to a partition.
 const APPEND_RETRIES: Retries = Retries::doubling_ms(50, 10_000);
-
-/// Maximum wait at the source while partitions are coming and going, in milliseconds.
-const SHORT_WAIT_MS: i32 = 50;
 
 /// How long the waits stay short after partitions have changed.
 const SHORT_WAITS_FOR: Duration = Duration::from_secs(2);
@@ -110,8 +117,6 @@ pub enum FetcherReport {
     LinkFailed(FetcherId, TimestampMs),
     /// The broker responds again.
     Responded(FetcherId),
-    /// Several partitions are behind, and the connection carries no more.
-    Saturated(FetcherId),
 }
 
 /// Messages to a fetcher.
@@ -152,6 +157,10 @@ pub enum MirrorFetcherMsg {
     PartitionTimeout(TopicIdPartition, u64),
     /// A partition's copy limit may have risen.
     CopyLimitTimeout(AwaitedLimit),
+    /// A client's batch is on its way to the source.
+    Forwarded(TopicIdPartition, BatchHeader),
+    /// A reader has fetched a batch ahead, or has ended.
+    ReaderProgressed,
 }
 
 /// A fetcher's start arguments.
@@ -195,6 +204,13 @@ impl MirrorFetcherHandle {
         }
     }
 
+    /// Announces a batch that the source is about to get.
+    pub fn announce(&self, partition: TopicIdPartition, batch: BatchHeader) {
+        if self.actor.cast(MirrorFetcherMsg::Forwarded(partition, batch)).is_err() {
+            tracing::trace!("the fetcher is restarting");
+        }
+    }
+
     /// Releases a partition. The receiver fires once no append to it is in progress, or closes if
     /// the fetcher dies; `None` if it is already dead.
     pub fn release(&self, partition: TopicIdPartition) -> Option<oneshot::Receiver<()>> {
@@ -219,6 +235,9 @@ pub struct MirrorFetcherState {
     config: MirrorFetchConfig,
     offset_topics: OffsetTopics,
     sizing: Sizing,
+    parallel: Parallel,
+    backlogs: Backlogs,
+    read_aheads: ReadAheads,
     staging: StagingTopics,
     session: FetchSession,
     /// The next request opens a new session. The source reports a change, such as a new log start,
@@ -243,6 +262,8 @@ pub struct MirrorFetcherState {
     failing: bool,
     /// Whether the connection or the session was lost since the last response.
     was_interrupted: bool,
+    /// The request in flight, or during an interruption the first one that failed.
+    lost_request: Option<LostRequest>,
     contacts: ContactReports,
     last_response: SharedMoment,
     sent_at: TimestampMs,
@@ -250,6 +271,8 @@ pub struct MirrorFetcherState {
     tasks: JoinSet<()>,
     /// The number of the last query about a partition's history.
     queries: u64,
+    /// Permits for comparisons of large batches that no new records wait for.
+    idle_comparisons: Arc<Semaphore>,
 }
 
 /// A partition of this fetcher.
@@ -260,6 +283,10 @@ struct AssignedPartition {
     source_epoch: LeaderEpoch,
     /// Whether this log's history was compared with that of the source's current leader.
     history: HistoryCheck,
+    /// The last request after which it got records, or its history was compared.
+    changed_in: u64,
+    /// The task of a running comparison, which ends with the assignment.
+    comparison: Option<AbortOnDrop>,
     /// Set while it is fetched from above its log end.
     gap: Option<PendingGap>,
     /// The first request with this assignment's position. Responses to earlier ones are ignored.
@@ -267,6 +294,7 @@ struct AssignedPartition {
     /// Not fetched until it is assigned again.
     parked: bool,
     contact: Contact,
+    streak: Streak,
     success_reported: bool,
     reported_epoch: LeaderEpoch,
     /// Consecutive failed appends.
@@ -295,8 +323,8 @@ impl Worker for MirrorFetcherState {
     async fn start(myself: ActorRef<Self::Msg>, args: Self::Args) -> ActorResult<Self> {
         let MirrorFetcherArgs { host, running, node_bytes, rate, shared, mirror, client, id } =
             args;
-        // Quotas on the source are set for this client id (KIP-1279), so added fetchers share it.
-        let index = usize::from(id.index) % host.config.mirror.num_replica_fetchers;
+        // Quotas on the source are set for this client id (KIP-1279).
+        let index = id.index;
         let client_id =
             format!("broker-{}-fetcher-{index}-mirror-{}", host.node_id(), shared.name);
         let config = shared.fetch_config(&host);
@@ -325,14 +353,19 @@ impl Worker for MirrorFetcherState {
             config,
             offset_topics: OffsetTopics::default(),
             sizing: Sizing::default(),
+            parallel: Parallel::default(),
+            backlogs: Backlogs::default(),
+            read_aheads: ReadAheads::new(),
             staging: StagingTopics::default(),
             failing: false,
             was_interrupted: false,
+            lost_request: None,
             contacts: ContactReports::default(),
             last_response: SharedMoment::default(),
             sent_at: TimestampMs::NONE,
             tasks: JoinSet::new(),
             queries: 0,
+            idle_comparisons: Arc::new(Semaphore::new(history_check::IDLE_COMPARISONS_MAX)),
         })
     }
 
@@ -353,7 +386,10 @@ impl Worker for MirrorFetcherState {
                 self.on_partition_timeout(id, valid_from);
             }
             MirrorFetcherMsg::CopyLimitTimeout(awaited) => self.on_copy_limit_timeout(awaited),
+            MirrorFetcherMsg::Forwarded(id, batch) => self.on_forwarded(id, batch),
+            MirrorFetcherMsg::ReaderProgressed => {}
         }
+        self.continue_read_aheads();
         Ok(())
     }
 }
@@ -370,10 +406,13 @@ impl MirrorFetcherState {
             leader_epoch,
             source_epoch,
             history: same_leader.map_or(first_check, |before| before.history),
+            changed_in: same_leader.map_or(self.number, |before| before.changed_in),
+            comparison: None,
             gap: None,
             valid_from: self.number + 1,
             parked: false,
             contact: before.map(|before| before.contact).unwrap_or_default(),
+            streak: Streak::default(),
             success_reported: false,
             reported_epoch: LeaderEpoch::NONE,
             retries: APPEND_RETRIES,
@@ -394,6 +433,7 @@ impl MirrorFetcherState {
             self.prepare_for_successor(&assigned);
             self.unchecked.remove(&id);
             self.sizing.set_behind(id, false);
+            self.backlogs.remove(id);
             self.session.remove(id);
             self.shared.offsets.release(id, &self.last_response);
         }
@@ -401,71 +441,6 @@ impl MirrorFetcherState {
             Some(outstanding) => outstanding.release(reply),
             None => respond(reply, ()),
         }
-    }
-
-    /// Sends a request if none is in flight, or abandons one in a long wait, so that the next
-    /// request has the changes.
-    fn wake(&mut self) {
-        match self.stage {
-            Stage::Idle => self.send_request(),
-            Stage::Fetching { short: false, .. } => {
-                // The old connection stays busy until that wait ends, and its session is lost.
-                self.second_lane = !self.second_lane;
-                self.restart_session();
-                self.send_request();
-            }
-            Stage::Fetching { short: true, .. }
-            | Stage::Holding(_)
-            | Stage::BackingOff
-            | Stage::Throttled { .. } => {}
-        }
-    }
-
-    fn send_request(&mut self) {
-        if self.session.is_idle() {
-            self.stage = Stage::Idle;
-            return self.release_memory();
-        }
-        let Some(allowance) = self.allowance() else {
-            return self.release_memory();
-        };
-        self.reload_config();
-        if std::mem::take(&mut self.renew) {
-            self.restart_session();
-        }
-        let short = Instant::now() < self.short_until;
-        let mut limits = self.limits(allowance);
-        if short {
-            limits.wait_max_ms = limits.wait_max_ms.min(SHORT_WAIT_MS);
-        }
-        self.number += 1;
-        self.sent_at = self.host.clock.now();
-        let number = self.number;
-        let wait = Duration::from_millis(u64::try_from(limits.wait_max_ms).unwrap_or(0));
-        let fetch = request::Fetch {
-            client: self.client.clone(),
-            broker: self.id.broker,
-            lane: self.lane(),
-            client_id: self.client_id.clone(),
-            request: self.next_request(limits),
-            unchecked: self.unchecked_positions(),
-            timeout: wait + self.config.fetch.request_timeout,
-            probe: self.sizing.is_probe_due(Instant::now()),
-        };
-        let myself = self.myself.clone();
-        let task = self.host.runtimes.spawn_data(async move {
-            let outcome = fetch.run().await;
-            if myself.cast(MirrorFetcherMsg::Responded { number, outcome }).is_err() {
-                tracing::trace!("the fetcher is gone");
-            }
-        });
-        self.stage = Stage::Fetching { short, _task: AbortOnDrop::new(task) };
-    }
-
-    /// The connection to use; other requests have lane 0. Four belong to each index.
-    fn lane(&self) -> u16 {
-        let within = 2 * u16::from(self.id.throttled) + u16::from(self.second_lane);
-        1 + 4 * u16::from(self.id.index) + within
     }
 
     fn on_responded(&mut self, number: u64, outcome: Result<SourceResponse, CallError>) {
@@ -509,15 +484,15 @@ impl MirrorFetcherState {
         if code != ErrorCode::None {
             tracing::debug!(mirror = %self.shared.name, fetcher = ?self.id, ?code, "new session");
             self.restart_session();
-            self.was_interrupted = true;
+            (self.was_interrupted, self.lost_request) = (true, None);
             return self.back_off();
         }
         self.unchecked.retain(|_, first| *first > self.number);
         self.session.on_response(response.body.session_id);
         if std::mem::take(&mut self.was_interrupted) {
-            self.compare_again();
+            self.compare_again(self.lost_request.filter(|_| response.has_session_survived));
         }
-        self.on_fetch_response(response);
+        self.take_and_measure(response);
         self.report_contacts();
         self.retries.reset();
         self.send_request();

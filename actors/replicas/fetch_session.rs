@@ -70,6 +70,10 @@ pub struct FetchSession {
     changed: BTreeSet<TopicIdPartition>,
     /// The last partition that a response had records of.
     served: Option<TopicIdPartition>,
+    /// Partitions whose records are fetched outside the session.
+    elsewhere: BTreeSet<TopicIdPartition>,
+    /// Partitions whose size limit at the broker is out of date.
+    resized: BTreeSet<TopicIdPartition>,
 }
 
 impl FetchSession {
@@ -100,6 +104,14 @@ impl FetchSession {
         self.served = Some(id);
     }
 
+    /// Requests only the offsets and errors of these partitions, and the records of all others. A
+    /// broker still sends the first batch that it finds.
+    pub fn fetch_elsewhere(&mut self, ids: BTreeSet<TopicIdPartition>) {
+        self.resized.extend(self.elsewhere.symmetric_difference(&ids));
+        self.changed.extend(&self.resized);
+        self.elsewhere = ids;
+    }
+
     /// The position of a partition.
     pub fn position(&self, id: TopicIdPartition) -> Option<&FetchPosition> {
         self.positions.get(&id)
@@ -113,7 +125,12 @@ impl FetchSession {
 
     /// Whether a partition was in the last request and stays in the next.
     pub fn is_fetching(&self, id: TopicIdPartition) -> bool {
-        self.has_sent(id) && self.positions.contains_key(&id) && !self.held.contains(&id)
+        self.has_sent(id) && self.is_wanted(id)
+    }
+
+    /// Whether the next request fetches a partition.
+    pub fn is_wanted(&self, id: TopicIdPartition) -> bool {
+        self.positions.contains_key(&id) && !self.held.contains(&id)
     }
 
     /// Whether there is nothing to fetch.
@@ -123,9 +140,7 @@ impl FetchSession {
 
     /// Whether the broker's session has partitions that are no longer fetched.
     pub fn must_forget(&self) -> bool {
-        let is_unwanted =
-            |id: &TopicIdPartition| self.held.contains(id) || !self.positions.contains_key(id);
-        self.changed.iter().any(|id| self.sent.contains_key(id) && is_unwanted(id))
+        self.changed.iter().any(|id| self.sent.contains_key(id) && !self.is_wanted(*id))
     }
 
     /// Whether the session holds no partition at all.
@@ -149,9 +164,12 @@ impl FetchSession {
             self.changed = self.positions.keys().copied().collect();
         }
         let (mut added, mut forgotten) = (Vec::new(), Vec::new());
+        let resized = std::mem::take(&mut self.resized);
         for id in std::mem::take(&mut self.changed) {
             match self.positions.get(&id).filter(|_| !self.held.contains(&id)) {
-                Some(position) if self.sent.get(&id) != Some(position) => {
+                Some(position)
+                    if self.sent.get(&id) != Some(position) || resized.contains(&id) =>
+                {
                     self.sent.insert(id, position.clone());
                     added.push((id, position.clone()));
                 }
@@ -172,7 +190,7 @@ impl FetchSession {
             max_bytes: limits.response_max_bytes,
             session_id: self.session_id,
             session_epoch: self.epoch,
-            topics: group(&added, limits),
+            topics: group(&added, limits, &self.elsewhere),
             forgotten_topics_data: group_forgotten(&forgotten),
             ..FetchRequest::default()
         }
@@ -190,7 +208,11 @@ impl FetchSession {
     }
 }
 
-fn group(added: &[(TopicIdPartition, FetchPosition)], limits: FetchLimits) -> Vec<FetchTopic> {
+fn group(
+    added: &[(TopicIdPartition, FetchPosition)],
+    limits: FetchLimits,
+    elsewhere: &BTreeSet<TopicIdPartition>,
+) -> Vec<FetchTopic> {
     let partition = |(id, position): &(TopicIdPartition, FetchPosition)| FetchPartition {
         partition: id.partition.0,
         current_leader_epoch: position.leader_epoch.0,
@@ -199,7 +221,7 @@ fn group(added: &[(TopicIdPartition, FetchPosition)], limits: FetchLimits) -> Ve
         log_start_offset: position.log_start.0,
         compare_from: position.compare_from.0,
         mirror_leader_epoch: position.mirror_leader_epoch.0,
-        partition_max_bytes: limits.partition_max_bytes,
+        partition_max_bytes: if elsewhere.contains(id) { 1 } else { limits.partition_max_bytes },
         ..FetchPartition::default()
     };
     let topics = added.chunk_by(|left, right| left.0.topic_id == right.0.topic_id);

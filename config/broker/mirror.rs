@@ -92,7 +92,7 @@ pub(super) const KEYS: &[Key] = &[
         Int,
         Some("1"),
         "The number of fetchers that a mirror runs for each source broker. If it is unset, the \
-         mirror uses up to 8 when the round-trip time is long.",
+         fetcher opens up to 16 more connections while one is too slow.",
     )
     .valid(Valid::Between(1, 64)),
     Key::new(

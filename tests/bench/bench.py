@@ -4,10 +4,11 @@ The measurements of the broker run first, and those of mirroring after them. Cli
 share the machine, so only MB per CPU second of the broker is comparable between machines. The
 arguments choose parts: start, latencies, chaos, produce, mirroring, compaction, processes,
 replication, mirrormaker, distance, security, attacks, transactions, share, groups, scale, spring,
-round-trips, forwarding, failback, restore. The part soak takes two hours, and runs only if it is
-named. scripts/bench.sh runs it, with tests/interop on the module path.
+round-trips, forwarding, commits, failback, restore. The part soak takes two hours, and runs only
+if it is named. scripts/bench.sh runs it, with tests/interop on the module path.
 """
 
+import argparse
 import os
 import statistics
 import sys
@@ -16,9 +17,13 @@ from pathlib import Path
 
 import bench_attacks
 import bench_chaos
+import bench_commands
+import bench_commits
 import bench_coordinators
+import bench_copying
 import bench_distance
 import bench_forwarding
+import bench_idle
 import bench_mirroring
 import bench_mirrormaker
 import bench_processes
@@ -29,6 +34,8 @@ import bench_security
 import bench_soak
 import bench_spring
 import harness
+import results
+import standard_case
 from confluent_kafka import Producer
 from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource, ResourceType
 from measure import RECORD_BYTES, Report, broker, cpu_seconds, create, perf
@@ -193,6 +200,15 @@ def measure_compaction(report):
     report.line("produce while compacting, of that without", beside, "%")
 
 
+# The rows of the standard case, which share one Kafka.
+STANDARD = {
+    "break": bench_copying.measure_break,
+    "first-copy": bench_copying.measure_first_copy,
+    "idle": bench_idle.measure,
+    "failover": bench_commands.measure_failover,
+    "drill": bench_commands.measure_drill,
+    "large-failback": bench_commands.measure_failback,
+}
 # Latencies come early: a large copy leaves the disk busy for a while.
 PARTS = {"start": measure_start, "latencies": bench_mirroring.measure_latencies,
          "chaos": bench_chaos.measure, "spring": bench_spring.measure,
@@ -202,13 +218,39 @@ PARTS = {"start": measure_start, "latencies": bench_mirroring.measure_latencies,
          "mirrormaker": bench_mirrormaker.measure, "security": bench_security.measure,
          "distance": bench_distance.measure, "attacks": bench_attacks.measure,
          "forwarding": bench_forwarding.measure, "failback": bench_distance.measure_failback,
+         "commits": bench_commits.measure,
          "transactions": bench_coordinators.measure_transactions,
          "share": bench_coordinators.measure_share, "round-trips": bench_round_trips.measure,
          "groups": bench_coordinators.measure_groups, "scale": bench_scale.measure,
-         "restore": bench_restore.measure, "soak": bench_soak.measure}
+         "restore": bench_restore.measure, **STANDARD, "soak": bench_soak.measure}
 
 
-def main(parts):
+def repeat(part, runs, report):
+    """Returns the figures of all runs of a part."""
+    all_rows = []
+    for _ in range(runs):
+        report.rows = []
+        PARTS[part](report)
+        all_rows.append(report.rows)
+    rows = results.combine(all_rows)
+    if runs > 1:
+        print(f"The median and the range of {runs} runs:")
+        for row in rows:
+            figures = (results.summary(row[it], row["unit"])
+                       for it in ("heliograph", "other") if row[it])
+            print(f"{row['what']:<44}", ", against ".join(figures), flush=True)
+    return rows
+
+
+def main():
+    parser = argparse.ArgumentParser(prog="scripts/bench.sh")
+    parser.add_argument("parts", nargs="*", help=", ".join(PARTS))
+    parser.add_argument("--runs", type=int, choices=range(1, 10), default=1, metavar="N",
+                        help="run each part N times, and print the medians and ranges")
+    parser.add_argument("--save", action="store_true",
+                        help="update tests/bench/results.json and the README's chart")
+    arguments = parser.parse_args()
+    parts = arguments.parts
     unknown = [part for part in parts if part not in PARTS]
     if unknown:
         print(f"unknown: {', '.join(unknown)}; known: {', '.join(PARTS)}", file=sys.stderr)
@@ -218,9 +260,13 @@ def main(parts):
     report = Report()
     print(f"{'':<44} {'Heliograph':>10} {'Kafka 4.4':>10}")
     for part in parts or [part for part in PARTS if part != "soak"]:
-        PARTS[part](report)
+        if part not in STANDARD:
+            standard_case.close()
+        rows = repeat(part, arguments.runs, report)
+        if arguments.save:
+            results.save(part, rows)
     return 1 if report.broken else 0
 
 
 if __name__ == "__main__":
-    sys.exit(main(sys.argv[1:]))
+    sys.exit(main())

@@ -2,6 +2,7 @@
 
 pub mod check;
 pub mod clients;
+pub mod distant_link;
 pub mod faults;
 pub mod mirroring;
 pub mod network;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use mirror::{FetchEvent, SourceError, SourceEvent};
+use protocol::batch::BatchHeader;
 use protocol::ids::{LeaderEpoch, TimestampMs, TopicId, TopicIdPartition, TopicName};
 use ractor::{ActorCell, RpcReplyPort};
 use tokio::sync::oneshot;
@@ -26,9 +27,6 @@ const BROKER_DOWN_AFTER_MS: i64 = 5_000;
 /// How often to check whether another broker leads instead.
 const BROKER_DOWN_PAUSE: Duration = Duration::from_secs(1);
 
-/// The most fetchers for one broker of the source, unless their number is set.
-const FETCHERS_MAX: usize = 8;
-
 /// Everything that this node fetches for one mirror.
 #[derive(Debug, Default)]
 pub(super) struct Fetching {
@@ -36,8 +34,6 @@ pub(super) struct Fetching {
     pub(super) fetchers: BTreeMap<FetcherId, MirrorFetcherHandle>,
     /// Fetchers whose broker does not respond, and since when.
     down: BTreeMap<FetcherId, TimestampMs>,
-    /// The number of fetchers of the brokers for which one was not enough.
-    raised_counts: BTreeMap<i32, usize>,
     /// The staging topics that are fetched for, by the ids of their live topics.
     staging_ids: BTreeMap<TopicId, TopicId>,
 }
@@ -85,6 +81,13 @@ impl Fetching {
     /// The source's broker from which a partition is fetched, and its topic's id there.
     pub(super) fn origin_of(&self, id: TopicIdPartition) -> Option<(i32, TopicId)> {
         Some((self.fetcher_of(id)?.broker, self.partitions.get(&id)?.partition.source_id))
+    }
+
+    /// Notifies a partition's fetcher of a batch that is being forwarded.
+    pub(super) fn announce(&self, id: TopicIdPartition, batch: BatchHeader) {
+        if let Some(fetcher) = self.fetcher_of(id).and_then(|at| self.fetchers.get(&at)) {
+            fetcher.announce(id, batch);
+        }
     }
 
     /// A fetcher without partitions sends nothing, so it never reports that its broker responds
@@ -259,27 +262,11 @@ impl MirrorState {
     /// The fetcher for a partition that this broker of the source leads.
     fn fetcher_for(&self, partition: &SourcePartition, broker: i32) -> FetcherId {
         let throttled = is_throttled(&self.host, &self.shared.name, partition);
-        let raised = self.fetching.raised_counts.get(&broker).copied().filter(|_| !throttled);
-        let count = raised.unwrap_or(self.host.config.mirror.num_replica_fetchers);
+        let count = self.host.config.mirror.num_replica_fetchers;
         FetcherId { broker, index: fetcher_index(partition, count), throttled }
     }
 
-    /// Doubles a broker's fetchers, which leaves half of the partitions where they are. TCP's
-    /// window limits each connection, so more of them can carry more.
-    fn add_fetchers(&mut self, broker: i32) {
-        if self.host.config.is_set("mirror.num.replica.fetchers") {
-            return;
-        }
-        let count = self.fetching.raised_counts.entry(broker).or_insert(1);
-        if *count < FETCHERS_MAX {
-            *count *= 2;
-            let (mirror, connections) = (&self.shared.name, *count);
-            tracing::info!(%mirror, broker, connections, "fetching over more connections");
-            self.reassign_misplaced();
-        }
-    }
-
-    /// Moves partitions to the right fetchers after throttles or the number of fetchers changed.
+    /// Moves partitions to the right fetchers after the throttles have changed.
     pub(super) fn reassign_misplaced(&mut self) {
         let partitions = self.fetching.partitions.iter();
         let misplaced = partitions.filter_map(|(id, fetched)| match fetched.placement {
@@ -396,7 +383,6 @@ impl MirrorState {
         self.children.stop_all();
         self.fetching.fetchers.clear();
         self.fetching.down.clear();
-        self.fetching.raised_counts.clear();
         for fetched in self.fetching.partitions.values_mut() {
             fetched.placement = Placement::Unassigned;
         }
@@ -411,7 +397,6 @@ impl MirrorState {
                 self.fetching.down.entry(fetcher).or_insert(since);
                 self.request_scan();
             }
-            FetcherReport::Saturated(fetcher) => self.add_fetchers(fetcher.broker),
             FetcherReport::Responded(fetcher) => {
                 self.fetching.down.remove(&fetcher);
                 self.on_fetch_responded();

@@ -133,7 +133,8 @@ impl MirrorFetcherState {
         let mut events = Vec::new();
         for (id, assigned) in &mut self.partitions {
             let contact = &mut assigned.contact;
-            let Some(before) = contact.checked_at.filter(|_| self.session.is_fetching(*id)) else {
+            let is_fetched = self.session.is_fetching(*id) || self.read_aheads.contains_key(id);
+            let Some(before) = contact.checked_at.filter(|_| is_fetched) else {
                 continue;
             };
             contact.checked_at = Some(now);

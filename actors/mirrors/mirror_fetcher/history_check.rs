@@ -1,5 +1,6 @@
 //! Checks that the source's log still continues ours whenever fetching resumes: after a pause, a
 //! restart, a lost connection or a new leader. The partition's state machine decides what follows.
+//! `lost_request.rs` explains when a lost connection needs no check.
 //!
 //! A source that was restored from a backup can reuse leader epochs and offsets for other records,
 //! so the last records are compared. It may also have replaced records that compaction had read.
@@ -14,16 +15,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mirror::FetchEvent;
-use protocol::ids::TopicIdPartition;
+use protocol::ids::{Offset, TopicIdPartition};
 use storage::{CompactionReach, ReadView};
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
 use super::{MirrorFetcherMsg, MirrorFetcherState, SHORT_WAITS_FOR};
 use crate::mirrors::source::CallError;
-use crate::mirrors::source::common_epoch::SourceLog;
+use crate::mirrors::source::common_epoch::{SourceLog, has_large_batch};
+use crate::runtime::runtimes::AbortOnDrop;
 
 /// Timeout for each query.
 const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How many large batches of idle partitions a fetcher reads at a time. That keeps the connections
+/// busy, but leaves only a short queue in front of a partition with new records.
+pub(super) const IDLE_COMPARISONS_MAX: usize = 16;
 
 /// The progress of the comparison with the source's current leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,14 +69,16 @@ impl MirrorFetcherState {
             samples: Arc::clone(&self.host.mirror_permits.source_samples),
         };
         let (view, myself) = (Arc::clone(view), self.myself.clone());
-        while self.tasks.try_join_next().is_some() {}
-        self.tasks.spawn(async move {
+        let permits = Arc::clone(&self.idle_comparisons);
+        let task = self.host.runtimes.spawn_data(async move {
+            let _permit = wait_for_turn(&source, &view, &permits).await;
             let obstacle = find_obstacle(&source, &view, &reaches).await;
             let message = MirrorFetcherMsg::HistoryCompared { partition: id, query, obstacle };
             if myself.cast(message).is_err() {
                 tracing::trace!("the fetcher is gone");
             }
         });
+        assigned.comparison = Some(AbortOnDrop::new(task));
         false
     }
 
@@ -85,9 +94,11 @@ impl MirrorFetcherState {
         if assigned.parked || assigned.history != HistoryCheck::Running(query) {
             return;
         }
+        assigned.comparison = None;
         match obstacle {
             Ok(None) => {
                 assigned.history = HistoryCheck::Done;
+                assigned.changed_in = self.number;
                 self.restart_partition(id);
                 self.short_until = Instant::now() + SHORT_WAITS_FOR;
                 self.check_contacts_soon();
@@ -96,6 +107,22 @@ impl MirrorFetcherState {
             Ok(Some(event)) => self.end(id, event),
             Err(failure) => self.on_query_failed(id, failure),
         }
+    }
+}
+
+/// Lets partitions with new records go first, if many large batches have to be read.
+async fn wait_for_turn<'a>(
+    source: &SourceLog,
+    view: &Arc<ReadView>,
+    permits: &'a Semaphore,
+) -> Option<SemaphorePermit<'a>> {
+    if !has_large_batch(view, Offset(view.log_end().0 - 1)).await {
+        return None;
+    }
+    match permits.try_acquire() {
+        Ok(permit) => Some(permit),
+        Err(_) if source.end().await == Ok(view.log_end()) => permits.acquire().await.ok(),
+        Err(_) => None,
     }
 }
 

@@ -8,8 +8,9 @@ use config::MirrorFetchConfig;
 use protocol::ids::TimestampMs;
 use tokio::time::Instant;
 
+use super::parallel::parts::record_bytes;
 use super::sizing::FetchWait;
-use super::{FetcherReport, MirrorFetcherMsg, MirrorFetcherState, SourceResponse, Stage};
+use super::{MirrorFetcherMsg, MirrorFetcherState, SourceResponse, Stage};
 use crate::replicas::fetch_session::FetchLimits;
 use crate::runtime::clock::millis;
 use crate::runtime::retries::Retries;
@@ -35,9 +36,11 @@ impl MirrorFetcherState {
             let partitions = self.partitions.keys().copied();
             self.shared.offsets.set_round_trip(partitions, self.sizing.round_trip());
         }
-        let partitions = response.body.responses.iter().flat_map(|topic| &topic.partitions);
-        let bytes = partitions.filter_map(|data| Some(data.records.as_ref()?.len())).sum();
-        self.sizing.on_response(bytes, response.took);
+        self.sizing.on_response(record_bytes(&response.body), response.took);
+        if response.is_split {
+            // It says nothing about the speed of one connection.
+            self.sizing.start_over();
+        }
         if let Ok(pause @ 1..) = u64::try_from(response.body.throttle_time_ms) {
             self.sizing.start_over();
             let pause = Duration::from_millis(pause).min(QUOTA_PAUSE_MAX);
@@ -46,9 +49,7 @@ impl MirrorFetcherState {
             self.shared.quota_until.set(TimestampMs(now.0 + millis(pause)));
         }
         if self.id.throttled {
-            self.rate.spend(bytes);
-        } else if self.sizing.take_saturation() {
-            self.report(FetcherReport::Saturated(self.id));
+            self.rate.spend(response.transferred_bytes);
         }
     }
 
@@ -82,7 +83,7 @@ impl MirrorFetcherState {
         self.reserve(0);
     }
 
-    fn reserve(&mut self, wanted: usize) -> usize {
+    pub(super) fn reserve(&mut self, wanted: usize) -> usize {
         let appending = if self.outstanding.is_empty() { 0 } else { self.sizing.last_bytes() };
         self.seats.iter_mut().fold(wanted, |wanted, seat| seat.reserve(wanted, appending))
     }
@@ -112,6 +113,7 @@ impl MirrorFetcherState {
     }
 
     pub(super) fn back_off(&mut self) {
+        self.parallel.close();
         self.sizing.start_over();
         self.release_memory();
         let pause = self.host.entropy.jitter(self.retries.next_pause());

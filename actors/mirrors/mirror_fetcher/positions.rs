@@ -8,7 +8,8 @@ use protocol::ids::{LeaderEpoch, Offset, TopicIdPartition};
 
 use super::epoch_check::EpochCheck;
 use super::history_check::HistoryCheck;
-use super::{MirrorFetcherMsg, MirrorFetcherState};
+use super::lost_request::LostRequest;
+use super::{AssignedPartition, MirrorFetcherMsg, MirrorFetcherState};
 use crate::replicas::fetch_session::FetchPosition;
 
 /// Pause before retrying a partition whose log is not open yet.
@@ -22,6 +23,8 @@ impl MirrorFetcherState {
             return;
         }
         self.session.hold(id, false);
+        self.sizing.set_behind(id, false);
+        self.backlogs.remove(id);
         if self.outstanding.contains_key(&id) {
             return self.session.remove(id);
         }
@@ -102,18 +105,23 @@ impl MirrorFetcherState {
         self.position(id);
     }
 
-    /// Has every log compared again: the source's may have been replaced while it was away.
-    pub(super) fn compare_again(&mut self) {
-        self.renew = true;
-        let compared = self
-            .partitions
-            .iter_mut()
-            .filter(|(_, one)| one.history == HistoryCheck::Done && !one.parked);
+    /// Has the logs compared again: the source's may have been replaced while it was away. `lost`
+    /// is the request that failed, if its session has survived.
+    pub(super) fn compare_again(&mut self, lost: Option<LostRequest>) {
+        self.check_contacts_soon();
+        let is_proven = |one: &AssignedPartition| {
+            one.source_epoch != LeaderEpoch::NONE
+                && lost.is_some_and(|lost| lost.covers(one.changed_in))
+        };
+        let compared = self.partitions.iter_mut().filter(|(_, one)| {
+            one.history == HistoryCheck::Done && !one.parked && !is_proven(one)
+        });
         let compared = compared.map(|(id, assigned)| {
             assigned.history = HistoryCheck::Due;
             *id
         });
         for id in compared.collect::<Vec<_>>() {
+            self.renew = true;
             self.restart_partition(id);
         }
     }

@@ -3,13 +3,15 @@
 
 use std::time::Duration;
 
-use futures_util::future::join;
+use futures_util::future::{join_all, try_join3};
 use net::{Client, Connection};
 use protocol::api::{ApiKey, Request};
 use protocol::messages::{FetchRequest, FetchResponse, OffsetForLeaderEpochResponse};
 use tokio::time::Instant;
 
 use super::epoch_check::{self, EpochCheck};
+use super::lost_request::LostRequest;
+use super::parallel::parts::{self, PartFetch};
 use crate::mirrors::error::Error;
 use crate::mirrors::source::CallError;
 
@@ -27,10 +29,18 @@ pub(super) struct Fetch {
     pub(super) lane: u16,
     pub(super) client_id: String,
     pub(super) request: FetchRequest,
+    /// What other connections fetch meanwhile.
+    pub(super) parts: Vec<PartFetch>,
+    /// After a broken connection, the request whose session is looked for first.
+    pub(super) lost: Option<LostRequest>,
+    pub(super) is_long_poll: bool,
     /// Partitions with a new position. With a source before version 12, a separate request checks
     /// that its log continues from there; later ones check that with each fetch.
     pub(super) unchecked: Vec<EpochCheck>,
+    /// How long the source may be silent.
     pub(super) timeout: Duration,
+    /// The request's wait at the source, if a longer silence would hold up forwarded writes.
+    pub(super) watched_wait: Option<Duration>,
     /// Whether to measure the round trip too.
     pub(super) probe: bool,
 }
@@ -44,15 +54,23 @@ pub struct SourceResponse {
     /// The time from the request to the response's last byte.
     pub took: Duration,
     pub round_trip: Option<Duration>,
+    /// Whether `took` may include a long wait for records.
+    pub is_long_poll: bool,
+    /// Whether several connections have carried it.
+    pub is_split: bool,
+    /// The bytes of records on all of those connections.
+    pub transferred_bytes: usize,
+    /// Whether the broker still had the session of the lost request.
+    pub has_session_survived: bool,
 }
 
 impl Fetch {
     /// Sends the request and waits for the response.
     pub(super) async fn run(self) -> Result<SourceResponse, CallError> {
-        let Fetch { client, broker, lane, client_id, mut request, unchecked, timeout, probe } =
-            self;
-        let link = client.reconnecting(broker, lane);
-        let connection = link.connection(timeout).await?;
+        let Fetch {
+            client, broker, lane, client_id, mut request, unchecked, timeout, probe, ..
+        } = self;
+        let connection = client.reconnecting(broker, lane).connection(timeout).await?;
         let version = connection.version(ApiKey::Fetch).ok_or_else(|| {
             CallError::Link(format!("broker {broker} supports none of our Fetch versions"))
         })?;
@@ -64,25 +82,48 @@ impl Fetch {
             let partitions = request.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
             partitions.for_each(|partition| partition.last_fetched_epoch = -1);
         }
+        let by_id = version >= TOPIC_IDS_FROM;
+        let failed = |error: net::Error| CallError::Link(error.to_string());
+        // Without ids, a running broker can have recreated a topic with the same leader epochs.
+        let has_session_survived = match self.lost.filter(|_| by_id) {
+            Some(lost) => lost
+                .has_session_survived(&connection, &client_id, timeout)
+                .await
+                .map_err(failed)?,
+            None => false,
+        };
         let (request, began) = (Request::from(request), Instant::now());
         // The probe goes just ahead of the fetch, so neither waits for the other.
-        let probe = async { if probe { connection.round_trip(timeout).await.ok() } else { None } };
-        let fetch = connection.call_as(&client_id, &request, timeout);
-        let (round_trip, result) = join(probe, fetch).await;
-        let response = match result {
-            Ok(response) => {
-                FetchResponse::try_from(response).map_err(|e| CallError::Link(e.to_string()))?
-            }
-            Err(error) => {
-                if matches!(error, net::Error::TimedOut { .. }) {
-                    // It may never respond: the next request uses a new connection.
-                    link.disconnect();
-                }
-                return Err(CallError::Link(error.to_string()));
+        let probe =
+            async { Ok(if probe { connection.round_trip(timeout).await.ok() } else { None }) };
+        let fetch = async {
+            let call = connection.call_bulk_as(&client_id, &request, timeout);
+            let Some(wait) = self.watched_wait else { return call.await };
+            tokio::select! {
+                biased;
+                result = call => result,
+                never = client.watch_long_poll(&connection, wait) => match never {},
             }
         };
-        let by_id = version >= TOPIC_IDS_FROM;
-        Ok(SourceResponse { body: response, by_id, took: began.elapsed(), round_trip })
+        let positions = parts::positions(&self.parts, by_id);
+        let fetched = join_all(self.parts.into_iter().map(|part| part.run(&client_id, by_id)));
+        let (round_trip, response, fetched) =
+            try_join3(probe, fetch, async { Ok(fetched.await) }).await.map_err(failed)?;
+        let mut body =
+            FetchResponse::try_from(response).map_err(|e| CallError::Link(e.to_string()))?;
+        let part_bytes: usize = fetched.iter().map(|part| part.bytes).sum();
+        let transferred_bytes = parts::record_bytes(&body) + part_bytes;
+        parts::merge(&mut body, &positions, fetched);
+        Ok(SourceResponse {
+            body,
+            by_id,
+            took: began.elapsed(),
+            round_trip,
+            is_long_poll: self.is_long_poll,
+            is_split: !positions.is_empty(),
+            transferred_bytes,
+            has_session_survived,
+        })
     }
 }
 

@@ -223,7 +223,7 @@ impl MirrorFetcherState {
         self.report(report);
     }
 
-    fn take_records(&mut self, id: TopicIdPartition, data: PartitionData) {
+    pub(super) fn take_records(&mut self, id: TopicIdPartition, data: PartitionData) {
         let (Some(assigned), Some(position)) =
             (self.partitions.get(&id), self.session.position(id).cloned())
         else {
@@ -249,9 +249,13 @@ impl MirrorFetcherState {
         if let Some((offset, last_fetched_epoch)) = seen.next {
             self.session.set(id, FetchPosition { offset, last_fetched_epoch, ..position });
             self.session.mark_served(id);
+            self.partitions.entry(id).and_modify(|assigned| assigned.changed_in = self.number);
         }
         let reached = seen.next.map_or(fetched_from, |(offset, _)| offset);
         self.sizing.set_behind(id, reached < high_watermark && !is_limited);
+        if self.sizing.distant_round_trip().is_some() {
+            self.backlogs.record(id, &seen.append, high_watermark.since(reached), self.number);
+        }
         if seen.halt.is_some() {
             self.park(id);
         }
@@ -270,6 +274,7 @@ impl MirrorFetcherState {
             self.halt(id, seen.halt);
             return;
         }
+        self.consider_read_ahead(id, &seen.append);
         let source =
             SourceBounds { log_start: source_start, high_watermark, leader_epoch: source_epoch };
         let append = Append { leader_epoch, fetched_from, batches: seen.append, source };

@@ -18,13 +18,13 @@ const DISTANT_FROM: Duration = Duration::from_millis(5);
 
 /// How many round trips a full response should take. More would use the link better, but new
 /// records of other partitions wait that long.
-const ROUND_TRIPS_PER_RESPONSE: u32 = 5;
+pub(super) const ROUND_TRIPS_PER_RESPONSE: u32 = 5;
 
-/// The longest that a full response should take. It is far below the timeout of a request.
-const RESPONSE_TIME_MAX: Duration = Duration::from_secs(3);
+/// The longest that a full response should take.
+pub(super) const RESPONSE_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// The default of Kafka's `fetch.max.bytes`: a source would not send more.
-const RESPONSE_BYTES_MAX: usize = 55 << 20;
+pub(super) const RESPONSE_BYTES_MAX: usize = 55 << 20;
 
 /// The response size for an idle fetcher of a distant broker. It is small, so that most of the
 /// memory budget is left for busy fetchers.
@@ -35,9 +35,6 @@ const PROBES: usize = 5;
 
 /// The time between measurements, after the first [`PROBES`].
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
-
-/// How long a connection must be the bottleneck before more connections are opened.
-const SATURATED_AFTER: Duration = Duration::from_secs(1);
 
 /// A fetch lingers only after a response of at least this size, which suggests that the producers
 /// of forwarded writes had all their requests in flight. The size equals two batches of the Java
@@ -71,8 +68,6 @@ pub(super) struct Sizing {
     blocked_bytes: usize,
     /// The partitions for which the source has more records than it has sent.
     behind: BTreeSet<TopicIdPartition>,
-    /// How long the connection has been the bottleneck without interruption.
-    saturated_for: Duration,
 }
 
 impl Sizing {
@@ -80,7 +75,7 @@ impl Sizing {
         self.round_trips.iter().min().copied()
     }
 
-    fn distant_round_trip(&self) -> Option<Duration> {
+    pub(super) fn distant_round_trip(&self) -> Option<Duration> {
         self.round_trip().filter(|round_trip| *round_trip >= DISTANT_FROM)
     }
 
@@ -117,12 +112,6 @@ impl Sizing {
         self.floor = bytes.saturating_mul(4).min(carried_max);
         // One small response, as at the end of a segment, says little about the link.
         self.capacity = carried.max(self.capacity / 2).min(RESPONSE_BYTES_MAX);
-        // Most of the time went into the transfer, so larger fetches would gain little.
-        let is_full = elapsed > round_trip * 3 && bytes >= RESPONSE_BYTES_MIN / 2;
-        // Even the smallest fetch takes long, and more connections may only divide the bandwidth.
-        let is_slow = carried_max < RESPONSE_BYTES_MIN;
-        let can_split = is_full && !is_slow && self.behind.len() > 1;
-        self.saturated_for = if can_split { self.saturated_for + elapsed } else { Duration::ZERO };
     }
 
     /// Records the pending bytes of the blocked producers of one partition in the last response.
@@ -134,7 +123,6 @@ impl Sizing {
     pub(super) fn start_over(&mut self) {
         self.capacity = 0;
         self.floor = 0;
-        self.saturated_for = Duration::ZERO;
     }
 
     pub(super) fn set_behind(&mut self, id: TopicIdPartition, is_behind: bool) {
@@ -145,14 +133,9 @@ impl Sizing {
         }
     }
 
-    /// Whether the connection has been the bottleneck for several partitions for at least
-    /// [`SATURATED_AFTER`]. If so, the measurement starts again.
-    pub(super) fn take_saturation(&mut self) -> bool {
-        let is_saturated = self.saturated_for >= SATURATED_AFTER;
-        if is_saturated {
-            self.saturated_for = Duration::ZERO;
-        }
-        is_saturated
+    /// Whether the source has more records of any partition than it has sent.
+    pub(super) fn is_behind(&self) -> bool {
+        !self.behind.is_empty()
     }
 
     /// The size limit for the next response, if throttles and budgets allow it.
@@ -303,24 +286,14 @@ mod tests {
     }
 
     #[test]
-    fn only_a_slow_distant_connection_with_several_partitions_is_saturated() {
-        let mut slow = catching_up(80, 20, 2);
-        assert!(slow.take_saturation() && !slow.take_saturation());
-        for (round_trip_ms, rate, partitions) in [(80, 20, 1), (80, 1_000, 12), (1, 20, 12)] {
-            assert!(!catching_up(round_trip_ms, rate, partitions).take_saturation());
-        }
-    }
-
-    #[test]
-    fn low_bandwidth_link_gets_small_fetches_and_no_more_connections() {
+    fn low_bandwidth_link_gets_small_fetches() {
         let (unmeasured_response_bytes, _) = limits(&Sizing::default(), &defaults());
         assert_eq!(unmeasured_response_bytes, 2 * MIB);
-        for (seconds, mebibytes, is_saturated) in [(5, 6, true), (20, 2, false)] {
+        for (seconds, mebibytes) in [(5, 6), (20, 2)] {
             let mut sizing = catching_up(80, 2, 12);
             sizing.on_response(10 * MIB, Duration::from_secs(seconds));
             let (response_bytes, _) = limits(&sizing, &defaults());
             assert_eq!(response_bytes, mebibytes * MIB);
-            assert_eq!(sizing.take_saturation(), is_saturated);
         }
     }
 

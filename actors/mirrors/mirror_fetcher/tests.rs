@@ -339,6 +339,33 @@ async fn logs_are_compared_again_after_a_lost_connection() {
     fetcher.event(FetchEvent::Outdated).await;
 }
 
+/// Loses the request after `idle_responses` that followed a record, and finds its session again.
+async fn resume_session_after(idle_responses: u64) -> Fetcher {
+    let mut fetcher = Fetcher::start_with(false, Some(5)).await;
+    fetcher.compared(1, false);
+    fetcher.respond(1, records(6, 1));
+    fetcher.append().await.1.send(appended(7)).unwrap();
+    fetcher.event(FetchEvent::Succeeded).await;
+    let lost = 2 + idle_responses;
+    (2..lost).for_each(|number| fetcher.respond(number, PartitionData::default()));
+    let outcome = Err(CallError::Link("reset".to_owned()));
+    fetcher.actor.cast(MirrorFetcherMsg::Responded { number: lost, outcome }).unwrap();
+    fetcher.actor.cast(MirrorFetcherMsg::BackoffTimeout(lost)).unwrap();
+    let outcome = Ok(SourceResponse { has_session_survived: true, ..Default::default() });
+    fetcher.actor.cast(MirrorFetcherMsg::Responded { number: lost + 1, outcome }).unwrap();
+    fetcher.respond(lost + 2, records(7, 1));
+    fetcher
+}
+
+#[tokio::test]
+async fn surviving_session_spares_the_comparison_except_for_the_last_response() {
+    assert_eq!(resume_session_after(1).await.append().await.0, Offset(7));
+    let mut fetcher = resume_session_after(0).await;
+    fetcher.compared(2, true);
+    // Fails if the record was appended first.
+    fetcher.event(FetchEvent::Outdated).await;
+}
+
 #[tokio::test]
 async fn large_response_is_appended_in_steps_that_keep_the_gaps_of_compaction() {
     let mut fetcher = Fetcher::start().await;

@@ -122,6 +122,15 @@ impl SourceLog {
         Ok(theirs.is_some_and(|theirs| theirs.epoch == epoch && theirs.end_offset >= end))
     }
 
+    /// The high watermark at the source.
+    ///
+    /// # Errors
+    /// As [`SourceLog::common_prefix`].
+    pub async fn end(&self) -> Result<Offset, CallError> {
+        let SourceLog { client, partition, leader, timeout, .. } = self;
+        source::list_offset(client, partition, *leader, source::LATEST, *timeout).await
+    }
+
     /// Where an epoch ends at the source.
     ///
     /// # Errors
@@ -198,7 +207,7 @@ impl SourceLog {
 }
 
 /// Whether the batch at `offset` exceeds a peek. The source most likely has the same batch.
-async fn has_large_batch(log: &Arc<ReadView>, offset: Offset) -> bool {
+pub async fn has_large_batch(log: &Arc<ReadView>, offset: Offset) -> bool {
     let read = read_cached_first(log, move |log, mode| {
         log.read(offset, PEEK_BYTES.into(), ReadUpTo::LogEnd, false, mode)
     });

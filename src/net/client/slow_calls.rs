@@ -45,16 +45,8 @@ impl Client {
         }
         let link = self.reconnecting(node_id, lane);
         let connection = link.connection(timeout).await?;
-        let silence = async {
-            let (mut received, mut since) = (connection.received_bytes(), Instant::now());
-            while since.elapsed() < timeout {
-                sleep(CHECK_PAUSE).await;
-                if connection.received_bytes() != received {
-                    (received, since) = (connection.received_bytes(), Instant::now());
-                }
-            }
-        };
-        Box::pin(call_until(&connection, request.into(), silence, timeout)).await
+        let client_id = &self.options().connection.client_id;
+        connection.call_bulk_as(client_id, &request.into(), timeout).await
     }
 
     /// Sends a request that a known broker may work on for long. It times out if the broker does
@@ -76,7 +68,8 @@ impl Client {
                 }
             }
         };
-        Box::pin(call_until(&connection, request, silence, timeout)).await
+        let client_id = &self.options().connection.client_id;
+        Box::pin(call_until(&connection, client_id, &request, silence, timeout)).await
     }
 
     fn next_bulk_lane(&self, node_id: i32) -> u16 {
@@ -87,16 +80,39 @@ impl Client {
     }
 }
 
+impl Connection {
+    /// Sends a request with a large response, under this client id. If no byte arrives for
+    /// `timeout`, the call fails and the connection is closed.
+    pub async fn call_bulk_as(
+        &self,
+        client_id: &str,
+        request: &Request,
+        timeout: Duration,
+    ) -> Result<Response, Error> {
+        let silence = async {
+            let (mut received, mut since) = (self.received_bytes(), Instant::now());
+            while since.elapsed() < timeout {
+                sleep(CHECK_PAUSE.min(timeout / 4)).await;
+                if self.received_bytes() != received {
+                    (received, since) = (self.received_bytes(), Instant::now());
+                }
+            }
+        };
+        Box::pin(call_until(self, client_id, request, silence, timeout)).await
+    }
+}
+
 /// Waits for a response until `silence` reports that the peer was silent for `timeout`.
 async fn call_until(
     connection: &Connection,
-    request: Request,
+    client_id: &str,
+    request: &Request,
     silence: impl Future<Output = ()>,
     timeout: Duration,
 ) -> Result<Response, Error> {
     tokio::select! {
         biased;
-        result = connection.call(&request, SLOW_CALL_MAX) => result,
+        result = connection.call_as(client_id, request, SLOW_CALL_MAX) => result,
         () = silence => {
             connection.close_because("the peer stopped answering");
             Err(Error::TimedOut { peer: connection.peer().to_owned(), after: timeout })

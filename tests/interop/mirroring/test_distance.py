@@ -1,13 +1,16 @@
 """Mirrors of a real Kafka that is far away. The tests look at sizes, and measure no rate."""
 
 import re
+import subprocess
 
 import harness
 import pytest
-from harness.clusters.topics import create_topic, produce
+from harness.clusters.topics import create_topic, produce, write_to_each_partition
 from harness.commands.configs_tool import must
 from harness.hosts.distance import DistantKafka
+from harness.hosts.link import Link
 from harness.mirroring.mirrors import copied, wait_copied, wait_equal
+from harness.protocol import wire
 
 pytestmark = pytest.mark.mirroring
 
@@ -17,7 +20,7 @@ LARGE = {"size": 10_000, "batch.size": 65536}
 
 @pytest.fixture(scope="module")
 def distant():
-    with DistantKafka() as kafka:
+    with DistantKafka(relay=Link) as kafka:
         yield kafka
 
 
@@ -59,18 +62,61 @@ def test_small_windows_get_more_connections_and_starve_no_partition(distant, sta
     distant.relay.window = 200_000
     mirrors.create("far", distant.far)
     mirrors.start("far", hot, quiet)
-    harness.eventually(lambda: len(fetchers(standby)) == 8, 60, "more fetchers")
+    harness.eventually(lambda: len(distant.relay.connections) > 16, 60, "more connections")
     produce(distant, quiet, 1)
     wait_copied(mirrors, "far", quiet, 1)
     assert copied(mirrors, "far", hot) < 200 * MEGABYTE
-    distant.relay.window = None
     wait_copied(mirrors, "far", hot, 200 * MEGABYTE)
     wait_equal(distant, standby, hot, 8)
+    harness.eventually(lambda: len(distant.relay.connections) < 16, 60, "closed connections")
 
 
-def fetchers(cluster):
-    tree = harness.chaos_request(cluster.http, "/tree")
-    return set(re.findall(r"mirror-fetcher/far-1-\d+", str(tree)))
+def wait_until_idle(kafka):
+    with kafka.relay.recording() as idle:
+        harness.eventually(lambda: len(idle.of_api(wire.FETCH)) >= 3, 60, "empty fetches")
+
+
+def test_break_of_the_link_reads_no_last_batch_again(distant, standby, unique):
+    mirrors, topic = standby.mirrors(), create_topic(distant, unique("tails"), 8)
+    write_to_each_partition(distant, topic, 8, 400_000)
+    mirrors.create("far", distant.far)
+    mirrors.start("far", topic)
+    wait_copied(mirrors, "far", topic, 8)
+    wait_until_idle(distant)
+    with distant.relay.recording() as traffic:
+        distant.relay.break_for(0.2)
+        write_to_each_partition(distant, topic, 8, 10)
+        wait_copied(mirrors, "far", topic, 16)
+    assert traffic.of_api(wire.FETCH).bytes < 400_000
+    wait_equal(distant, standby, topic, 8)
+
+
+@pytest.mark.long
+def test_kafka_that_is_restored_during_a_break_and_reuses_its_epoch_is_noticed():
+    """Kafka starts twice from the same files, and gets other records at the same offsets."""
+    with DistantKafka(relay=Link) as kafka, harness.Heliograph(nodes=1) as standby:
+        mirrors, topic = standby.mirrors(), create_topic(kafka, "restored", 1)
+        kafka.stop_node(1)
+        backup = kafka.directory / "backup"
+        subprocess.run(["cp", "-a", kafka.data(), backup], check=True)
+        kafka.restart()
+        produce(kafka, topic, 3)
+        mirrors.create("far", kafka.far)
+        mirrors.start("far", topic)
+        wait_copied(mirrors, "far", topic, 3)
+        wait_until_idle(kafka)
+        kafka.relay.cut()
+        kafka.kill()
+        epochs = kafka.data() / f"{topic}-0" / "leader-epoch-checkpoint"
+        earlier_epochs = epochs.read_text()
+        kafka.data().rename(kafka.directory / "lost")
+        backup.rename(kafka.data())
+        kafka.restart()
+        produce(kafka, topic, 5, first=100)
+        harness.eventually(lambda: epochs.read_text() == earlier_epochs, 30, "the same epochs")
+        kafka.relay.heal()
+        harness.eventually(lambda: "diverges at offset 0" in str(mirrors.rows("far", topic)), 120)
+        assert mirrors.wait_state("far", topic, "FAILED")[0]["destinationOffset"] == 3
 
 
 @pytest.mark.long

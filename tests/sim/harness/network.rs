@@ -12,6 +12,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex, split};
 use tokio_util::sync::CancellationToken;
 
 use crate::harness::clients::client::is_open;
+use crate::harness::distant_link::DistantLink;
 use crate::harness::faults::proxy::Proxy;
 use crate::harness::simulation::Running;
 
@@ -22,11 +23,13 @@ const BUFFER_BYTES: usize = 16 * 1024;
 pub struct Route {
     target: OnceLock<(Running, Duration)>,
     proxy: OnceLock<Proxy>,
+    link: OnceLock<DistantLink>,
     listener: OnceLock<&'static str>,
     /// Cancelled while the route is cut.
     closed: Mutex<CancellationToken>,
     /// The same for each address: children of `closed`.
     addresses: Mutex<BTreeMap<String, CancellationToken>>,
+    refuses_new: Mutex<bool>,
 }
 
 impl Route {
@@ -40,6 +43,11 @@ impl Route {
         self.proxy.get_or_init(|| proxy);
     }
 
+    /// Sends all later connections over a distant link.
+    pub fn cross(&self, link: DistantLink) {
+        self.link.get_or_init(|| link);
+    }
+
     /// Makes all later connections arrive at this listener instead of the plain one.
     pub fn use_listener(&self, name: &'static str) {
         self.listener.get_or_init(|| name);
@@ -48,6 +56,11 @@ impl Route {
     /// Closes all connections and refuses new ones.
     pub fn cut(&self) {
         self.closed.lock().unwrap().cancel();
+    }
+
+    /// Refuses new connections for good, but keeps the open ones, as a firewall does.
+    pub fn refuse_new_connections(&self) {
+        *self.refuses_new.lock().unwrap() = true;
     }
 
     /// Like [`Route::cut`] for one node.
@@ -75,7 +88,7 @@ impl Route {
         let (nodes, latency) = self.target.get()?;
         let nodes = nodes.lock().unwrap();
         let (_, broker) = nodes.iter().find(|(id, _)| address_of(id.0) == address)?;
-        if closed.is_cancelled() || !is_open(broker) {
+        if closed.is_cancelled() || !is_open(broker) || *self.refuses_new.lock().unwrap() {
             return None;
         }
         let (client, stream) = duplex(BUFFER_BYTES);
@@ -99,7 +112,11 @@ impl Route {
 
 impl Connector for Route {
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<BoxedStream>> {
-        let stream = self.open(address).ok_or_else(|| io::ErrorKind::ConnectionRefused.into());
+        let stream = self.open(address).and_then(|stream| match self.link.get() {
+            Some(link) => link.carry(stream),
+            None => Some(stream),
+        });
+        let stream = stream.ok_or_else(|| io::ErrorKind::ConnectionRefused.into());
         Box::pin(std::future::ready(stream))
     }
 }

@@ -20,6 +20,15 @@ def produce(kafka, topic, count, first=0, size=20, **settings):
     assert client.flush(30) == 0
 
 
+def write_to_each_partition(source, topic, partitions, size):
+    """One record of `size` bytes for each partition."""
+    producer = Producer({"bootstrap.servers": source.bootstrap, "acks": "all", "log_level": 0})
+    producer.list_topics(topic, 60)
+    for partition in range(partitions):
+        producer.produce(topic, bytes(size), partition=partition)
+    assert producer.flush(120) == 0
+
+
 def write_single_batches(source, topic, count, name):
     """One batch per record, so that the logs differ in single batches."""
     producer = Producer({"bootstrap.servers": source.bootstrap, "acks": "all",

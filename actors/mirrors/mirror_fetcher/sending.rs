@@ -1,0 +1,95 @@
+//! Builds a fetcher's next request, and starts the task that sends it.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::lost_request::LostRequest;
+use super::{MirrorFetcherMsg, MirrorFetcherState, Stage, request};
+use crate::runtime::runtimes::AbortOnDrop;
+
+/// Maximum wait at the source while partitions are coming and going, in milliseconds.
+const SHORT_WAIT_MS: i32 = 50;
+
+impl MirrorFetcherState {
+    /// Sends a request if none is in flight, or abandons one in a long wait, so that the next
+    /// request has the changes.
+    pub(super) fn wake(&mut self) {
+        match self.stage {
+            Stage::Idle => self.send_request(),
+            Stage::Fetching { short: false, .. } => {
+                // The old connection stays busy until that wait ends, and its session is lost.
+                self.second_lane = !self.second_lane;
+                self.restart_session();
+                self.send_request();
+            }
+            Stage::Fetching { short: true, .. }
+            | Stage::Holding(_)
+            | Stage::BackingOff
+            | Stage::Throttled { .. } => {}
+        }
+    }
+
+    pub(super) fn send_request(&mut self) {
+        if self.session.is_idle() {
+            self.stage = Stage::Idle;
+            self.parallel.close();
+            return self.release_memory();
+        }
+        let Some(allowance) = self.allowance() else {
+            return self.release_memory();
+        };
+        self.reload_config();
+        if std::mem::take(&mut self.renew) {
+            self.restart_session();
+        }
+        let (mut limits, parts) = self.split(allowance);
+        if self.was_interrupted {
+            // The records would be discarded if the logs have to be compared first.
+            (limits.response_max_bytes, limits.wait_max_ms) = (1, 0);
+        } else if Instant::now() < self.short_until {
+            limits.wait_max_ms = limits.wait_max_ms.min(SHORT_WAIT_MS);
+        }
+        // A source that has more records does not wait.
+        let short = self.sizing.is_behind() || limits.wait_max_ms <= SHORT_WAIT_MS;
+        self.number += 1;
+        self.sent_at = self.host.clock.now();
+        let number = self.number;
+        let wait = Duration::from_millis(u64::try_from(limits.wait_max_ms).unwrap_or(0));
+        let request = self.next_request(limits);
+        if !self.was_interrupted {
+            self.lost_request = LostRequest::of(&request, number);
+        }
+        // Old records can take long to read, and a source that is merely slow must get its time.
+        let is_watched =
+            self.config.forwards_writes && !self.was_interrupted && !self.sizing.is_behind();
+        let fetch = request::Fetch {
+            client: self.client.clone(),
+            broker: self.id.broker,
+            lane: self.lane(),
+            client_id: self.client_id.clone(),
+            request,
+            parts,
+            lost: self.lost_request.filter(|_| self.was_interrupted),
+            is_long_poll: !short,
+            unchecked: self.unchecked_positions(),
+            timeout: wait + self.config.fetch.request_timeout,
+            watched_wait: is_watched.then_some(wait),
+            probe: self.sizing.is_probe_due(Instant::now()),
+        };
+        let myself = self.myself.clone();
+        let task = self.host.runtimes.spawn_data(async move {
+            let outcome = Box::pin(fetch.run()).await;
+            if myself.cast(MirrorFetcherMsg::Responded { number, outcome }).is_err() {
+                tracing::trace!("the fetcher is gone");
+            }
+        });
+        self.stage = Stage::Fetching { short, _task: AbortOnDrop::new(task) };
+    }
+
+    /// The connection to use; other requests have lane 0. Four belong to each index.
+    pub(super) fn lane(&self) -> u16 {
+        let within = 2 * u16::from(self.id.throttled) + u16::from(self.second_lane);
+        1 + 4 * u16::from(self.id.index) + within
+    }
+}
