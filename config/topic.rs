@@ -228,6 +228,24 @@ pub fn check_topic_settings(settings: &BTreeMap<String, String>) -> Result<(), F
     }
 }
 
+/// The settings that decide what a topic keeps and accepts. Mirrors and failbacks copy even the
+/// defaults for them, because the other cluster's could delete a topic's history or refuse its
+/// producers. The defaults that tune files and flushing belong to each cluster's disks.
+pub const DECISIVE_TOPIC_KEYS: [&str; 12] = [
+    "cleanup.policy",
+    "compression.type",
+    "delete.retention.ms",
+    "max.compaction.lag.ms",
+    "max.decompressed.message.bytes",
+    "max.message.bytes",
+    "message.timestamp.after.max.ms",
+    "message.timestamp.before.max.ms",
+    "message.timestamp.type",
+    "min.compaction.lag.ms",
+    "retention.bytes",
+    "retention.ms",
+];
+
 /// Whether a topic setting names a mirror or brokers, and so means nothing in another cluster.
 /// Mirrors neither copy such a setting from their source nor remove it here.
 pub fn is_never_mirrored(name: &str) -> bool {

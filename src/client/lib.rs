@@ -14,6 +14,7 @@ pub mod topic;
 mod error;
 pub mod notice;
 pub mod settings;
+mod stall;
 pub mod text;
 
 pub use self::error::{Error, Result, check, check_code, only, upper_snake_case};

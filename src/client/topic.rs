@@ -68,6 +68,8 @@ pub struct Topic {
     leaders: watch::Sender<BTreeMap<i32, i32>>,
     /// If it was opened with others: their readers' slots, and the lane of its first partition.
     shared: Option<(Arc<Semaphore>, u8)>,
+    /// Whether queries for offsets share requests, instead of using their partitions' lanes.
+    merges_queries: bool,
     unstable_tails: Arc<BTreeMap<i32, UnstableTail>>,
 }
 
@@ -105,8 +107,8 @@ impl Topic {
         Ok(Topic::new(admin, &topic))
     }
 
-    /// Opens topics whose partitions are all used at once. They share connections, and a limit on
-    /// their readers' memory.
+    /// Opens topics whose partitions are all used at once. They share connections, requests, and
+    /// a limit on their readers' memory.
     pub async fn open_all(client: &Client, names: &[String]) -> Vec<Result<Topic>> {
         let (admin, slots) = (&Admin::new(client.clone(), TIMEOUT), &slots::pool());
         let described = &admin.topics_once(names, false).await.unwrap_or_default();
@@ -116,7 +118,7 @@ impl Topic {
                 // One refused topic fails the request for all.
                 None => Topic::open(client, name).await?,
             };
-            Ok(Topic { shared: Some((Arc::clone(slots), lane)), ..topic })
+            Ok(Topic { shared: Some((Arc::clone(slots), lane)), merges_queries: true, ..topic })
         });
         let topics = futures_util::stream::iter(Vec::from_iter(topics));
         topics.buffered(net::IN_FLIGHT_MAX).collect().await
@@ -132,6 +134,7 @@ impl Topic {
             listed,
             leaders,
             shared: None,
+            merges_queries: false,
             unstable_tails: Arc::default(),
         }
     }
@@ -145,6 +148,7 @@ impl Topic {
             listed: Vec::new(),
             leaders: watch::Sender::default(),
             shared: None,
+            merges_queries: false,
             unstable_tails: Arc::default(),
         }
     }
@@ -212,6 +216,13 @@ impl Topic {
     /// The offset up to which consumers may read a partition.
     pub async fn end(&self, partition: i32, isolation: Isolation) -> Result<i64> {
         self.offset(partition, OffsetSpec::Latest(isolation)).await
+    }
+
+    /// The high watermark, queried on the connection that carries the partition's writes. The
+    /// leader has then dealt with those writes, even if they have timed out here.
+    pub async fn end_after_writes(&self, partition: i32) -> Result<i64> {
+        let in_order = Topic { merges_queries: false, ..self.clone() };
+        in_order.end(partition, Isolation::Uncommitted).await
     }
 
     /// The newest leader epoch of a partition that is not above `leader_epoch`, and the offset
@@ -344,11 +355,17 @@ impl Topic {
         self.admin.retry(attempt).await
     }
 
-    /// Sends a query to the partition's leader, always on the same lane. Even a small response may
+    /// Sends a query to the partition's leader. On the partition's lane, even a small response may
     /// arrive behind the large ones of other partitions.
     async fn call_leader(&self, partition: i32, request: Request) -> Result<Response> {
-        let (leader, lane) = (self.leader(partition)?, self.lane(partition));
-        Ok(Box::pin(self.admin.client().call_bulk_on(leader, lane, request, READ_TIMEOUT)).await?)
+        let (client, leader) = (self.admin.client(), self.leader(partition)?);
+        if self.merges_queries
+            && matches!(request, Request::ListOffsets(_) | Request::OffsetForLeaderEpoch(_))
+        {
+            return Ok(client.call_merged(leader, request, READ_TIMEOUT).await?);
+        }
+        Ok(Box::pin(client.call_bulk_on(leader, self.lane(partition), request, READ_TIMEOUT))
+            .await?)
     }
 
     fn leader(&self, partition: i32) -> Result<i32> {

@@ -1,11 +1,14 @@
 //! A cluster client that discovers brokers from a bootstrap list and keeps one connection per
 //! broker and lane. The caller decides whether to retry a failed call.
 
+mod merged_calls;
 pub(crate) mod peek;
+mod silence;
 pub(crate) mod slow_calls;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,6 +37,9 @@ const CONNECT_PAUSE: Duration = Duration::from_millis(250);
 
 /// How long a connected broker may take to respond before another is tried, too.
 const RESPONSE_PAUSE: Duration = Duration::from_secs(2);
+
+/// How many addresses are tested at once. A cluster can list any number of brokers.
+const DIALS_MAX: usize = 64;
 
 /// The listeners that a client talks to, with their numbers on the wire (KIP-919).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -138,6 +144,7 @@ struct Inner {
     view: Arc<Mutex<ClusterView>>,
     connections: Mutex<BTreeMap<(i32, u16), Arc<Reconnecting>>>,
     peeks: Mutex<peek::Peeks>,
+    merged_calls: Mutex<merged_calls::MergedCalls>,
     /// Counts the bulk calls to each broker, which take its lanes in turn.
     bulk_calls: Mutex<BTreeMap<i32, u16>>,
     jitter: Mutex<Jitter>,
@@ -168,6 +175,7 @@ impl Client {
                 view: Arc::default(),
                 connections: Mutex::default(),
                 peeks: Mutex::default(),
+                merged_calls: Mutex::default(),
                 bulk_calls: Mutex::default(),
                 jitter: Mutex::new(jitter),
             }),
@@ -339,6 +347,23 @@ impl Client {
     pub fn addresses(&self) -> Vec<String> {
         let known = self.view().brokers.into_values().map(|it| address(&it.host, it.port));
         known.chain(self.inner.options.bootstrap.iter().cloned()).collect()
+    }
+
+    /// Whether all [`Client::addresses`] refuse a new connection, which means that no broker
+    /// listens there. Silence proves nothing, so the caller limits the time.
+    pub async fn is_refused_everywhere(&self) -> bool {
+        for addresses in Vec::from_iter(BTreeSet::from_iter(self.addresses())).chunks(DIALS_MAX) {
+            let mut dials = FuturesUnordered::new();
+            for address in addresses {
+                dials.push(self.inner.options.connector.connect(address));
+            }
+            while let Some(outcome) = dials.next().await {
+                if !outcome.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused) {
+                    return false;
+                }
+            }
+        }
+        true
     }
 
     /// The connection to a broker for one lane, opened on first use. Lanes keep long polls from

@@ -10,8 +10,9 @@ use std::process::ExitCode;
 
 use anyhow::{Result, ensure};
 use client::admin::Admin;
+use client::admin::acls::Operation;
 
-use self::binding::{Acls, Entry, Operation, PatternType, Resource};
+use self::binding::{Acls, Entry, PatternType, Resource};
 use self::plan::Action;
 use crate::{cluster, say};
 
@@ -103,7 +104,7 @@ pub struct Arguments {
     deny_host: Vec<String>,
     /// Read, Write, Create, Delete, Alter, Describe, ClusterAction, DescribeConfigs, AlterConfigs,
     /// IdempotentWrite, CreateTokens, DescribeTokens, TwoPhaseCommit or All [default: All]
-    #[arg(long, value_parser = Operation::parse, help_heading = "Permissions")]
+    #[arg(long, value_parser = binding::operation, help_heading = "Permissions")]
     #[arg(conflicts_with_all = ["producer", "consumer", "list"])]
     operation: Vec<Operation>,
     /// Write, Describe and Create on the topics; Write and Describe on transactional ids

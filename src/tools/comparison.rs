@@ -1,35 +1,36 @@
-//! Compares a topic with its source, and shows the progress.
+//! Compares topics with their source, and shows the progress.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 use anyhow::{Result, bail};
+use client::admin::offsets::Offsets;
 use client::mirrors::admin::MirrorAdmin;
 use client::mirrors::verify::{self, Verifier};
 use net::Client;
+use protocol::ids::TopicPartition;
 use wording::difference;
 
 use crate::progress::Progress;
 
-/// Compares partitions of a topic with the source's, each below its end offset, and returns the
-/// number of equal offsets. A difference is an error.
+/// Compares partitions with the source's, each below its end offset, and returns the number of
+/// equal offsets in each. A difference is an error.
 pub async fn equal_offsets(
     admin: &MirrorAdmin,
     source: &Client,
-    topic: &str,
-    end_offsets: &BTreeMap<i32, i64>,
+    ends: &Offsets,
     rate_mb: u32,
     bar: &mut Progress,
-) -> Result<i64> {
+) -> Result<BTreeMap<TopicPartition, i64>> {
     let verifier = Verifier { admin, source, rate_mb, on_progress: &show_on(bar) };
-    let mut equal = 0;
-    for (partition, findings) in verifier.compare_topic(topic, end_offsets).await {
+    let mut equal = BTreeMap::new();
+    for (id, findings) in verifier.compare_below(ends).await {
         let findings = findings?;
         if let Some(difference) = &findings.difference {
-            bail!(difference::line(topic, partition, difference));
+            bail!(difference::line(id.topic.as_str(), id.partition.0, difference));
         }
-        equal += findings.equal.iter().map(|range| range.end - range.start).sum::<i64>();
+        equal.insert(id, findings.equal.iter().map(|range| range.end - range.start).sum());
     }
     Ok(equal)
 }

@@ -16,7 +16,7 @@ use protocol::messages::{
 };
 use raft::MetadataImage;
 use raft::acl::{Operation, ResourceType};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use super::admin_listener::{self, WrongListener};
 use crate::coordinators::locate::mirror_coordinator;
@@ -195,7 +195,13 @@ async fn query_source(
     let not_running = || Error::NotRunning(host.node_id());
     let mirror = context.broker.mirrors.get(name).ok_or_else(not_running)?;
     let client = mirror.source_client(timeout(check)).await.ok_or_else(not_running)?;
-    Ok(SourceChecker { host, shared: mirror.shared(), client, until, uncopied }.run(check).await)
+    let checker = SourceChecker { host, shared: mirror.shared(), client, until, uncopied };
+    let mut status = checker.run(check).await;
+    if status.heard_ms < 0 && Instant::now() < until {
+        let refusal = timeout_at(until, mirror.source_refuses_connections());
+        status.refuses_connections = refusal.await.unwrap_or(false);
+    }
+    Ok(status)
 }
 
 fn copy_purpose(request: &CopyMirrorOffsetsRequest) -> Result<CopyPurpose, Error> {

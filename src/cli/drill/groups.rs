@@ -6,7 +6,9 @@ use std::ops::{Range, RangeInclusive};
 
 use anyhow::{Context, Result, ensure};
 use client::admin::Admin;
+use client::admin::group::GroupListing;
 use client::admin::offsets::{OffsetSpec, Offsets};
+use futures_util::{StreamExt, TryStreamExt, stream};
 use mirror::problem::quote;
 
 use super::report::GroupResult;
@@ -16,15 +18,16 @@ pub type GroupOffsets = BTreeMap<String, Offsets>;
 
 /// Reads every group's committed offsets in the partitions that `ends` lists.
 pub async fn read(admin: &Admin, ends: &Offsets) -> Result<GroupOffsets> {
-    let mut groups = GroupOffsets::new();
-    for group in admin.groups().await?.into_iter().filter(|group| group.has_offsets()) {
-        let handle = admin.group(&group.id).of_type(&group.group_type);
-        for (partition, commit) in handle.committed(false).await? {
-            if ends.contains_key(&partition) {
-                groups.entry(group.id.clone()).or_default().insert(partition, commit.offset);
-            }
-        }
-    }
+    let listings = admin.groups().await?.into_iter().filter(GroupListing::has_offsets);
+    let reads = listings.map(async |GroupListing { id, group_type, .. }| {
+        let commits = admin.group(&id).of_type(&group_type).committed(false).await?;
+        let wanted = commits.into_iter().filter(|(partition, _)| ends.contains_key(partition));
+        let offsets = wanted.map(|(partition, commit)| (partition, commit.offset));
+        anyhow::Ok((id, Offsets::from_iter(offsets)))
+    });
+    let mut groups: GroupOffsets =
+        stream::iter(reads).buffer_unordered(net::IN_FLIGHT_MAX).try_collect().await?;
+    groups.retain(|_, offsets| !offsets.is_empty());
     Ok(groups)
 }
 

@@ -287,13 +287,9 @@ impl<'a> Rehearsal<'a> {
         let standby = self.standby.client();
         let rate = self.arguments.rate.unwrap_or(u32::MAX);
         let progress = &mut Progress::new("compared", LINE_PERIOD, |line| eprint!("{line}"));
-        for (topic, ends) in
-            by_topic(self.ends.iter().map(|(name, end)| (name, (name.partition.0, *end))))
-        {
-            let partitions = ends.len();
-            let ends = ends.into_iter().collect();
-            let equal_offsets =
-                equal_offsets(&self.copy, standby, &topic, &ends, rate, progress).await?;
+        let equal = equal_offsets(&self.copy, standby, &self.ends, rate, progress).await?;
+        for (topic, counts) in by_topic(&equal) {
+            let (partitions, equal_offsets) = (counts.len(), counts.into_iter().sum());
             self.report.topics.push(TopicResult { topic, partitions, equal_offsets });
         }
         let empty = self.report.topics.iter().filter(|topic| topic.equal_offsets == 0);

@@ -6,6 +6,7 @@ use protocol::messages::create_acls_request::AclCreation;
 use protocol::messages::{
     CreateAclsRequest, CreateAclsResponse, DescribeAclsRequest, DescribeAclsResponse,
 };
+use serde::Serialize;
 
 use super::Admin;
 use crate::{Result, check_code};
@@ -16,6 +17,49 @@ pub const ANY: i8 = 1;
 pub const DENY: i8 = 2;
 /// Well below the number of ACLs that Kafka creates in one request.
 const CREATIONS_MAX: usize = 2_000;
+
+/// What an ACL allows or denies. The names and codes are Kafka's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub enum Operation {
+    All = 2,
+    Read = 3,
+    Write = 4,
+    Create = 5,
+    Delete = 6,
+    Alter = 7,
+    Describe = 8,
+    ClusterAction = 9,
+    DescribeConfigs = 10,
+    AlterConfigs = 11,
+    IdempotentWrite = 12,
+    CreateTokens = 13,
+    DescribeTokens = 14,
+    TwoPhaseCommit = 15,
+}
+
+impl Operation {
+    pub const VARIANTS: [Operation; 14] = [
+        Operation::All,
+        Operation::Read,
+        Operation::Write,
+        Operation::Create,
+        Operation::Delete,
+        Operation::Alter,
+        Operation::Describe,
+        Operation::ClusterAction,
+        Operation::DescribeConfigs,
+        Operation::AlterConfigs,
+        Operation::IdempotentWrite,
+        Operation::CreateTokens,
+        Operation::DescribeTokens,
+        Operation::TwoPhaseCommit,
+    ];
+
+    /// Reads a set of authorized operations (KIP-430), which is negative if it is unknown.
+    pub(crate) fn is_denied_by(self, bits: i32) -> bool {
+        bits >= 0 && bits & (1 << self as i32) == 0
+    }
+}
 
 /// One ACL. It holds the numbers of the protocol, so that those of a newer broker are kept.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

@@ -77,20 +77,21 @@ impl Admin {
         &self,
         names: &[String],
     ) -> Result<BTreeMap<String, BTreeMap<String, Setting>>> {
-        if names.is_empty() {
-            return Ok(BTreeMap::new());
-        }
-        self.topic_settings_at(None, names).await
+        self.topic_settings_at(None, names, None).await
     }
 
-    /// The same as a particular broker knows them, without retries.
+    /// The same, or only some `keys`. A particular `broker` is queried without retries.
     pub async fn topic_settings_at(
         &self,
         broker: Option<i32>,
         names: &[String],
+        keys: Option<&[&str]>,
     ) -> Result<BTreeMap<String, BTreeMap<String, Setting>>> {
+        if names.is_empty() {
+            return Ok(BTreeMap::new());
+        }
         let resources: Vec<Resource> = names.iter().map(Resource::topic).collect();
-        let request = describe_request(&resources, None);
+        let request = describe_request(&resources, keys);
         let response: DescribeConfigsResponse = match broker {
             Some(broker) => self.call(broker, request).await?,
             None => self.send(request).await?,

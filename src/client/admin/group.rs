@@ -5,13 +5,16 @@ pub mod description;
 pub mod origins;
 mod start_offsets;
 
-use std::sync::Arc;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI32, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use futures_util::future::{select_ok, try_join_all};
+use futures_util::future::{Either, maybe_done, select, select_ok, try_join_all};
 use protocol::api::{ApiKey, Request, Response};
 use protocol::error_code::ErrorCode;
+use protocol::ids::TopicId;
 use protocol::messages::{
     FindCoordinatorRequest, FindCoordinatorResponse, ListGroupsRequest, ListGroupsResponse,
 };
@@ -53,13 +56,34 @@ impl GroupListing {
     }
 }
 
-/// A group, which need not exist. Clones share the known coordinator.
+/// A group, which need not exist. Clones share the known coordinator and topic names.
 #[derive(Clone, Debug)]
 pub struct Group {
     admin: Admin,
     id: String,
     is_share: bool,
     coordinator: Arc<AtomicI32>,
+    /// The topics in which it had offsets when they were last read.
+    topic_names: Arc<Mutex<BTreeMap<TopicId, String>>>,
+}
+
+/// Keeps the handles of a cluster's groups, for a caller that reads them repeatedly. A new handle
+/// takes five round trips to read its group's offsets, and a kept one takes one.
+pub struct GroupHandles {
+    admin: Admin,
+    handles: RefCell<BTreeMap<String, Group>>,
+}
+
+impl GroupHandles {
+    pub fn new(admin: &Admin) -> GroupHandles {
+        GroupHandles { admin: admin.clone(), handles: RefCell::default() }
+    }
+
+    pub fn get(&self, id: &str, group_type: &str) -> Group {
+        let mut handles = self.handles.borrow_mut();
+        let handle = handles.entry(id.to_owned()).or_insert_with(|| self.admin.group(id));
+        handle.clone().of_type(group_type)
+    }
 }
 
 impl Admin {
@@ -75,7 +99,13 @@ impl Admin {
     /// A handle for one group. Sends nothing yet.
     pub fn group(&self, id: &str) -> Group {
         let coordinator = Arc::new(AtomicI32::new(UNKNOWN));
-        Group { admin: self.clone(), id: id.to_owned(), is_share: false, coordinator }
+        Group {
+            admin: self.clone(),
+            id: id.to_owned(),
+            is_share: false,
+            coordinator,
+            topic_names: Arc::default(),
+        }
     }
 
     /// The groups that one broker coordinates, without retries.
@@ -91,9 +121,24 @@ impl Admin {
         Ok(groups.collect())
     }
 
+    /// The brokers rarely change, so the known ones are queried while their list is checked.
     async fn groups_once(&self) -> Result<Vec<GroupListing>> {
+        let known = Vec::from_iter(self.client.view().brokers.into_keys());
+        let mut listing = Box::pin(maybe_done(self.groups_of(&known)));
+        let current = match select(Box::pin(self.brokers()), listing.as_mut()).await {
+            Either::Left((current, _)) => current?,
+            Either::Right(((), current)) => current.await?,
+        };
+        if current != known {
+            return self.groups_of(&current).await;
+        }
+        listing.as_mut().await;
+        listing.as_mut().take_output().expect("the listing has been awaited")
+    }
+
+    async fn groups_of(&self, brokers: &[i32]) -> Result<Vec<GroupListing>> {
         let mut queries = Vec::new();
-        for broker in self.brokers().await? {
+        for &broker in brokers {
             queries.push(self.groups_at(broker));
         }
         Ok(try_join_all(queries).await?.concat())
@@ -159,7 +204,8 @@ impl Group {
             let (admin, broker) = (&self.admin, self.coordinator().await?);
             let request = request(admin.version(broker, COORDINATOR_LANE, key).await?);
             let timeout = admin.attempt_timeout() + wait;
-            let response = admin.client.call_on(broker, COORDINATOR_LANE, request, timeout);
+            // The requests of hundreds of other groups may be ahead on this connection.
+            let response = admin.client.call_bulk_on(broker, COORDINATOR_LANE, request, timeout);
             Ok::<T, Error>(T::try_from(response.await?)?)
         };
         Box::pin(call).await.inspect_err(|error| self.on_error(error))
@@ -177,6 +223,18 @@ impl Group {
     /// Turns an error code of the coordinator into an error.
     pub fn check(&self, code: i16, message: Option<&str>) -> Result<()> {
         check(&self.id, code, message).inspect_err(|error| self.on_error(error))
+    }
+
+    /// Looks up the names of topics, unless all are known. An id never gets another name.
+    async fn topic_names(&self, ids: &[TopicId]) -> Result<BTreeMap<TopicId, String>> {
+        let known = || self.topic_names.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut names = known().clone();
+        if !ids.iter().all(|id| names.contains_key(id)) {
+            let topics = self.admin.topics_by_id(ids).await?;
+            names = topics.into_iter().map(|topic| (topic.id, topic.name)).collect();
+            known().clone_from(&names);
+        }
+        Ok(names)
     }
 
     /// The coordinator may have moved.

@@ -16,14 +16,11 @@ use protocol::messages::{
 };
 
 use super::Admin;
+use super::acls::Operation;
 use crate::{Result, check, only};
 
 /// How long the controller may take for a change.
 const CHANGE_TIMEOUT_MS: i32 = 30_000;
-/// Operations, as bits in a set of authorized ones (KIP-430).
-pub const WRITE: i32 = 1 << 4;
-pub const ALTER: i32 = 1 << 7;
-pub const ALTER_CONFIGS: i32 = 1 << 11;
 
 /// A topic as a broker's metadata shows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,13 +76,16 @@ impl Admin {
         self.retry(|| self.metadata(Some(topics.clone()), false)).await
     }
 
-    /// Those of the topics on which the user may not perform an operation, such as [`WRITE`].
-    pub async fn denied_topics(&self, names: &[String], operation: i32) -> Result<Vec<String>> {
+    /// Those of the topics on which the user may not perform an operation.
+    pub async fn denied_topics(
+        &self,
+        names: &[String],
+        operation: Operation,
+    ) -> Result<Vec<String>> {
         let mut request = metadata_request(Some(names));
         request.include_topic_authorized_operations = true;
         let mut response: MetadataResponse = self.retry(|| self.call_any(request.clone())).await?;
-        // The sign bit stands for unknown permissions.
-        response.topics.retain(|it| it.topic_authorized_operations & (operation | i32::MIN) == 0);
+        response.topics.retain(|it| operation.is_denied_by(it.topic_authorized_operations));
         Ok(response.topics.into_iter().filter_map(|topic| topic.name).collect())
     }
 
@@ -146,6 +146,21 @@ impl Admin {
             request.topics =
                 names.map(|name| DeleteTopicState { name, ..Default::default() }).collect();
         }
+        self.send_deletion(request).await
+    }
+
+    /// The same for topics that must not be confused with newer ones of the same names.
+    pub async fn delete_topics_by_id(&self, ids: &[TopicId]) -> Result<Vec<Result<()>>> {
+        let topics = ids.iter().map(|id| DeleteTopicState { name: None, topic_id: id.0 });
+        let request = DeleteTopicsRequest {
+            topics: topics.collect(),
+            topic_names: Vec::new(),
+            timeout_ms: CHANGE_TIMEOUT_MS,
+        };
+        self.send_deletion(request).await
+    }
+
+    async fn send_deletion(&self, request: DeleteTopicsRequest) -> Result<Vec<Result<()>>> {
         let response: DeleteTopicsResponse = self.send(request).await?;
         let results = response.responses.into_iter().map(|it| {
             check(it.name.unwrap_or_default(), it.error_code, it.error_message.as_deref())

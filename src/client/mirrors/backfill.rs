@@ -35,7 +35,6 @@ mod settings;
 mod staging;
 mod topics;
 
-use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use mirror::backfill::BackfillPhase;
@@ -73,7 +72,7 @@ use super::admin::MirrorAdmin;
 use super::export::sink::OpenSink;
 use super::source::check_cluster;
 use crate::admin::configs::{MIRROR, Resource};
-use crate::admin::group::Group as GroupClient;
+use crate::admin::group::GroupHandles;
 use crate::admin::offsets::{OffsetSpec, Offsets, topic_names};
 use crate::admin::transactions::OpenTransaction;
 use crate::admin::{Admin, TIMEOUT};
@@ -92,9 +91,8 @@ pub struct Backfill<'a> {
     /// A client of the destination cluster.
     destination: Admin,
     source: Admin,
-    /// The clients of the source's groups, by id. They are kept because each remembers its
-    /// coordinator, which takes two round trips to find.
-    source_groups: RefCell<BTreeMap<String, GroupClient>>,
+    destination_groups: GroupHandles,
+    source_groups: GroupHandles,
     /// The selected topics, including those that an earlier run has finished.
     topic_names: Vec<String>,
     /// The partitions to backfill, sorted by topic and index.
@@ -168,9 +166,10 @@ impl<'a> Backfill<'a> {
             run_id: 0,
             opened_at: now,
             staged: Staged::default(),
+            destination_groups: GroupHandles::new(&destination),
+            source_groups: GroupHandles::new(&source),
             destination,
             source,
-            source_groups: RefCell::default(),
             topic_names: topic_names(partitions.iter().map(|partition| &partition.id)),
             partitions,
             finished: Vec::new(),

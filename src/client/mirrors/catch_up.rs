@@ -19,8 +19,9 @@ use crate::{Error, Result};
 /// retries, and a start itself retries old failures.
 const FAILURE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Time limit for the copy of committed offsets.
-const OFFSETS_TIMEOUT_MS: i32 = 10_000;
+/// Time limit for the copy of committed offsets, and what each topic adds to it.
+const OFFSETS_TIMEOUT_MS: usize = 10_000;
+const MS_PER_TOPIC: usize = 20;
 
 /// How long offset topics are awaited while a partition that is not awaited holds them back.
 const HOLDUP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -76,9 +77,11 @@ pub async fn copy_group_offsets(
     mirror: &str,
     topics: &[String],
 ) -> Vec<Problem> {
+    let timeout_ms = OFFSETS_TIMEOUT_MS + MS_PER_TOPIC * topics.len();
+    let timeout_ms = i32::try_from(timeout_ms).unwrap_or(i32::MAX);
     let topics = TopicSelector::names(topics.to_vec());
     let request = TopicRequest::new(mirror, &topics);
-    let check = SourceCheck { timeout_ms: OFFSETS_TIMEOUT_MS, ..Default::default() };
+    let check = SourceCheck { timeout_ms, ..Default::default() };
     match admin.copy_offsets(&request, check, false).await {
         Ok(status) => status.errors.iter().map(Problem::decode).collect(),
         // Other implementations copy offsets only periodically.

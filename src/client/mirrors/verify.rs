@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use net::{Client, IN_FLIGHT_MAX, PEEK_BYTES};
+use protocol::ids::TopicPartition;
 
 pub use self::difference::{Difference, Location, Mismatch};
 pub use self::error::{Error, TopicError};
@@ -29,6 +30,7 @@ use super::selection::{Scope, select};
 use super::source;
 use crate::admin::Admin;
 use crate::admin::configs::Resource;
+use crate::admin::offsets::{Offsets, by_topic};
 use crate::topic::Topic;
 
 const SETTINGS_TIMEOUT: Duration = Duration::from_secs(20);
@@ -108,19 +110,26 @@ impl Verifier<'_> {
         Ok(Report { partitions, failures })
     }
 
-    /// Compares the partitions in `end_offsets`, each below its offset there. The topic need not
-    /// be in a mirror any longer.
-    pub async fn compare_topic(
+    /// Compares the partitions in `ends`, each below its offset there. Their topics need not be
+    /// in a mirror any longer.
+    pub async fn compare_below(
         &self,
-        topic: &str,
-        end_offsets: &BTreeMap<i32, i64>,
-    ) -> BTreeMap<i32, Result<Findings, Error>> {
-        let row = PartitionRow { topic: topic.to_owned(), ..PartitionRow::default() };
-        let pair = Box::pin(self.open_topics(&[&row])).await.remove(0);
-        let pair = pair.map(|pair| Pair { limits: end_offsets.clone(), ..pair });
-        let to_compare = Vec::from_iter(end_offsets.keys().map(|partition| (&pair, *partition)));
-        let findings = self.compare_partitions(&to_compare).await;
-        end_offsets.keys().copied().zip(findings).collect()
+        ends: &Offsets,
+    ) -> BTreeMap<TopicPartition, Result<Findings, Error>> {
+        let topics = by_topic(ends.iter().map(|(id, end)| (id, (id.partition.0, *end))));
+        let row = |topic| PartitionRow { topic, ..PartitionRow::default() };
+        let (rows, limits): (Vec<_>, Vec<_>) =
+            topics.map(|(name, ends)| (row(name), ends)).unzip();
+        let mut pairs = Box::pin(self.open_topics(&Vec::from_iter(&rows))).await;
+        let mut to_compare = Vec::new();
+        for (pair, limits) in pairs.iter_mut().zip(limits) {
+            if let Ok(pair) = pair {
+                pair.limits.extend(limits.iter().copied());
+            }
+            let pair = &*pair;
+            to_compare.extend(limits.iter().map(|(partition, _)| (pair, *partition)));
+        }
+        ends.keys().cloned().zip(self.compare_partitions(&to_compare).await).collect()
     }
 
     /// Opens the topics in both clusters, given one row of each.

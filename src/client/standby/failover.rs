@@ -174,7 +174,8 @@ impl Standby {
             }
         }
         if !is_in_a_hurry {
-            working.extend(self.take_fetched(admin, &mut unavailable).await);
+            let refuses_connections = observed.status.refuses_connections;
+            working.extend(self.take_fetched(admin, &mut unavailable, refuses_connections).await);
         }
         // A deleted topic says nothing about the source's health, unless nothing else is left.
         if working.is_empty() {
@@ -195,18 +196,27 @@ impl Standby {
 
     /// Removes and returns those of the `silent` partitions for which the source has responded to
     /// a fetch since they were described. A distant or busy source misses the query's time limit.
+    ///
+    /// A source that `refuses_connections` is not slow. But it may only refuse new ones, or those
+    /// of one broker, so the wait ends early only if the fetches have failed too.
     async fn take_fetched<'a>(
         &self,
         admin: &MirrorAdmin,
         silent: &mut Vec<&'a PartitionRow>,
+        refuses_connections: bool,
     ) -> Vec<&'a PartitionRow> {
         let until = Instant::now() + FETCH_TIMEOUT;
         let mut fetched = Vec::new();
-        let seems_current =
-            |row: &&PartitionRow| row.is(MirroringState::Mirroring) && row.lag.is_some();
+        let seems_current = |row: &&PartitionRow| {
+            let is_cut_off = refuses_connections && row.source.round_trip_ms.is_none();
+            row.is(MirroringState::Mirroring) && row.lag.is_some() && !is_cut_off
+        };
         while silent.iter().any(seems_current) && Instant::now() < until {
             sleep(POLL_PAUSE).await;
-            let rows = source::rows_now(admin, &self.mirror).await;
+            // A standby that is slow to describe many partitions must not make Kafka seem dead.
+            let describing =
+                timeout(PREVIEW_TIMEOUT, Box::pin(admin.describe(Some(&self.mirror))));
+            let Ok(Ok(rows)) = describing.await else { continue };
             let current = rows.iter().filter(seems_current);
             let heard_ms: BTreeMap<_, _> =
                 current.map(|row| ((&row.topic, row.partition), row.source.heard_ms)).collect();

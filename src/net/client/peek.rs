@@ -3,6 +3,7 @@
 //! that batch is.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,11 +21,9 @@ use crate::{Batcher, Error, IN_FLIGHT_MAX};
 /// The most that a peek returns: the default `batch.size` of Kafka's producer.
 pub const PEEK_BYTES: u16 = 16 * 1024;
 
-/// Peeks have their own connection, so that other requests do not wait behind a 16 MiB response.
-const LANE: u16 = u16::MAX - 1;
-
-/// What each partition adds to the timeout: the time for [`PEEK_BYTES`] at 0.5 MB/s.
-const TIME_PER_PARTITION: Duration = Duration::from_millis(32);
+/// Peeks have their own connections, so that other requests do not wait behind a 16 MiB response.
+/// Another one is opened only if there are more peeks than fit into a request on each.
+const LANES: Range<u16> = u16::MAX - 8..u16::MAX;
 
 /// Where to read a partition from.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,12 +33,13 @@ pub struct Position {
     pub offset: i64,
 }
 
-/// The waiting peeks, by leader and isolation level.
-pub(super) type Peeks = BTreeMap<(i32, i8), Arc<Batcher<Position, PartitionData>>>;
+/// The waiting peeks, by leader, isolation level and lane.
+pub(super) type Peeks = BTreeMap<(i32, i8, u16), Arc<PeekBatcher>>;
+type PeekBatcher = Batcher<Position, PartitionData>;
 
 impl Client {
-    /// Fetches up to [`PEEK_BYTES`] from a partition. Concurrent calls share one request, whose
-    /// timeout is extended for each partition in it.
+    /// Fetches up to [`PEEK_BYTES`] from a partition. Concurrent calls share one request, which
+    /// times out if no byte arrives for `timeout`.
     ///
     /// Returns `None` if the first batch is larger than that, or if the request failed. The caller
     /// then has to send its own fetch.
@@ -50,18 +50,27 @@ impl Client {
         isolation_level: i8,
         timeout: Duration,
     ) -> Option<PartitionData> {
-        let key = (leader, isolation_level);
-        let new_batcher = || Arc::new(Batcher::new(IN_FLIGHT_MAX));
-        let batcher = Arc::clone(self.inner.peeks.lock().entry(key).or_insert_with(new_batcher));
+        let (lane, batcher) = self.peek_lane(leader, isolation_level);
         let send = |positions: Vec<Position>| async move {
             let request = FetchRequest { isolation_level, ..request(&positions) };
-            let count = u32::try_from(positions.len()).unwrap_or(u32::MAX);
-            let timeout = timeout + TIME_PER_PARTITION * count;
-            let response = Box::pin(self.call_on(leader, LANE, request, timeout)).await?;
+            let response = Box::pin(self.call_bulk_on(leader, lane, request, timeout)).await?;
             let Response::Fetch(response) = response else { return Ok(Vec::new()) };
             Ok::<_, Error>(results(&positions, &response))
         };
         batcher.call(position, send).await.ok()?
+    }
+
+    /// The first of the lanes with the fewest full requests.
+    fn peek_lane(&self, leader: i32, isolation_level: i8) -> (u16, Arc<PeekBatcher>) {
+        let mut peeks = self.inner.peeks.lock();
+        let full_requests = |lane: &u16| {
+            // The map has one reference, and each caller has another.
+            let batcher = peeks.get(&(leader, isolation_level, *lane));
+            batcher.map_or(0, |batcher| (Arc::strong_count(batcher) - 1) / IN_FLIGHT_MAX)
+        };
+        let lane = LANES.min_by_key(full_requests).expect("there are lanes");
+        let batcher = peeks.entry((leader, isolation_level, lane));
+        (lane, Arc::clone(batcher.or_insert_with(|| Arc::new(Batcher::new(IN_FLIGHT_MAX)))))
     }
 }
 

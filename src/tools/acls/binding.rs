@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Debug};
 
 use clap::ValueEnum;
-use client::admin::acls::Acl;
+use client::admin::acls::{Acl, Operation};
 use client::upper_snake_case;
 use wording::text::printable;
 
@@ -49,24 +49,6 @@ pub enum PatternType {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Operation {
-    All = 2,
-    Read = 3,
-    Write = 4,
-    Create = 5,
-    Delete = 6,
-    Alter = 7,
-    Describe = 8,
-    ClusterAction = 9,
-    DescribeConfigs = 10,
-    AlterConfigs = 11,
-    IdempotentWrite = 12,
-    CreateTokens = 13,
-    DescribeTokens = 14,
-    TwoPhaseCommit = 15,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Permission {
     Deny = 2,
     Allow = 3,
@@ -101,13 +83,11 @@ impl ResourceType {
     }
 }
 
-impl Operation {
-    /// Reads `DescribeConfigs` or `DESCRIBE_CONFIGS`, in any case.
-    pub fn parse(text: &str) -> Result<Operation, &'static str> {
-        let (name, mut all) = (text.trim().replace('_', ""), Operation::value_variants().iter());
-        let found = all.find(|operation| format!("{operation:?}").eq_ignore_ascii_case(&name));
-        found.copied().ok_or("no such operation")
-    }
+/// Reads `DescribeConfigs` or `DESCRIBE_CONFIGS`, in any case.
+pub fn operation(text: &str) -> Result<Operation, &'static str> {
+    let (name, mut all) = (text.trim().replace('_', ""), Operation::VARIANTS.into_iter());
+    let found = all.find(|operation| format!("{operation:?}").eq_ignore_ascii_case(&name));
+    found.ok_or("no such operation")
 }
 
 /// For example, "the ACL ALLOW User:alice READ on TOPIC orders".
@@ -118,7 +98,7 @@ pub fn summary(acl: &Acl) -> String {
         "the ACL {} {}{host} {} on {} {}{}",
         name(acl.permission, |permission: Permission| permission as i8),
         acl.principal,
-        name(acl.operation, |operation: Operation| operation as i8),
+        name_among(&Operation::VARIANTS, acl.operation, |operation| operation as i8),
         name(acl.resource_type, |kind: ResourceType| kind as i8),
         if is_prefix { "prefix " } else { "" },
         acl.name
@@ -131,7 +111,11 @@ pub fn principal(text: &str) -> Result<String, &'static str> {
 }
 
 fn name<T: ValueEnum + Debug + Copy>(code: i8, code_of: fn(T) -> i8) -> String {
-    let known = T::value_variants().iter().find(|variant| code_of(**variant) == code);
+    name_among(T::value_variants(), code, code_of)
+}
+
+fn name_among<T: Debug + Copy>(variants: &[T], code: i8, code_of: fn(T) -> i8) -> String {
+    let known = variants.iter().find(|variant| code_of(**variant) == code);
     known.map_or_else(|| "UNKNOWN".to_owned(), |known| upper_snake_case(&format!("{known:?}")))
 }
 
@@ -154,7 +138,7 @@ impl fmt::Display for Entry {
             "(principal={}, host={}, operation={}, permissionType={})",
             printable(&self.principal),
             printable(&self.host),
-            name(self.operation, |it: Operation| it as i8),
+            name_among(&Operation::VARIANTS, self.operation, |it| it as i8),
             name(self.permission, |it: Permission| it as i8),
         )
     }

@@ -4,9 +4,10 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Result, bail, ensure};
+use client::admin::acls::Operation;
 
 use super::Arguments;
-use super::binding::{Acls, Entry, Operation, PatternType, Permission, Resource, ResourceType};
+use super::binding::{Acls, Entry, PatternType, Permission, Resource, ResourceType};
 
 /// What to do.
 #[derive(Debug)]

@@ -334,6 +334,12 @@ fn show_missing_permissions(dialog: &Dialog, connection: &Connection, kafka: &Ka
         dialog.say(&Notice::PermissionsMissing { fatal: false }.text(Clusters::STANDBY));
         dialog.say_all(permissions::lines(dialog, connection, kafka, &plan.missing_permissions));
     }
+    if plan.missing_permissions.are_groups_unchecked {
+        dialog.say(
+            "The login's permissions on groups could not be checked, because a broker of Kafka \
+             did not list its groups. The standby's status will report any that are missing.",
+        );
+    }
 }
 
 fn tool_topics_line(plan: &Plan) -> Option<String> {

@@ -13,6 +13,8 @@ from harness.clients import load
 from harness.clusters import servers
 from harness.clusters.topics import create_topic, produce
 from harness.commands import browser, guides
+from harness.hosts.link import AdvertisedLink
+from harness.mirroring import many_topics
 from harness.mirroring.mirror_sync import consume
 from harness.protocol.share_offsets import ShareGroup
 
@@ -138,6 +140,39 @@ def test_kept_cluster_serves_applications_until_ctrl_c(open_standby, tmp_path):
         assert len(load.read_all(kept.bootstrap, "orders", 1)) == 1001
         assert consume(kept, "orders", GROUP, 1)[0].endswith("600")
         assert process.interrupt() == 0
+
+
+def test_drill_of_a_forwarding_standby_moves_no_real_group(main, tmp_path):
+    with harness.Heliograph(1) as standby:
+        standby.mirrors().create("main", main.bootstrap, **{"mirror.writes": "forward"})
+        administer(standby, "mirrors --start --mirror main --topics orders --wait")
+        # The drill's own mirror gets the settings of this file, and must never forward.
+        settings = tmp_path / "standby.properties"
+        settings.write_text(f"bootstrap.servers={standby.bootstrap}\nmirror.writes=forward")
+        refused = servers.run("standby", "drill", "--on", settings, "--dry-run")
+        assert refused.returncode == 1 and "'mirror.writes'" in refused.stderr, refused
+        with running(standby, tmp_path, "Ctrl-C deletes", "--keep") as process:
+            kept = SimpleNamespace(**json.loads((tmp_path / "drill.json").read_text()))
+            assert consume(kept, "orders", GROUP, 5)[0].endswith("600")
+            assert process.interrupt() == 0
+        for cluster in (main, standby):
+            assert " 600 " in administer(cluster, f"consumer-groups --describe --group {GROUP}")
+
+
+def test_round_trips_of_a_drill_do_not_grow_with_topics_and_groups(tmp_path):
+    with (harness.Heliograph(1) as source,
+          harness.Heliograph(1, arguments=AdvertisedLink.ARGUMENTS) as standby,
+          AdvertisedLink(standby) as link):
+        topics = [create_topic(source, f"many-{at}", 1) for at in range(40)]
+        many_topics.write(source, topics)
+        many_topics.commit(source, topics, 1)
+        standby.mirrors().create("main", source.bootstrap)
+        administer(standby, "mirrors --start --mirror main --topics many-.* --wait")
+        with link.recording() as traffic:
+            report = json.loads(drill(standby, tmp_path, "--json").stdout)
+    assert [topic["equalOffsets"] for topic in report["topics"]] == [many_topics.RECORDS] * 40
+    assert [group["lag"] for group in report["groups"]] == [1] * 40
+    assert traffic.of_tools().round_trips < 120, str(traffic.of_tools())
 
 
 def test_ctrl_c_during_the_copy_leaves_nothing_behind(standby, tmp_path):

@@ -4,7 +4,7 @@
 mod advice;
 mod coverage;
 mod creation;
-mod desk;
+pub(super) mod desk;
 mod findings;
 mod permissions;
 mod removal;
@@ -64,6 +64,7 @@ cases! {
     cluster_settings_denied: Secured, permissions::revoke_cluster;
     transactions_hidden: Secured, permissions::hide_transactions;
     writing_denied: Secured, permissions::forward_with_read_only_login;
+    commits_denied: Secured, permissions::forward_with_read_only_login;
     creating_denied: Secured, permissions::forward_with_read_only_login;
     adding_partitions_denied: Secured, permissions::forward_with_read_only_login;
     deleting_records_denied: Secured, permissions::forward_with_read_only_login;

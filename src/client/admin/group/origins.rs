@@ -47,8 +47,7 @@ impl Group {
         let group = only(&self.id, response.groups)?;
         self.check(group.error_code, None)?;
         let ids = Vec::from_iter(group.topics.iter().map(|topic| TopicId(topic.topic_id)));
-        let topics = self.admin.topics_by_id(&ids).await?;
-        let names = BTreeMap::from_iter(topics.into_iter().map(|topic| (topic.id, topic.name)));
+        let names = self.topic_names(&ids).await?;
         let mut stored = StoredOffsets::new();
         for topic in &group.topics {
             let Some(name) = names.get(&TopicId(topic.topic_id)) else { continue };

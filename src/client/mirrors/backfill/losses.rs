@@ -16,7 +16,7 @@ use protocol::error_code::ErrorCode;
 use super::Backfill;
 use super::checkpoint::rewind::{Fingerprint, HandBack, IntactRecords};
 use super::checkpoint::{Checkpoint, Verified, records_between};
-use super::concurrency::concurrently;
+use super::concurrency::{COMPARISONS_MAX, concurrently_up_to};
 use super::error::{Error, Result};
 use super::topics::partition::Partition;
 use crate::topic::{Isolation, LogMark};
@@ -60,7 +60,9 @@ impl Backfill<'_> {
                 Err(error) => Err(error.in_partition(&partition.id)),
             }
         });
-        let topics = BTreeSet::from_iter(concurrently(checks).await?.into_iter().flatten());
+        let topics = BTreeSet::from_iter(
+            concurrently_up_to(COMPARISONS_MAX, checks).await?.into_iter().flatten(),
+        );
         for partition in &mut self.partitions {
             if is_finished(partition) && topics.contains(&partition.id.topic) {
                 partition.phase = BackfillPhase::ReadOnly;
@@ -78,7 +80,7 @@ pub async fn check_all(partitions: &[Partition]) -> Result<()> {
     let checks = partitions.iter().map(async |partition| {
         Box::pin(check(partition)).await.map_err(|error| error.in_partition(&partition.id))
     });
-    concurrently(checks).await.map(drop)
+    concurrently_up_to(COMPARISONS_MAX, checks).await.map(drop)
 }
 
 /// Fails if the source has lost anything that the checkpoint counts.

@@ -12,6 +12,7 @@ use std::rc::Rc;
 
 use protocol::batch::{BatchBuilder, BatchHeader, RecordBatch};
 use protocol::compression::Compression;
+use protocol::error_code::ErrorCode;
 use protocol::ids::{ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use tokio::time::Instant;
 
@@ -34,6 +35,10 @@ const PRODUCER_ID: ProducerId = ProducerId(PRODUCER_IDS_START - 1);
 const RECORD_BYTES_MAX: usize = 9;
 /// Enough to find the first record of most logs.
 const FETCH_BYTES: i32 = 64 << 10;
+
+/// The description of a group needs a permission for the group, and for the topics that it reads.
+const DENIALS: [ErrorCode; 2] =
+    [ErrorCode::GroupAuthorizationFailed, ErrorCode::TopicAuthorizationFailed];
 
 /// What a partition of the source holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,9 +97,12 @@ impl Backfill<'_> {
         let mut listings = self.source.groups().await.map_err(Error::at_source)?;
         listings.retain(|listing| listing.has_members() && listing.has_offsets());
         let checks = listings.into_iter().map(async |GroupListing { id, group_type, .. }| {
-            // The plan warns of the readers that cannot be seen.
-            let found = self.source.group(&id).of_type(&group_type).describe().await;
-            let members = found.ok().flatten().map(|group| group.members).unwrap_or_default();
+            let found = match self.source.group(&id).of_type(&group_type).describe().await {
+                // The plan warns of the readers that this login may not see.
+                Err(error) if error.code().is_some_and(|code| DENIALS.contains(&code)) => None,
+                found => found.map_err(Error::at_source)?,
+            };
+            let members = found.map(|group| group.members).unwrap_or_default();
             let mut assigned = members.iter().flat_map(|member| &member.assignment);
             Ok(assigned.any(|partition| topics.contains(&partition.topic)).then_some(id))
         });
@@ -138,7 +146,7 @@ impl PaddingWriter<'_> {
     async fn attempt(&mut self, slot: &ReadSlot) -> Result<()> {
         let (topic, index) = (Rc::clone(&self.partition.topic), self.partition.index());
         loop {
-            let end = topic.source.end(index, Isolation::Uncommitted).await?;
+            let end = topic.source.end_after_writes(index).await?;
             let content = Box::pin(content_below(self.partition, end)).await?;
             let log_start = topic.destination.start(index).await?;
             let target = self.update_target(log_start, end);

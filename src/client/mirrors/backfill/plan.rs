@@ -21,15 +21,15 @@ use self::stranded::SpanningTransactions;
 use self::transactions::{Settlement, SourceEnds};
 use super::Backfill;
 use super::checkpoint::Checkpoint;
-use super::concurrency::concurrently;
+use super::concurrency::{COMPARISONS_MAX, concurrently_up_to};
 use super::error::{Error, Result};
 use super::event::Stage;
 use super::losses;
 use super::topics::partition::{Partition, RestorationObstacle};
 use super::topics::{self, frozen};
 use super::{Blocker, Permission};
+use crate::admin::acls::Operation;
 use crate::admin::offsets::Offsets;
-use crate::admin::topics::{ALTER, WRITE};
 use crate::admin::transactions::OpenTransaction;
 use crate::mirrors::export::lost::LostRecords;
 use crate::mirrors::export::sink::{Discard, OpenSink};
@@ -118,7 +118,7 @@ impl Backfill<'_> {
             let scanned = Box::pin(scan_partition(partition, &ends, &hanging)).await;
             scanned.map_err(|error| error.in_partition(&partition.id))
         });
-        let scans = concurrently(scans).await?;
+        let scans = concurrently_up_to(COMPARISONS_MAX, scans).await?;
         drop(stage);
         blockers.extend(Box::pin(self.staying_topics()).await?);
         blockers.extend(restoration::blockers(&self.partitions, self.options.is_forced));
@@ -147,7 +147,7 @@ impl Backfill<'_> {
             let compared = Box::pin(compare_tails(partition, hanging)).await;
             compared.map_err(|error| error.in_partition(&id))
         });
-        concurrently(searches).await?;
+        concurrently_up_to(COMPARISONS_MAX, searches).await?;
         Ok(())
     }
 
@@ -158,8 +158,8 @@ impl Backfill<'_> {
         let existing = topics::of(&self.partitions).filter(|topic| !topic.is_missing());
         let existing = Vec::from_iter(existing.map(|topic| topic.name().to_owned()));
         let (unwritable, unalterable, denied_groups) = tokio::join!(
-            Box::pin(self.source.denied_topics(&existing, WRITE)),
-            Box::pin(self.source.denied_topics(&grown, ALTER)),
+            Box::pin(self.source.denied_topics(&existing, Operation::Write)),
+            Box::pin(self.source.denied_topics(&grown, Operation::Alter)),
             Box::pin(self.denied_groups())
         );
         let mut refusals = Vec::new();

@@ -125,8 +125,9 @@ async fn are_in_force(
     topics: &BTreeMap<String, SettingChanges>,
 ) -> crate::Result<bool> {
     let names = Vec::from_iter(topics.keys().cloned());
+    let keys = RELAXED.map(|(key, _)| key);
     for broker in source.brokers().await? {
-        let found = source.topic_settings_at(Some(broker), &names).await?;
+        let found = source.topic_settings_at(Some(broker), &names, Some(&keys)).await?;
         for (name, changes) in topics {
             let explicit =
                 |key| found.get(name)?.get(key).filter(|it| it.is_explicit)?.value.as_ref();

@@ -31,6 +31,8 @@ use crate::topic::Isolation;
 /// Limits of the pause between two descriptions of the staging logs.
 const POLL_PAUSE_MIN: Duration = Duration::from_millis(50);
 const POLL_PAUSE_MAX: Duration = Duration::from_secs(1);
+/// The pause between two checks that the source still has what the staging logs are waiting for.
+const SOURCE_CHECK_PAUSE: Duration = Duration::from_secs(5);
 /// The margin on the space for staging logs, because records keep arriving, and are stored twice.
 const SPACE_MARGIN_PERCENT: u64 = 25;
 const MEGABYTE: u64 = 1_000_000;
@@ -162,15 +164,19 @@ impl<'a> Backfill<'a> {
         }
         let _stage = self.events.begin(Stage::Staging);
         let began = Instant::now();
+        let mut source_check_at = began;
         let mut backlog = Backlog::default();
         let mut offsets_total = 0;
         let mut blocking = obstacles::BlockingTransaction::default();
         loop {
-            let latest = OffsetSpec::Latest(Isolation::Uncommitted);
-            let source_ends = self.selected_offsets_at_source(latest).await?;
-            if ends.iter().any(|(id, end)| source_ends[id] < *end) {
-                Box::pin(self.recheck_source()).await?;
-                return Ok(false);
+            if source_check_at <= Instant::now() {
+                let latest = OffsetSpec::Latest(Isolation::Uncommitted);
+                let source_ends = self.selected_offsets_at_source(latest).await?;
+                if ends.iter().any(|(id, end)| source_ends[id] < *end) {
+                    Box::pin(self.recheck_source()).await?;
+                    return Ok(false);
+                }
+                source_check_at = Instant::now() + SOURCE_CHECK_PAUSE;
             }
             let logs = self.staging().describe(&self.topic_names, false).await;
             let logs = logs.map_err(staging_error)?;

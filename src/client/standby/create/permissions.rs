@@ -8,18 +8,21 @@ use std::time::Duration;
 
 use config::Properties;
 use config::schema::split_list;
+use futures_util::future::try_join_all;
 use mirror::patterns::{PatternSet, TopicPatterns, is_literal};
 use protocol::api::{Request, Response};
 use protocol::error_code::ErrorCode;
 use protocol::messages::{
     DescribeClusterRequest, DescribeGroupsRequest, DescribeGroupsResponse,
     DescribeTransactionsRequest, EndTxnRequest, HeartbeatRequest, MetadataResponse,
+    OffsetDeleteRequest,
 };
 use serde::Serialize;
 use tokio::time::timeout;
 
 use crate::Result;
 use crate::admin::Admin;
+use crate::admin::acls::Operation;
 use crate::admin::topics::metadata_request;
 use crate::mirrors::request::TopicSelector;
 
@@ -28,23 +31,16 @@ const PROBE: &str = "heliograph-check";
 
 const GROUPS_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// How many groups are tried at a time.
+const GROUP_PROBES_MAX: usize = 100;
+
 /// Stands for a set of authorized operations that the source has not reported.
 const UNKNOWN: i32 = i32::MIN;
 
-/// The names and codes are Kafka's.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-pub enum Operation {
-    Read = 3,
-    Write = 4,
-    Create = 5,
-    Delete = 6,
-    Alter = 7,
-    Describe = 8,
-    DescribeConfigs = 10,
-}
-
 const COPYING: [Operation; 2] = [Operation::Read, Operation::DescribeConfigs];
 const FORWARDING: [Operation; 3] = [Operation::Write, Operation::Delete, Operation::Alter];
+/// What commits and deletions of offsets need on a group. Each implies Describe.
+const FORWARDING_OFFSETS: [Operation; 2] = [Operation::Read, Operation::Delete];
 
 /// What an ACL applies to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -65,6 +61,8 @@ pub struct MissingPermissions {
     pub operations: BTreeMap<Resource, BTreeSet<Operation>>,
     /// Whether the standby could copy no topic at all, or not one that the operator has named.
     pub prevents_copying: bool,
+    /// Whether permissions on groups may be missing too, because their check has failed.
+    pub are_groups_unchecked: bool,
 }
 
 /// What the standby is going to do at the source.
@@ -74,13 +72,6 @@ pub(super) struct Needs<'a> {
     pub topics: &'a TopicSelector,
     /// The topics that the login can see, and that are not excluded.
     pub visible: &'a [String],
-}
-
-impl Operation {
-    /// Reads a set of authorized operations (KIP-430), which is negative if it is unknown.
-    fn is_denied_by(self, bits: i32) -> bool {
-        bits >= 0 && bits & (1 << self as i32) == 0
-    }
 }
 
 impl MissingPermissions {
@@ -96,7 +87,8 @@ impl Needs<'_> {
         let mut missing = MissingPermissions::default();
         self.check_topics(&mut missing).await?;
         // This needs every broker. If one is down, the status reports the groups later.
-        timeout(GROUPS_TIMEOUT, self.check_groups(&ignored, &mut missing)).await.ok();
+        let checked = timeout(GROUPS_TIMEOUT, self.check_groups(&ignored, &mut missing)).await;
+        missing.are_groups_unchecked = !matches!(checked, Ok(Ok(())));
         if !ignored.matches(PROBE) {
             self.check_transactions(&mut missing).await?;
         }
@@ -190,31 +182,72 @@ impl Needs<'_> {
             &self.list("mirror.groups.include"),
             &self.list("mirror.groups.exclude"),
         )?;
-        if copied.include.is_empty() || self.denied_groups(vec![PROBE.into()]).await?.is_empty() {
+        if copied.include.is_empty() {
             return Ok(());
         }
-        let listed = self.source.groups().await?.into_iter().map(|group| group.id);
-        let listed =
-            Vec::from_iter(listed.filter(|id| copied.matches(id) && !ignored.matches(id)));
-        let count = listed.len();
-        let denied = self.denied_groups(listed).await?;
-        if denied.len() == count {
-            missing.add(Resource::AllGroups, Operation::Describe);
-            return Ok(());
-        }
-        for group in denied {
-            missing.add(Resource::Group(group), Operation::Describe);
+        let forwards = config::forwards_writes(self.settings);
+        let needed = if forwards { &FORWARDING_OFFSETS[..] } else { &[Operation::Describe] };
+        for &operation in needed {
+            if self.denied_groups(vec![PROBE.into()], operation).await?.is_empty() {
+                continue;
+            }
+            let listed = self.source.groups().await?.into_iter().map(|group| group.id);
+            let listed =
+                Vec::from_iter(listed.filter(|id| copied.matches(id) && !ignored.matches(id)));
+            let count = listed.len();
+            let denied = self.denied_groups(listed, operation).await?;
+            if denied.len() == count {
+                missing.add(Resource::AllGroups, operation);
+                continue;
+            }
+            for group in denied {
+                missing.add(Resource::Group(group), operation);
+            }
         }
         Ok(())
     }
 
     /// Any broker can respond, because it authorizes a group before it looks for it.
-    async fn denied_groups(&self, groups: Vec<String>) -> Result<Vec<String>> {
+    async fn denied_groups(
+        &self,
+        groups: Vec<String>,
+        operation: Operation,
+    ) -> Result<Vec<String>> {
+        if operation == Operation::Read {
+            let without_member =
+                |group_id| HeartbeatRequest { group_id, ..Default::default() }.into();
+            return self.try_each_group(&groups, without_member).await;
+        }
+        if operation == Operation::Delete {
+            let without_topics =
+                |group_id| OffsetDeleteRequest { group_id, topics: Vec::new() }.into();
+            return self.try_each_group(&groups, without_topics).await;
+        }
         let request = DescribeGroupsRequest { groups, ..Default::default() };
         let mut response: DescribeGroupsResponse =
             self.source.retry(|| self.source.call_any(request.clone())).await?;
         response.groups.retain(|it| it.error_code == ErrorCode::GroupAuthorizationFailed.code());
         Ok(response.groups.into_iter().map(|group| group.group_id).collect())
+    }
+
+    /// Sends one request for each group, and returns the groups for which that is denied.
+    async fn try_each_group(
+        &self,
+        groups: &[String],
+        request: fn(String) -> Request,
+    ) -> Result<Vec<String>> {
+        let mut denied = Vec::new();
+        for part in groups.chunks(GROUP_PROBES_MAX) {
+            let probes =
+                Vec::from_iter(part.iter().map(|group| self.probe(request(group.clone()))));
+            for (group, response) in part.iter().zip(try_join_all(probes).await?) {
+                let code = response.map(|response| ErrorCode::from_code(response.error_code()));
+                if code == Some(ErrorCode::GroupAuthorizationFailed) {
+                    denied.push(group.clone());
+                }
+            }
+        }
+        Ok(denied)
     }
 
     async fn check_transactions(&self, missing: &mut MissingPermissions) -> Result<()> {
@@ -229,7 +262,7 @@ impl Needs<'_> {
             }
             return Ok(());
         }
-        // Both requests fail once they are authorized: their producer and member do not exist.
+        // Once the request is authorized it fails, because its producer does not exist.
         let end = EndTxnRequest {
             transactional_id: PROBE.to_owned(),
             producer_id: i64::MAX,
@@ -239,11 +272,6 @@ impl Needs<'_> {
             && self.probe(end.into()).await?.is_some_and(|it| it.error_code() == id_denied)
         {
             missing.add(Resource::AllTransactionalIds, Operation::Write);
-        }
-        let heartbeat = HeartbeatRequest { group_id: PROBE.to_owned(), ..Default::default() };
-        let group_denied = ErrorCode::GroupAuthorizationFailed.code();
-        if self.probe(heartbeat.into()).await?.is_some_and(|it| it.error_code() == group_denied) {
-            missing.add(Resource::AllGroups, Operation::Read);
         }
         Ok(())
     }

@@ -9,6 +9,9 @@ use crate::admin::configs::Setting;
 use crate::admin::{Admin, TIMEOUT};
 use crate::mirrors::admin::MirrorAdmin;
 
+const POLICY: &str = "cleanup.policy";
+const LAG: &str = "min.compaction.lag.ms";
+
 /// Compares the topics' current settings on both clusters.
 pub(super) async fn check(
     admin: &MirrorAdmin,
@@ -17,8 +20,8 @@ pub(super) async fn check(
 ) -> Result<Option<Blocker>> {
     let standby = Admin::new(admin.client().clone(), TIMEOUT);
     let (ours, theirs) = tokio::try_join!(
-        Box::pin(standby.topic_settings(topics)),
-        Box::pin(source.topic_settings(topics))
+        Box::pin(standby.topic_settings_at(None, topics, Some(&[POLICY, LAG]))),
+        Box::pin(source.topic_settings_at(None, topics, Some(&[POLICY, LAG])))
     )?;
     let compacts_more =
         |topic: &&String| theirs.get(*topic).map(lag_ms) < ours.get(*topic).map(lag_ms);
@@ -29,9 +32,5 @@ pub(super) async fn check(
 /// How long a record is safe from compaction.
 fn lag_ms(settings: &BTreeMap<String, Setting>) -> i64 {
     let value = |key: &str| settings.get(key).and_then(|it| it.value.as_deref()).unwrap_or("");
-    if value("cleanup.policy").contains("compact") {
-        value("min.compaction.lag.ms").parse().unwrap_or(0)
-    } else {
-        i64::MAX
-    }
+    if value(POLICY).contains("compact") { value(LAG).parse().unwrap_or(0) } else { i64::MAX }
 }

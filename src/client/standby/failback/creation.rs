@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use config::Properties;
 use config::schema::split_list;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use mirror::deletion::keeps_less;
 use mirror::patterns::PatternSet;
 use protocol::error_code::ErrorCode;
@@ -12,9 +13,10 @@ use protocol::messages::create_topics_request::CreatableTopic;
 
 use super::blocker::{Blocker, Permission};
 use super::changes::{Change, setting_changes};
+use crate::admin::acls::Operation;
 use crate::admin::configs::{MIRROR, Resource, Setting};
 use crate::admin::offsets::OffsetSpec;
-use crate::admin::topics::{ALTER_CONFIGS, TopicDescription, find, new_topic};
+use crate::admin::topics::{TopicDescription, find, new_topic};
 use crate::admin::{Admin, TIMEOUT};
 use crate::mirrors::admin::MirrorAdmin;
 use crate::mirrors::backfill::is_relaxed;
@@ -29,19 +31,9 @@ const SAFE_MIN_ISR: i16 = 2;
 const MIN_ISR: &str = "min.insync.replicas";
 const TIMESTAMP_TYPE: &str = "message.timestamp.type";
 
-/// The settings that decide which records a topic accepts and keeps, and with which timestamps.
-const DECISIVE_KEYS: [&str; 10] = [
-    "cleanup.policy",
-    "delete.retention.ms",
-    "max.compaction.lag.ms",
-    "max.message.bytes",
-    "message.timestamp.after.max.ms",
-    "message.timestamp.before.max.ms",
-    "message.timestamp.type",
-    "min.compaction.lag.ms",
-    "retention.bytes",
-    "retention.ms",
-];
+/// Topics whose requests share a round trip. The source serves them one at a time, and the last
+/// must not time out.
+const TOPICS_IN_FLIGHT: usize = 64;
 
 type Settings = BTreeMap<String, Setting>;
 
@@ -60,6 +52,12 @@ pub struct Durability {
     pub replicas: usize,
     /// `None` if the source does not report it.
     pub min_isr: Option<i16>,
+}
+
+impl Durability {
+    fn new(replicas: usize, min_isr: Option<&str>) -> Durability {
+        Durability { replicas, min_isr: min_isr.and_then(|it| it.parse().ok()) }
+    }
 }
 
 /// The topics that will be created or filled at the source, and what prevents that.
@@ -110,7 +108,7 @@ impl Creation {
             .existing
             .extend(names.iter().filter(|it| find(&at_source, it).is_some()).cloned());
         let mut their_settings = source.topic_settings(&creation.existing).await?;
-        let (mut denied, mut taken, mut too_wide) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut absent, mut taken, mut too_wide) = (Vec::new(), Vec::new(), Vec::new());
         for topic in standby.topics(&names).await? {
             let ours = our_settings.remove(&topic.name).unwrap_or_default();
             let is_new = topics.new.contains(&topic.name);
@@ -119,16 +117,7 @@ impl Creation {
                 creation.new_partitions.insert(topic.name.clone(), topic.partitions.len());
             }
             let Some(theirs) = find(&at_source, &topic.name) else {
-                match Box::pin(creation.define(source, &topic, ours, replicas, is_new)).await {
-                    Ok(()) => {}
-                    Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => {
-                        denied.push(topic.name);
-                    }
-                    Err(error) if error.code().is_none() => return Err(error),
-                    Err(error) => creation
-                        .blockers
-                        .push(Blocker::TopicRejected { message: error.to_string() }),
-                }
+                absent.push(AbsentTopic { topic, settings: ours, is_new });
                 continue;
             };
             // In a lost topic, only the backfill can tell its own records from those of others.
@@ -139,12 +128,15 @@ impl Creation {
             } else {
                 let settings = their_settings.remove(&topic.name).unwrap_or_default();
                 let fewest = theirs.partitions.iter().map(|it| it.replicas.len()).min();
-                creation.note_durability(&topic, fewest.unwrap_or(0), value(&settings, MIN_ISR));
+                let durability = Durability::new(fewest.unwrap_or(0), value(&settings, MIN_ISR));
+                creation.durability.entry(durability).or_default().push(topic.name.clone());
                 creation.compare(&topic.name, ours, &settings);
             }
         }
+        let denied = Box::pin(creation.define_all(source, absent, replicas)).await?;
         let missing = |permission| move |names| Blocker::MissingPermission { permission, names };
-        let unchangeable = source.denied_topics(&creation.existing, ALTER_CONFIGS).await?;
+        let unchangeable =
+            source.denied_topics(&creation.existing, Operation::AlterConfigs).await?;
         creation.refuse(taken, |topics| Blocker::TopicNamesTaken { topics });
         creation.refuse(too_wide, |topics| Blocker::ExtraPartitions { topics });
         creation.refuse(denied, missing(Permission::CreateTopics));
@@ -166,69 +158,55 @@ impl Creation {
     /// Creates the missing topics, and waits for their leaders. A client may have been faster, so
     /// the caller must check the topics again.
     pub(super) async fn apply(&self, source: &Admin) -> Result<()> {
-        let mut created = Vec::new();
-        for topic in &self.missing {
+        let creations = self.missing.iter().map(async |topic| {
             match source.create_topic(topic.clone()).await {
-                Ok(()) => created.push(topic),
-                Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) => {}
-                Err(error) => return Err(error),
+                Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) => Ok(None),
+                created => created.map(|()| Some(topic)),
             }
-        }
-        for topic in created {
-            Topic::find(source.client(), &topic.name, topic.num_partitions).await?;
-        }
-        Ok(())
+        });
+        let created: Vec<_> =
+            stream::iter(creations).buffered(TOPICS_IN_FLIGHT).try_collect().await?;
+        let waits = created.into_iter().flatten().map(async |topic| {
+            Topic::find(source.client(), &topic.name, topic.num_partitions).await.map(drop)
+        });
+        stream::iter(waits).buffered(TOPICS_IN_FLIGHT).try_collect().await
     }
 
     fn refuse(&mut self, topics: Vec<String>, blocker: impl FnOnce(Vec<String>) -> Blocker) {
         self.blockers.extend((!topics.is_empty()).then(|| blocker(topics)));
     }
 
-    fn note_durability(
-        &mut self,
-        topic: &TopicDescription,
-        replicas: usize,
-        min_isr: Option<&str>,
-    ) {
-        let durability = Durability { replicas, min_isr: min_isr.and_then(|it| it.parse().ok()) };
-        self.durability.entry(durability).or_default().push(topic.name.clone());
-    }
-
-    async fn define(
+    /// Adds the topics that the source would create, and returns those that this login may not.
+    async fn define_all(
         &mut self,
         source: &Admin,
-        topic: &TopicDescription,
-        mut ours: Settings,
+        topics: Vec<AbsentTopic>,
         replicas: i16,
-        is_new: bool,
-    ) -> Result<()> {
-        let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
-        let bare = new_topic(&topic.name, partitions, replicas, &[]);
-        let defaults = source.validate_topic(bare).await?;
-        if !is_new {
-            choose_safe_replication(&mut ours, &defaults, replicas);
-            if self.is_timestamp_type_unknown {
-                ours.retain(|key, setting| key != TIMESTAMP_TYPE || setting.is_explicit);
+    ) -> Result<Vec<String>> {
+        let is_timestamp_type_unknown = self.is_timestamp_type_unknown;
+        let definitions = topics.into_iter().map(async |absent| {
+            let name = absent.topic.name.clone();
+            (name, absent.define(source, replicas, is_timestamp_type_unknown).await)
+        });
+        let mut definitions = stream::iter(definitions).buffered(TOPICS_IN_FLIGHT);
+        let mut denied = Vec::new();
+        while let Some((name, definition)) = definitions.next().await {
+            match definition {
+                Ok(Definition { topic, durability, differences }) => {
+                    self.missing.push(topic);
+                    self.durability.entry(durability).or_default().push(name);
+                    self.differences.extend(differences);
+                }
+                Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => {
+                    denied.push(name);
+                }
+                Err(error) if error.code().is_none() => return Err(error),
+                Err(error) => {
+                    self.blockers.push(Blocker::TopicRejected { message: error.to_string() });
+                }
             }
         }
-        let (settings, left_out): (Vec<_>, Vec<_>) = needed_settings(&ours, &defaults)
-            .into_iter()
-            .partition(|(key, value)| is_usable(key, value, &defaults, replicas));
-        let definition = new_topic(&topic.name, partitions, replicas, &settings);
-        if !settings.is_empty() {
-            source.validate_topic(definition.clone()).await?;
-        }
-        self.missing.push(definition);
-        let chosen = settings.iter().find(|(key, _)| *key == MIN_ISR).map(|(_, value)| *value);
-        let min_isr = chosen.or(defaults.get(MIN_ISR).map(String::as_str));
-        self.note_durability(topic, replicas.unsigned_abs().into(), min_isr);
-        self.differences.extend(left_out.into_iter().map(|(key, value)| Change::Setting {
-            topic: topic.name.clone(),
-            key: key.to_owned(),
-            on_standby: Some(value.to_owned()),
-            at_source: defaults.get(key).cloned(),
-        }));
-        Ok(())
+        Ok(denied)
     }
 
     /// Refuses settings with which the source would delete restored records, because the standby
@@ -239,7 +217,7 @@ impl Creation {
             return;
         }
         let policy = value(theirs, "cleanup.policy").unwrap_or_default();
-        for key in DECISIVE_KEYS {
+        for key in config::DECISIVE_TOPIC_KEYS {
             let is_in_force = (policy.contains("delete") || !key.starts_with("retention."))
                 && (policy.contains("compact") || !key.contains("compaction"));
             if let Some((expected, found)) = value(&ours, key).zip(value(theirs, key))
@@ -254,6 +232,60 @@ impl Creation {
             ours.entry(key.to_owned()).and_modify(|setting| setting.is_explicit = true);
         }
         self.differences.extend(setting_changes(topic, ours, theirs));
+    }
+}
+
+/// A topic of the standby that the source lacks.
+struct AbsentTopic {
+    topic: TopicDescription,
+    settings: Settings,
+    is_new: bool,
+}
+
+/// A topic that the source has agreed to create.
+struct Definition {
+    topic: CreatableTopic,
+    durability: Durability,
+    differences: Vec<Change>,
+}
+
+impl AbsentTopic {
+    async fn define(
+        self,
+        source: &Admin,
+        replicas: i16,
+        is_timestamp_type_unknown: bool,
+    ) -> Result<Definition> {
+        let AbsentTopic { topic, settings: mut ours, is_new } = self;
+        let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
+        let bare = new_topic(&topic.name, partitions, replicas, &[]);
+        let defaults = source.validate_topic(bare).await?;
+        if !is_new {
+            choose_safe_replication(&mut ours, &defaults, replicas);
+            if is_timestamp_type_unknown {
+                ours.retain(|key, setting| key != TIMESTAMP_TYPE || setting.is_explicit);
+            }
+        }
+        let (settings, left_out): (Vec<_>, Vec<_>) = needed_settings(&ours, &defaults)
+            .into_iter()
+            .partition(|(key, value)| is_usable(key, value, &defaults, replicas));
+        let creatable = new_topic(&topic.name, partitions, replicas, &settings);
+        if !settings.is_empty() {
+            source.validate_topic(creatable.clone()).await?;
+        }
+        let chosen = settings.iter().find(|(key, _)| *key == MIN_ISR).map(|(_, value)| *value);
+        let min_isr = chosen.or(defaults.get(MIN_ISR).map(String::as_str));
+        let differences = left_out.into_iter().map(|(key, value)| Change::Setting {
+            topic: topic.name.clone(),
+            key: key.to_owned(),
+            on_standby: Some(value.to_owned()),
+            at_source: defaults.get(key).cloned(),
+        });
+        Ok(Definition {
+            topic: creatable,
+            durability: Durability::new(replicas.unsigned_abs().into(), min_isr),
+            differences: differences.collect(),
+        })
     }
 }
 
@@ -287,7 +319,7 @@ fn choose_safe_replication(ours: &mut Settings, defaults: &Properties, replicas:
 fn needed_settings<'a>(ours: &'a Settings, defaults: &Properties) -> Vec<(&'a str, &'a str)> {
     let needed = ours.iter().filter_map(|(key, setting)| {
         let value = setting.value.as_deref()?;
-        let has_other_default = DECISIVE_KEYS.contains(&key.as_str())
+        let has_other_default = config::DECISIVE_TOPIC_KEYS.contains(&key.as_str())
             && defaults.get(key).is_some_and(|default| default != value);
         (setting.is_explicit || has_other_default).then_some((key.as_str(), value))
     });

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use mirror::MirroringState;
-use tokio::time::Instant;
 
 use super::error::{Error, Failure, refuse_if_any};
 use super::operator::{Event, Operator};
@@ -15,6 +14,7 @@ use crate::mirrors::admin::TopicOutcome;
 use crate::mirrors::request::{TopicRequest, TopicSelector};
 use crate::mirrors::rows::PartitionRow;
 use crate::mirrors::{backfill, catch_up, staging, start};
+use crate::stall::StallTimer;
 use crate::standby::create::copying_topics;
 
 const POLL_PAUSE: Duration = Duration::from_millis(100);
@@ -65,15 +65,12 @@ impl<O: Operator> Failback<'_, O> {
         let is_opening = |row: &PartitionRow| {
             row.has_left_source() || row.is_frozen() || row.is(MirroringState::Unknown)
         };
-        let (mut fewest, mut progressed_at) = (usize::MAX, Instant::now());
+        let mut timer = StallTimer::new(TIMEOUT);
         loop {
             let mut rows =
                 standby.retry(|| self.admin.describe(Some(&self.options.mirror))).await?;
             rows.retain(|row| is_opening(row) && topics.contains(&row.topic));
-            if rows.len() < fewest {
-                (fewest, progressed_at) = (rows.len(), Instant::now());
-            }
-            let is_over = rows.is_empty() || progressed_at.elapsed() > TIMEOUT;
+            let is_over = timer.is_over(rows.len());
             // A broker that has not applied the swap yet still shows the backfill.
             if rows.iter().any(|row| row.has_left_source() && (is_over || !row.is_failing_back()))
             {

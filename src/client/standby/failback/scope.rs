@@ -8,7 +8,6 @@ use mirror::backfill::BackfillPhase;
 use mirror::bootstrap::BootstrapTarget;
 use mirror::patterns::PatternSet;
 use protocol::error_code::ErrorCode;
-use tokio::time::Instant;
 
 use super::blocker::Blocker;
 use super::losses::{LostTopics, has_lost_tail, shortened_topics};
@@ -23,6 +22,7 @@ use crate::mirrors::export::is_blocked;
 use crate::mirrors::request::{TopicRequest, TopicSelector};
 use crate::mirrors::rows::PartitionRow;
 use crate::mirrors::start::{is_incomparable, needs_consent};
+use crate::stall::StallTimer;
 use crate::standby::settings::{EXCLUDE, StoredSettings, exact_pattern};
 
 /// How long to wait for partitions that are comparing their logs, and how often to check.
@@ -443,10 +443,10 @@ async fn compared_rows(admin: &MirrorAdmin, mirror: &str) -> Result<Vec<Partitio
         row.is(MirroringState::Unknown)
             || (row.is(MirroringState::Preparing) && row.stop.failover.time_ms.is_some())
     };
-    let deadline = Instant::now() + COMPARISON_TIMEOUT;
+    let mut timer = StallTimer::new(COMPARISON_TIMEOUT);
     loop {
         let rows = admin.describe(Some(mirror)).await?;
-        if !rows.iter().any(is_comparing) || Instant::now() > deadline {
+        if timer.is_over(rows.iter().filter(|row| is_comparing(row)).count()) {
             return Ok(rows);
         }
         tokio::time::sleep(POLL_PAUSE).await;

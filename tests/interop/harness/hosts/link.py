@@ -152,3 +152,20 @@ class Link(DelayRelay):
             for head, size in connection.responses.read(data):
                 exchange = connection.pending.pop(struct.unpack_from(">i", head, 4)[0])
                 exchange.response_bytes, exchange.received_at = size, due
+
+
+class AdvertisedLink(Link):
+    """A link to a Heliograph of one node that was started with ARGUMENTS. All clients use it,
+    because it listens at the address that the node advertises."""
+
+    HOST = "127.0.0.2"
+    ARGUMENTS = ("--advertise", HOST)
+
+    def __init__(self, cluster, round_trip=0.08, window=None):
+        self.port = cluster.ports[0]
+        super().__init__(self.port, round_trip, window)
+        self.address = f"{self.HOST}:{self.port}"
+
+    def server_bind(self):
+        self.server_address = self.HOST, self.port
+        super().server_bind()

@@ -9,6 +9,7 @@ use client::standby::failback::phase::Goal;
 use protocol::api::ApiKey;
 use protocol::batch::BatchBuilder;
 use protocol::ids::TopicPartition;
+use protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use tokio::time::sleep;
 
 use super::{Story, restore};
@@ -211,5 +212,28 @@ fn retention_waits_for_a_restoration_until_that_is_given_up() {
         standby.stop().await;
         sleep(RETENTION_WAIT).await;
         assert!(log_start(standby).await > LOG_START);
+    });
+}
+
+#[test]
+#[ignore = "slow: seconds of processor time"]
+fn no_padding_is_written_while_a_group_with_members_cannot_be_described() {
+    pair::run_with_kafka(1, async |pair| {
+        let story = Box::pin(after_deletion(pair)).await;
+        let join = ConsumerGroupHeartbeatRequest {
+            group_id: "outsiders".to_owned(),
+            member_id: "one".to_owned(),
+            rebalance_timeout_ms: 60_000,
+            subscribed_topic_names: Some(vec![TOPIC.to_owned()]),
+            topic_partitions: Some(Vec::new()),
+            ..Default::default()
+        };
+        let (source, tool) = (&story.pair.source, &story.command.tool);
+        let joined: ConsumerGroupHeartbeatResponse =
+            tool.source().group("outsiders").call(join).await.unwrap();
+        assert_eq!(joined.error_code, 0);
+        tool.faults.refuse(&[ApiKey::ConsumerGroupDescribe], 0..usize::MAX);
+        assert!(Box::pin(story.command.run()).await.is_err());
+        assert_eq!(source.leader(0).await.1.log_end().0, 0);
     });
 }

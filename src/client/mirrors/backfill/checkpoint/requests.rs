@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use futures_util::{StreamExt, stream};
 use protocol::ids::TopicPartition;
 use protocol::messages::attach_mirror_topics_request::AttachedTopic;
 use protocol::messages::update_backfill_request::{BackfillTopic, BackfillUpdate};
@@ -18,7 +19,10 @@ use crate::mirrors::admin::MirrorAdmin;
 use crate::{Result, only};
 
 /// Partitions in one request.
-pub const PARTITIONS_MAX: usize = 128;
+pub const PARTITIONS_MAX: usize = 256;
+
+/// Requests that share a round trip.
+const REQUESTS_MAX: usize = 8;
 
 impl MirrorAdmin {
     /// Adds a topic that was created on this cluster to the mirror, as a stopped topic.
@@ -40,20 +44,12 @@ impl MirrorAdmin {
         mirror: &str,
         updates: &[(TopicPartition, BackfillUpdate)],
     ) -> Result<BTreeMap<TopicPartition, StoredBackfill>> {
-        let patient = Admin::new(self.client().clone(), TIMEOUT);
+        let requests =
+            updates.chunks(PARTITIONS_MAX).map(|chunk| self.send_updates(mirror, chunk));
+        let mut responses = stream::iter(Vec::from_iter(requests)).buffered(REQUESTS_MAX);
         let mut stored = BTreeMap::new();
-        for chunk in updates.chunks(PARTITIONS_MAX) {
-            let updates = chunk.iter().map(|(id, update)| {
-                (id, BackfillUpdate { partition_index: id.partition.0, ..update.clone() })
-            });
-            let topics = by_topic(updates)
-                .map(|(topic_name, partitions)| BackfillTopic { topic_name, partitions });
-            let request =
-                UpdateBackfillRequest { mirror_name: mirror.to_owned(), topics: topics.collect() };
-            // The versions make it safe to repeat a request whose response was lost.
-            let response: UpdateBackfillResponse =
-                patient.retry(|| self.send(request.clone().into())).await?;
-            for topic in response.topics {
+        while let Some(response) = responses.next().await {
+            for topic in response?.topics {
                 check_mirror(&topic.name, topic.error_code, None)?;
                 for partition in topic.partitions {
                     let id = TopicPartition::new(&topic.name, partition.partition_index);
@@ -62,5 +58,22 @@ impl MirrorAdmin {
             }
         }
         Ok(stored)
+    }
+
+    async fn send_updates(
+        &self,
+        mirror: &str,
+        updates: &[(TopicPartition, BackfillUpdate)],
+    ) -> Result<UpdateBackfillResponse> {
+        let updates = updates.iter().map(|(id, update)| {
+            (id, BackfillUpdate { partition_index: id.partition.0, ..update.clone() })
+        });
+        let topics = by_topic(updates)
+            .map(|(topic_name, partitions)| BackfillTopic { topic_name, partitions });
+        let request =
+            UpdateBackfillRequest { mirror_name: mirror.to_owned(), topics: topics.collect() };
+        // The versions make it safe to repeat a request whose response was lost.
+        let patient = Admin::new(self.client().clone(), TIMEOUT);
+        patient.retry(|| self.send(request.clone().into())).await
     }
 }

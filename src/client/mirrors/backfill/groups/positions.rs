@@ -127,7 +127,7 @@ impl Backfill<'_> {
         let mut listings = self.destination.groups().await?;
         listings.retain(|listing| is_wanted(&listing.id));
         let reads = listings.into_iter().map(async |listing| {
-            let group = self.destination.group(&listing.id).of_type(&listing.group_type);
+            let group = self.destination_groups.get(&listing.id, &listing.group_type);
             let mut stored = group.stored_offsets().await?;
             stored.retain(|id, stored| ids.contains(id) && stored.offset >= 0);
             Ok((!stored.is_empty()).then_some((listing.id, stored)))

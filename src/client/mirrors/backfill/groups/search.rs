@@ -73,7 +73,7 @@ impl Backfill<'_> {
         listing: &GroupListing,
         search: &Search<'_>,
     ) -> Result<Option<Group>> {
-        let destination = self.destination.group(&listing.id).of_type(&listing.group_type);
+        let destination = self.destination_groups.get(&listing.id, &listing.group_type);
         let description = if listing.has_members() { destination.describe().await? } else { None };
         let requires_stable = search.pending == PendingOffsets::Await && description.is_none();
         let (mut commits, metadata) = destination.committed_with_metadata(requires_stable).await?;
@@ -135,9 +135,7 @@ impl Backfill<'_> {
     }
 
     pub(crate) fn group_at_source(&self, group: &Group) -> GroupClient {
-        let mut known = self.source_groups.borrow_mut();
-        let client = known.entry(group.id.clone()).or_insert_with(|| self.source.group(&group.id));
-        client.clone().of_type(&group.group_type)
+        self.source_groups.get(&group.id, &group.group_type)
     }
 }
 

@@ -33,7 +33,7 @@ pub(super) struct Comparison {
 }
 
 impl Comparison {
-    /// Whether no client has committed here since the mirror copied the offset.
+    /// Whether the source had the offset when it was stored here.
     pub fn is_copy(&self, id: &TopicPartition) -> bool {
         self.origins.get(id).is_some_and(|origin| origin.is_copy())
     }
@@ -58,7 +58,7 @@ impl Comparison {
             copy_start: failover.log_start_offset.unwrap_or(-1),
             has_source_lost_records: partition.source_lost_mirrored_records(),
             first_stranded: checkpoint.first_stranded,
-            forwarded_max: None,
+            forwarded_max: checkpoint.start,
         }
     }
 }
@@ -78,13 +78,7 @@ impl Backfill<'_> {
         let preferred = self.options.preferred_offsets;
         let mut conflicts = Vec::new();
         for (group, comparison) in groups.into_iter().zip(&comparisons) {
-            conflicts.extend(choose_offsets(
-                group,
-                comparison,
-                &partitions,
-                preferred,
-                self.forwards_transactions,
-            ));
+            conflicts.extend(choose_offsets(group, comparison, &partitions, preferred));
             if group.obstacle == Some(Obstacle::StaysAtSource) {
                 decide_whether_it_stays(group, comparison, &partitions);
             }
@@ -103,7 +97,7 @@ impl Backfill<'_> {
         listings.retain(GroupListing::has_offsets);
         let checks = listings.into_iter().map(async |GroupListing { id, group_type, .. }| {
             // This is only a warning, and the group may have nothing to do with these topics.
-            let theirs = self.source.group(&id).of_type(&group_type).committed(false).await;
+            let theirs = self.source_groups.get(&id, &group_type).committed(false).await;
             let Ok(theirs) = theirs else { return Ok(None) };
             let known = ours.iter().find(|group| group.id == id && !group.is_local());
             let skips = self.partitions.iter().any(|partition| {
@@ -147,8 +141,7 @@ impl Backfill<'_> {
     }
 
     pub(super) async fn read_comparison(&self, group: &Group) -> Result<Comparison> {
-        let origins =
-            self.destination.group(&group.id).of_type(&group.group_type).origins().await?;
+        let origins = self.destination_groups.get(&group.id, &group.group_type).origins().await?;
         let at_source = self.offsets_at_source(group).await?;
         let mut read_at_source = Offsets::new();
         if group.is_share_group() && !at_source.is_empty() {
@@ -244,7 +237,6 @@ fn choose_offsets(
     comparison: &Comparison,
     partitions: &BTreeMap<&TopicPartition, &Partition>,
     preferred: Cluster,
-    forwards_transactions: bool,
 ) -> Option<OffsetConflict> {
     let mut conflict = None;
     for (id, ours) in &group.commits {
@@ -258,10 +250,8 @@ fn choose_offsets(
             group.forgotten.extend(comparison.is_copy(id).then(|| (id.clone(), ours.offset)));
             continue;
         };
-        let position = Position {
-            forwarded_max: forwards_transactions.then_some(checkpoint.start),
-            ..comparison.position(&group.id, group.is_share_group(), partitions[id], ours.offset)
-        };
+        let position =
+            comparison.position(&group.id, group.is_share_group(), partitions[id], ours.offset);
         let known = &checkpoint.known_offsets;
         if known.choose(&position, Some(preferred)) == Some(Cluster::Source) {
             group.left_alone.insert(id.clone());

@@ -24,7 +24,7 @@ pub struct SourceScan {
 
 /// Advances the checkpoint to the source's end. Fails if another writer has added records there.
 pub async fn reconcile(partition: &mut Partition) -> Result<()> {
-    let end = partition.topic.source.end(partition.index(), Isolation::Uncommitted).await?;
+    let end = partition.topic.source.end_after_writes(partition.index()).await?;
     let scan = Box::pin(scan_source(partition, end, &[])).await?;
     if scan.foreign_records > 0 {
         return Err(Error::ForeignWriter { records: scan.foreign_records });

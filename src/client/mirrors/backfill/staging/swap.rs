@@ -16,9 +16,10 @@ use crate::mirrors::backfill::losses;
 use crate::mirrors::backfill::topics::partition::Partition;
 use crate::mirrors::backfill::{Backfill, Positions};
 use crate::mirrors::staging::{Seal, SwapPartition, is_fenced};
+use crate::stall::StallTimer;
 use crate::topic::Isolation;
 
-/// How long the topics stay sealed for staging logs that are about to be ready.
+/// How long the topics stay sealed while no further staging log becomes ready.
 const SEAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Backfill<'_> {
@@ -81,7 +82,7 @@ impl Backfill<'_> {
         {
             return Ok(false);
         }
-        let began = Instant::now();
+        let (began, mut timer) = (Instant::now(), StallTimer::new(SEAL_TIMEOUT));
         loop {
             let obstacles = match self.staging().swap(seal, partitions).await {
                 // Another run may only have lifted the seal, to make its plan.
@@ -93,11 +94,11 @@ impl Backfill<'_> {
             }
             let lasting = [SwapObstacle::OtherRecords, SwapObstacle::StartsTooLate];
             let is_lasting = obstacles.iter().any(|(_, obstacle)| lasting.contains(obstacle));
-            if is_lasting || began.elapsed() > SEAL_TIMEOUT {
+            if is_lasting || timer.is_over(obstacles.len()) {
                 self.staged.obstacles = obstacles;
                 return Ok(false);
             }
-            tokio::time::sleep(POLL_PAUSE_MIN + began.elapsed() / 8).await;
+            tokio::time::sleep(POLL_PAUSE_MIN + began.elapsed().min(SEAL_TIMEOUT) / 8).await;
         }
     }
 
