@@ -26,7 +26,7 @@ mod roles;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use ::mirror::forwarding::events::{Event as ForwardingEvent, WriteId};
+use ::mirror::forwarding::events::{Event as ForwardingEvent, Sender, WriteId};
 use ::mirror::forwarding::outcome::ForwardOutcome;
 use ::mirror::producer_order::ProducerOrder;
 use bytes::Bytes;
@@ -42,6 +42,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use self::forwarding::ForwardingRunner;
+pub use self::forwarding::caller::{Caller, ConnectionWrites};
 use self::mirror::services::MirrorServices;
 use self::mirror::{MirrorInput, MirrorRunner};
 use crate::error::Error;
@@ -117,6 +118,7 @@ pub struct OriginalBatch {
     pub is_only_for_source: bool,
     /// The id of its transaction, if that is forwarded.
     pub transactional_id: Option<Arc<str>>,
+    pub caller: Arc<Caller>,
 }
 
 /// What a follower learned from its leader in one fetch.
@@ -253,6 +255,8 @@ pub(crate) enum PartitionMsg {
     RefusedForSpace(BatchHeader),
     /// The source has responded to a forwarded write, or failed to.
     Forwarded { id: WriteId, outcome: ForwardOutcome },
+    /// The pause before a forwarded write is repeated is over.
+    RepeatTimeout(Sender),
     /// The writer has appended batches of the source cluster.
     LogEndMoved,
     /// Batches from the source cluster, appended by the leader with their offsets and bytes
@@ -447,6 +451,7 @@ impl Worker for PartitionState {
                     let _ = taken.send(Instant::now());
                 }
             }
+            PartitionMsg::RepeatTimeout(it) => self.on_forwarding(ForwardingEvent::PauseEnded(it)),
             PartitionMsg::Forwarded { id, outcome } => {
                 self.on_forwarding(ForwardingEvent::Responded { id, outcome });
             }

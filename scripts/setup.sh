@@ -27,6 +27,7 @@ kubernetes_version=1.34
 mdbook_version=0.5.2
 lychee_version=0.23.0
 gradle_version=9.3.1
+postgresql_version=17
 tools="$root/target/tools"
 linters="$root/target/linters"
 containers="$root/target/containers"
@@ -102,6 +103,7 @@ downloads=' '
 other_jars=
 rust_target=
 wants_engines=
+wants_postgresql=
 wants_prometheus=
 wants_site=
 
@@ -157,8 +159,9 @@ choose() {
       choose wheel
       choose containers
       choose site
-      add downloads actionlint gradle
+      add downloads actionlint gradle other_go_clients
       other_jars='msk testcontainers'
+      wants_postgresql=yes
       if on_path apt-get; then
         choose image
         wants_prometheus=yes
@@ -273,6 +276,11 @@ download_go_client() {
   CGO_ENABLED=0 go test -vet=off -gcflags='all=-N -l' -c -o /dev/null
 }
 
+download_other_go_clients() {
+  cd tests/interop/clients/loops/few_retries
+  CGO_ENABLED=0 go build -gcflags='all=-N -l' -o /dev/null
+}
+
 download_ruff() {
   [ "$("$linters/bin/ruff" --version 2>/dev/null)" != "ruff $ruff_version" ] || return 0
   python3 -m venv "$linters"
@@ -322,6 +330,11 @@ from_conda_forge() {
 
 download_site_tools() {
   from_conda_forge "$root/target/mdbook" "mdbook=$mdbook_version" "lychee=$lychee_version"
+}
+
+# For Debezium. Debian's package would start a service.
+download_postgresql() {
+  from_conda_forge "$root/target/postgresql" "postgresql=$postgresql_version"
 }
 
 download_container_tools() {
@@ -401,6 +414,7 @@ for name in $downloads; do start "download_$name"; done
 finish
 # After the others, so that two micromambas do not write to one cache.
 [ -z "$wants_site" ] || download_site_tools
+[ -z "$wants_postgresql" ] || download_postgresql
 [ -z "$wants_engines" ] || [ -x "$containers/usr/sbin/dockerd" ] || unpack_docker
 [ -z "$wants_prometheus" ] || on_path prometheus || [ -x "$tools/bin/prometheus" ] ||
   unpack_prometheus

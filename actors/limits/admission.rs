@@ -11,7 +11,7 @@ use super::memory::NodeMemory;
 use super::sizes;
 
 /// What the smallest append costs: its messages take memory too.
-const APPEND_BYTES_MIN: usize = 1024;
+pub(crate) const APPEND_BYTES_MIN: usize = 1024;
 
 /// Held by an append from its admission to its response.
 #[derive(Debug)]

@@ -29,6 +29,8 @@ pub(crate) struct Budgets {
     pub node_request_bytes: Budget,
     /// Produced records between their admission and their response.
     pub append_bytes: Budget,
+    /// The Produce requests that may be held until a mirror's source returns or fails over.
+    pub held_write_bytes: Budget,
     /// Responses that clients have not read yet.
     pub response_bytes: Budget,
     /// The partitions in the fetch sessions of clients.
@@ -69,6 +71,7 @@ impl Budgets {
             client_request_bytes: budget(sizes::client_request_bytes(config)),
             node_request_bytes: budget(sizes::NODE_REQUEST_BYTES),
             append_bytes: budget(sizes::APPEND_BYTES),
+            held_write_bytes: Budget::new(sizes::held_write_bytes(config, memory)),
             response_bytes: budget(sizes::RESPONSE_BYTES),
             fetch_session_partitions: budget(sizes::FETCH_SESSION_PARTITIONS),
             share_sessions: Budget::new(config.groups.share.max_sessions),

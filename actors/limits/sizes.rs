@@ -48,6 +48,12 @@ pub(crate) const LISTENER_LOGIN_BYTES: Share = Share { divisor: 128, max: 8 * MI
 /// Produced records between their admission and their response.
 pub(super) const APPEND_BYTES: Share = Share { divisor: 16, max: 256 * MIB };
 
+/// Held writes keep their requests and their append permits. They leave half of both budgets to
+/// other requests, such as those of consumers and of a failover.
+pub(super) fn held_write_bytes(config: &BrokerConfig, memory: NodeMemory) -> usize {
+    memory.size(client_request_bytes(config)).min(memory.size(APPEND_BYTES)) / 2
+}
+
 /// Records and other large responses that clients have yet to read.
 pub(super) const RESPONSE_BYTES: Share = Share { divisor: 16, max: 256 * MIB };
 

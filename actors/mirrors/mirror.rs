@@ -368,12 +368,14 @@ impl MirrorState {
         let Some((broker, source_id)) = fetched_from.or_else(scanned) else {
             return batch.finish(not_written(SourceFault::UnknownLeader));
         };
+        self.fetching.announce(batch.partition.id(), batch.header);
         batch.partition.source_id = source_id;
         let key @ (_, lane) = (broker, forwarder::lane_of(&batch));
         if self.forwarders.get(&key).is_none_or(mpsc::UnboundedSender::is_closed) {
             let (sender, arrivals) = mpsc::unbounded_channel();
-            let link = self.client.reconnecting(broker, lane);
-            self.spawn(forwarder::run(link, Arc::clone(&self.shared), arrivals));
+            let (client, shared) = (self.client.clone(), Arc::clone(&self.shared));
+            let link = client.reconnecting(broker, lane);
+            self.spawn(forwarder::run(client, link, shared, arrivals));
             self.forwarders.insert(key, sender);
         }
         // A batch that is dropped reports that itself.

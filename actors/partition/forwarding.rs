@@ -1,27 +1,30 @@
 //! Runs the forwarding of writes on a leader whose mirror has `mirror.writes=forward`. The rules
 //! are in [`mirror::forwarding`]: this file supplies their events and executes their effects.
 
+pub(super) mod caller;
 mod confirmation;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use bytes::Bytes;
 use mirror::WriteAccess;
 use mirror::forwarding::effects::{Effect, Failure};
 use mirror::forwarding::events::{
-    self, CopyEvent, Event, LeaderFacts, LoggedSequences, Write, WriteId,
+    self, ClientRequest, CopyEvent, Event, LeaderFacts, LoggedSequences, Write, WriteId,
 };
 use mirror::forwarding::outcome::SourceAppend;
 use mirror::forwarding::{Context, Forwarding};
 use mirror::problem::Problem;
 use protocol::batch::{self, BatchHeader, RecordBatch};
-use protocol::ids::Offset;
+use protocol::ids::{Offset, TimestampMs};
 use protocol::messages::describe_mirror_details_response::ForwardingStatus;
 use raft::{MetadataImage, MirrorName, ResourceKind};
 use storage::ReadView;
 use tokio::time::Instant;
 
+use self::caller::Caller;
 use super::leader::{AppendReply, send};
 use super::mirror::services::{ForwardedBatch, SourcePartition};
 use super::{Acks, AppendRequest, AppendResult, PartitionMsg, PartitionState, Role};
@@ -40,6 +43,17 @@ pub(super) struct ForwardingRunner {
 pub(super) struct WaitingRequest {
     append: AppendRequest,
     reply: AppendReply,
+    caller: Arc<Caller>,
+}
+
+impl ClientRequest for WaitingRequest {
+    fn is_abandoned(&self) -> bool {
+        self.caller.disconnected.as_ref().is_some_and(|token| token.is_cancelled())
+    }
+
+    fn last_success(&self) -> TimestampMs {
+        self.caller.connection.last_success.get()
+    }
 }
 
 impl ForwardingRunner {
@@ -81,9 +95,12 @@ impl PartitionState {
     /// Forwards a write, or appends it to the log.
     pub(super) fn on_append(&mut self, mut append: AppendRequest, reply: AppendReply) {
         let Some(facts) = self.forwarding_facts() else { return self.append_here(append, reply) };
-        let Some(batch) = self.batch_to_forward(&append, &facts) else {
+        let (Some(batch), Some(original)) =
+            (self.batch_to_forward(&append, &facts), &append.original)
+        else {
             return self.append_here(append, reply);
         };
+        let caller = Arc::clone(&original.caller);
         // The source would store a batch that cannot be copied back, and so not be acknowledged.
         if let Err(error) = self.check_space() {
             self.on_refused_for_space(&batch.header);
@@ -94,8 +111,14 @@ impl PartitionState {
             Acks::All | Acks::AllFailFast => events::Acks::All,
         };
         let taken = append.taken.take();
-        let request = WaitingRequest { append, reply };
-        self.run_forwarding(Event::Write(Write { batch: Arc::new(batch), acks, request }), facts);
+        let write = Write {
+            batch: Arc::new(batch),
+            acks,
+            connection: caller.connection.number,
+            timeout_ms: if caller.hold_permit.is_some() { caller.timeout_ms } else { 0 },
+            request: WaitingRequest { append, reply, caller },
+        };
+        self.run_forwarding(Event::Write(write), facts);
         if let Some(taken) = taken {
             // This starts the request's timeout. The send fails harmlessly if the caller already
             // has its response.
@@ -192,11 +215,17 @@ impl PartitionState {
     fn execute_forwarding(&mut self, effect: Effect<WaitingRequest>) {
         match effect {
             Effect::Send { id, batch, acks } => self.send_to_source(id, &batch, acks),
+            Effect::Pause { sender, pause_ms } => {
+                let pause = Duration::from_millis(pause_ms.unsigned_abs());
+                self.myself.send_after(pause, move || PartitionMsg::RepeatTimeout(sender));
+            }
             Effect::RaiseCopyLimit(offset) => self.shared.copy_limit.raise(offset),
             Effect::Acknowledge { request, appended } => {
-                respond(request.reply, Ok(appended.into()))
+                request.caller.connection.last_success.set(self.host.clock.now());
+                respond(request.reply, Ok(appended.into()));
             }
             Effect::CompareRecords { request, batch, appended } => {
+                request.caller.connection.last_success.set(self.host.clock.now());
                 confirmation::spawn(self, Arc::unwrap_or_clone(batch), appended.into(), request);
             }
             Effect::AppendLocally(request) => self.append_here(request.append, request.reply),

@@ -17,6 +17,7 @@ use super::login::Login;
 use super::session::Session;
 use crate::host::controller_client::Forwarding;
 use crate::host::kafka_release::KafkaRelease;
+use crate::partition::ConnectionWrites;
 
 /// The caller, its connection and its request's version.
 #[derive(Debug, Clone)]
@@ -27,6 +28,8 @@ pub struct RequestContext {
     pub(crate) access_cache: Option<Arc<Mutex<AccessCache>>>,
     /// Shared by the requests of a connection; `None` on a local link.
     pub(crate) connection: Option<Arc<ClientConnection>>,
+    /// Shared by the requests of a connection; `None` on a local link.
+    pub(crate) writes: Option<ConnectionWrites>,
     /// Whether the connection's client has named Heliograph as its software. `None` unless the
     /// cluster presents a Kafka release.
     pub(crate) is_heliograph: Option<Arc<AtomicBool>>,
@@ -77,6 +80,7 @@ impl RequestContext {
         RequestContext {
             access_cache: broker.host.config.authorizer.is_some().then(Arc::default),
             connection: Some(ClientConnection::new(broker.host.clock.now())),
+            writes: Some(ConnectionWrites::default()),
             is_heliograph: broker
                 .host
                 .peers
@@ -108,6 +112,7 @@ impl RequestContext {
             listener_name: Arc::from(listener_name),
             access_cache: None,
             connection: None,
+            writes: None,
             is_heliograph: None,
             broker,
             version,

@@ -160,9 +160,15 @@ impl Availability {
         self.throttled_until = self.throttled_until.max(until);
     }
 
+    /// Whether a quota may explain why the source does not respond to writes.
+    #[must_use]
+    pub fn is_throttled(&self, now: TimestampMs) -> bool {
+        self.throttled_until.is_some_and(|until| now.0 - until.0 <= FAILURE_GAP_MAX_MS)
+    }
+
     /// Notes a forwarded write without a response. It does not count if a quota explains that.
     pub fn on_write_timeout(&mut self, id: TopicIdPartition, acks: Acks, now: TimestampMs) {
-        if self.throttled_until.is_none_or(|until| now.0 - until.0 > FAILURE_GAP_MAX_MS) {
+        if !self.is_throttled(now) {
             self.on_write(id, acks, ErrorCode::RequestTimedOut, now);
         }
     }

@@ -7,13 +7,17 @@
 //!
 //! | The write is | MIRRORING | draining or changing state | STOPPED | not copying |
 //! |---|---|---|---|---|
-//! | queued | is sent | waits | is appended locally | fails |
-//! | sent | waits | waits | fails | fails |
-//! | in the source's log | waits | waits | fails | fails |
+//! | queued | is sent | is held | is appended locally | is held |
+//! | sent | waits | waits | its attempt fails | its attempt fails |
+//! | in the source's log | waits | waits | its attempt fails | its attempt fails |
 //! | committed locally | succeeds | succeeds | succeeds | succeeds |
 //!
-//! With acks=1, a write succeeds as soon as it is in the source's log. A write that waits fails at
-//! its deadline. A drain does not hold the writes of transactions, so that those can end.
+//! An attempt also fails through a fault of the source, or if it waits too long. The write is then
+//! queued again and held, if it is idempotent or known not to be in the source's log. Otherwise it
+//! fails. A held write fails shortly before its client's timeout.
+//!
+//! With acks=1, a write succeeds as soon as it is in the source's log. A drain does not hold the
+//! writes of transactions, so that those can end.
 //! `forwarding/testscripts/` has examples.
 
 pub mod effects;
@@ -21,27 +25,33 @@ pub mod events;
 pub mod outcome;
 
 mod direct_writes;
+mod interruption;
 mod pending_write;
+mod progress;
+mod queue;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
 
 use protocol::batch::BatchHeader;
-use protocol::ids::{Offset, ProducerId, TimestampMs};
+use protocol::ids::{Offset, TimestampMs};
 use protocol::messages::describe_mirror_details_response::ForwardingStatus;
 
 use self::direct_writes::DirectWrites;
 use self::effects::{Effect, Failure, RetryReason};
-use self::events::{Acks, CopyEvent, Event, LeaderFacts, SequenceLookup, Write, WriteId};
-use self::outcome::{ForwardError, ForwardOutcome};
-use self::pending_write::{PendingWrite, Stage, Verdict};
+use self::events::{
+    ClientRequest, CopyEvent, Event, LeaderFacts, Sender, SequenceLookup, Write, WriteId,
+};
+use self::interruption::Interruption;
+use self::outcome::ForwardOutcome;
+use self::pending_write::{PendingWrite, Stage};
+use self::queue::Queue;
 use crate::machine::WriteAccess;
 use crate::problem::Problem;
 use crate::producer_order::ProducerOrder;
 use crate::states::MirroringState;
 
-/// How long a write may take. Clients wait 30 s by default, and should learn the reason.
-const TIMEOUT_MS: i64 = 20_000;
+/// How long one attempt may take. Clients wait 30 s by default, and should learn the reason.
+const ATTEMPT_MS: i64 = 20_000;
 
 /// How long a failure is reported if no write succeeds.
 const PROBLEM_SHOWN_FOR_MS: i64 = 60_000;
@@ -60,9 +70,8 @@ pub struct Forwarding<R> {
     mirror: String,
     /// False once a stop is requested.
     is_active: bool,
-    /// Each producer's writes, oldest first; those that were sent precede the others. No queue is
-    /// empty, and the leader's append permits bound them all.
-    queues: BTreeMap<ProducerId, Queue<R>>,
+    /// No queue is empty, and the leader's append permits bound them all.
+    queues: BTreeMap<Sender, Queue<R>>,
     route: Route,
     /// The route of transactional batches.
     unheld_route: Route,
@@ -73,15 +82,11 @@ pub struct Forwarding<R> {
     /// When a client last sent a write, whatever became of it.
     last_write_at: Option<TimestampMs>,
     problem: Option<LastFailure>,
-    /// The `acks` of a write that had to be retried, until such a write succeeds. A source below
-    /// its minimum ISR still accepts acks=1.
-    failed_acks: Option<Acks>,
+    interruption: Option<Interruption>,
     direct_writes: DirectWrites,
     /// The effects that the leader has yet to take. They are kept here to reuse the allocation.
     effects: VecDeque<Effect<R>>,
 }
-
-type Queue<R> = VecDeque<PendingWrite<R>>;
 
 /// What a decision needs besides its event.
 pub struct Context<'a> {
@@ -120,7 +125,7 @@ struct LastFailure {
     at: TimestampMs,
 }
 
-impl<R> Forwarding<R> {
+impl<R: ClientRequest> Forwarding<R> {
     /// Begins inactive. Writes are numbered from the random `seed`, so that a response to an
     /// earlier leadership matches none of them.
     #[must_use]
@@ -136,7 +141,7 @@ impl<R> Forwarding<R> {
             last_write_number: seed,
             last_write_at: None,
             problem: None,
-            failed_acks: None,
+            interruption: None,
             direct_writes: DirectWrites::new(now),
             effects: VecDeque::new(),
         }
@@ -147,7 +152,7 @@ impl<R> Forwarding<R> {
     pub fn configure(&mut self, mirror: &str, is_active: bool, now: TimestampMs) {
         if !self.is_active {
             self.direct_writes = DirectWrites::new(now);
-            self.failed_acks = None;
+            self.interruption = None;
             self.problem = None;
         }
         mirror.clone_into(&mut self.mirror);
@@ -169,7 +174,7 @@ impl<R> Forwarding<R> {
     ) -> bool {
         self.route_for(facts) == Route::Local
             && !facts.is_reset_deferred
-            && !self.queues.contains_key(&producer_of(batch))
+            && self.queues.is_empty()
             && log(batch).is_known
     }
 
@@ -179,6 +184,7 @@ impl<R> Forwarding<R> {
         match event {
             Event::Write(write) => self.on_write(write, context),
             Event::Responded { id, outcome } => self.on_responded(id, outcome, context),
+            Event::PauseEnded(sender) => self.advance(sender, context),
             Event::FactsChanged => {}
             Event::Tick => self.advance_all(context),
         }
@@ -192,7 +198,8 @@ impl<R> Forwarding<R> {
     /// The request of a write that has not ended.
     #[must_use]
     pub fn request(&self, id: WriteId) -> Option<&R> {
-        let pending = self.queues.get(&id.producer)?.iter().rfind(|pending| pending.id == id)?;
+        let pending =
+            self.queues.get(&id.sender)?.writes.iter().rfind(|pending| pending.id == id)?;
         Some(&pending.write.request)
     }
 
@@ -205,7 +212,8 @@ impl<R> Forwarding<R> {
             CopyEvent::SourceEnd(end) => {
                 // A write that the source has lost will never be copied.
                 self.overdue.take_if(|overdue| overdue.last_offset >= end);
-                let without_producer = self.queues.get(&ProducerId::NONE).into_iter().flatten();
+                let connections = self.queues.range(Sender::Connection(0)..);
+                let without_producer = connections.flat_map(|(_, queue)| &queue.writes);
                 let sent = without_producer.filter(|pending| matches!(pending.stage, Stage::Sent));
                 let records = sent.map(|pending| i64::from(pending.header().record_count));
                 self.direct_writes.on_source_end(end, now, || records.sum());
@@ -221,7 +229,7 @@ impl<R> Forwarding<R> {
     pub fn end(self, order: &mut ProducerOrder, now: TimestampMs) -> Vec<R> {
         debug_assert!(self.effects.is_empty(), "effects are executed after each event");
         let mut requests = Vec::new();
-        for pending in self.queues.into_values().flatten() {
+        for pending in self.queues.into_values().flat_map(|queue| queue.writes) {
             // The retry may go to the local log, where no later batch must overtake it either.
             order.on_refused(pending.header(), now);
             requests.push(pending.write.request);
@@ -238,23 +246,22 @@ impl<R> Forwarding<R> {
     /// The pending bytes of the producers that can send no more until a write is acknowledged.
     #[must_use]
     pub fn blocked_bytes(&self) -> usize {
-        let blocked = self.queues.iter().filter(|(producer, queue)| {
-            **producer != ProducerId::NONE && queue.len() >= PRODUCER_REQUESTS_MAX
-        });
-        blocked.flat_map(|(_, queue)| queue).map(|pending| pending.header().size_in_bytes()).sum()
+        let producers = self.queues.range(..Sender::Connection(0)).map(|(_, queue)| &queue.writes);
+        let blocked = producers.filter(|writes| writes.len() >= PRODUCER_REQUESTS_MAX);
+        blocked.flatten().map(|pending| pending.header().size_in_bytes()).sum()
     }
 
     /// The counts and the last problem for a description; `None` once a stop is requested.
     #[must_use]
     pub fn status(&self, now: TimestampMs) -> Option<ForwardingStatus> {
-        let sent = self.queues.values().flatten().filter(|pending| pending.is_sent());
+        let sent: usize = self.queues.values().map(Queue::sent_count).sum();
         let recent =
             self.problem.as_ref().filter(|problem| now.0 - problem.at.0 < PROBLEM_SHOWN_FOR_MS);
         self.is_active.then(|| ForwardingStatus {
             is_enabled: true,
-            has_failed_write: self.failed_acks.is_some(),
+            has_failed_write: self.interruption.is_some(),
             last_write_age_ms: self.last_write_at.map_or(-1, |at| now.0 - at.0),
-            pending_writes: i32::try_from(sent.count()).unwrap_or(i32::MAX),
+            pending_writes: i32::try_from(sent).unwrap_or(i32::MAX),
             problem: recent
                 .map(|last| Problem::WriteFailed { cause: last.reason.problem().into() }.encode()),
             ..self.direct_writes.status(now)
@@ -310,9 +317,15 @@ impl<R> Forwarding<R> {
     }
 
     fn on_write(&mut self, write: Write<R>, context: &mut Context<'_>) {
-        self.last_write_at = Some(context.now);
+        let previous = self.last_write_at.replace(context.now);
+        if previous.is_some_and(|at| context.now.0 - at.0 >= PROBLEM_SHOWN_FOR_MS)
+            && let Some(interruption) = &mut self.interruption
+        {
+            // It may have ended long ago, with no write to show that.
+            *interruption = Interruption::new(interruption.acks, context.now);
+        }
         let header = &write.batch.header;
-        let producer = producer_of(header);
+        let sender = write.sender();
         let logged = (context.log)(header);
         if !context.order.admit_forwarded(header, logged.next, context.now) {
             let failure = Failure::EarlierBatchMissing;
@@ -320,21 +333,19 @@ impl<R> Forwarding<R> {
             return;
         }
         self.last_write_number = self.last_write_number.wrapping_add(1);
-        self.queues.entry(producer).or_default().push_back(PendingWrite {
-            id: WriteId { producer, number: self.last_write_number },
-            write,
-            deadline: TimestampMs(context.now.0 + TIMEOUT_MS),
-            stage: Stage::Queued,
-        });
-        self.advance(producer, context);
+        let id = WriteId { sender, number: self.last_write_number, attempt: 0 };
+        let pending = PendingWrite::new(id, write, context.now);
+        self.queues.entry(sender).or_default().writes.push_back(pending);
+        self.advance(sender, context);
     }
 
     fn on_responded(&mut self, id: WriteId, outcome: ForwardOutcome, context: &mut Context<'_>) {
-        let mut queue = self.queues.get_mut(&id.producer).into_iter().flatten();
-        let Some(pending) = queue.find(|pending| pending.id == id) else { return };
+        let Some(queue) = self.queues.get_mut(&id.sender) else { return };
+        let Some(pending) = queue.writes.iter_mut().find(|it| it.id == id) else { return };
         debug_assert!(matches!(pending.stage, Stage::Sent), "each sent batch has one outcome");
         match &outcome {
             Ok(appended) => {
+                queue.failed_attempts = None;
                 self.effects.push_back(Effect::RaiseCopyLimit(appended.last_offset.next()));
                 self.direct_writes.on_written(pending.header(), appended.last_offset);
                 context.order.on_written_at_source(pending.header(), context.now);
@@ -345,169 +356,8 @@ impl<R> Forwarding<R> {
             Err(_) => {}
         }
         pending.stage = Stage::Responded(outcome);
-        self.advance(id.producer, context);
+        self.advance(id.sender, context);
     }
-
-    fn advance_all(&mut self, context: &mut Context<'_>) {
-        for producer in Vec::from_iter(self.queues.keys().copied()) {
-            self.advance(producer, context);
-        }
-    }
-
-    /// Finishes as many of a producer's writes as possible, and sends those that may follow.
-    fn advance(&mut self, producer: ProducerId, context: &mut Context<'_>) {
-        let Some(mut queue) = self.queues.remove(&producer) else { return };
-        if producer == ProducerId::NONE {
-            self.finish_in_any_order(&mut queue, context);
-        } else {
-            self.finish_in_order(&mut queue, context);
-        }
-        self.send_queued(&mut queue, context);
-        if !queue.is_empty() {
-            self.queues.insert(producer, queue);
-        }
-    }
-
-    /// A producer's writes finish in order. If one fails, so do all writes behind it.
-    fn finish_in_order(&mut self, queue: &mut Queue<R>, context: &mut Context<'_>) {
-        while let Some(verdict) = queue.front().and_then(|first| self.judge(first, context)) {
-            let has_failed = matches!(verdict, Verdict::Fail(_));
-            let first = queue.pop_front().expect("the judged write is in the queue");
-            self.finish(first, verdict, context);
-            if has_failed {
-                for later in queue.drain(..) {
-                    let verdict = later.retry(RetryReason::EarlierBatchFailed);
-                    self.finish(later, verdict, context);
-                }
-            }
-        }
-    }
-
-    /// Writes without a producer id come from many clients, so none depends on another's outcome.
-    fn finish_in_any_order(&mut self, queue: &mut Queue<R>, context: &mut Context<'_>) {
-        let mut index = 0;
-        while let Some(pending) = queue.get(index) {
-            if let Some(verdict) = self.judge(pending, context) {
-                let pending = queue.remove(index).expect("the judged write is in the queue");
-                self.finish(pending, verdict, context);
-            } else {
-                index += 1;
-            }
-        }
-    }
-
-    fn finish(&mut self, pending: PendingWrite<R>, verdict: Verdict, context: &mut Context<'_>) {
-        pending.check_verdict(&verdict, &context.facts);
-        self.update_failed_acks(pending.write.acks, &verdict);
-        match verdict {
-            Verdict::Acknowledge(_) | Verdict::CompareRecords(_) => self.problem = None,
-            Verdict::AppendLocally => {}
-            Verdict::Fail(_) => {
-                context.order.on_forwarding_failed(pending.header(), context.now);
-                self.direct_writes.on_failed(pending.header(), context.now);
-            }
-        }
-        self.effects.push_back(pending.into_effect(verdict));
-    }
-
-    fn update_failed_acks(&mut self, acks: Acks, verdict: &Verdict) {
-        if acks == Acks::Leader && self.failed_acks == Some(Acks::All) {
-            return;
-        }
-        match verdict {
-            Verdict::Acknowledge(_) | Verdict::CompareRecords(_) => self.failed_acks = None,
-            Verdict::Fail(Failure::Retry { .. }) => self.failed_acks = Some(acks),
-            Verdict::Fail(_) | Verdict::AppendLocally => {}
-        }
-    }
-
-    /// Decides how a write ends; `None` while it has to wait. The first matching rule applies.
-    fn judge(&mut self, pending: &PendingWrite<R>, context: &Context<'_>) -> Option<Verdict> {
-        let Context { facts, log, now, .. } = *context;
-        let needs_copy = pending.write.acks == Acks::All;
-        let verdict = match (&pending.stage, self.route_of(pending)) {
-            (Stage::Responded(Ok(appended)), _) if !needs_copy => Verdict::Acknowledge(*appended),
-            (Stage::Responded(Ok(appended)), _) if appended.last_offset < self.committed => {
-                pending.judge_committed(*appended, log)
-            }
-            (Stage::Queued, Route::Local) => pending.judge_after_stop(log),
-            (_, Route::Local) => pending.retry(RetryReason::Stopped),
-            (_, Route::Nowhere(state)) => {
-                pending.retry(RetryReason::NotCopying { state, mirror: self.mirror.clone() })
-            }
-            (Stage::Responded(Err(error)), _) => match error {
-                ForwardError::Refused(refusal) => Verdict::Fail(Failure::Refused(refusal.clone())),
-                ForwardError::OutOfSequence(refusal) => pending.judge_sequence_error(refusal, log),
-                ForwardError::NotWritten(fault) | ForwardError::InDoubt(fault) => {
-                    self.report_and_retry(pending, RetryReason::Source(fault.clone()), now)
-                }
-            },
-            (Stage::Queued, Route::Source) if needs_copy && self.overdue.is_some() => {
-                self.report_and_retry(pending, RetryReason::NotCopied, now)
-            }
-            (Stage::Queued, Route::Source) if needs_copy && !facts.isr.is_sufficient() => {
-                Verdict::Fail(Failure::TooFewInSync(facts.isr))
-            }
-            (Stage::Queued, Route::Source) => return None,
-            (_, Route::Source | Route::Held) if now < pending.deadline => return None,
-            (Stage::Queued, Route::Held) => pending.retry(RetryReason::HeldTooLong),
-            (Stage::Sent, _) => self.report_and_retry(pending, RetryReason::SourceSilent, now),
-            (Stage::Responded(Ok(appended)), _) => {
-                self.note_overdue(appended.last_offset, now);
-                self.report_and_retry(pending, RetryReason::NotCopied, now)
-            }
-        };
-        Some(verdict)
-    }
-
-    fn note_overdue(&mut self, last_offset: Offset, now: TimestampMs) {
-        if self.overdue.is_none_or(|overdue| overdue.last_offset <= last_offset) {
-            self.overdue = Some(OverdueCopy { last_offset, standstill_since: now });
-        }
-    }
-
-    /// Makes the producer retry, and shows the reason in [`Forwarding::status`].
-    fn report_and_retry(
-        &mut self,
-        pending: &PendingWrite<R>,
-        reason: RetryReason,
-        now: TimestampMs,
-    ) -> Verdict {
-        self.problem = Some(LastFailure { reason: reason.clone(), at: now });
-        pending.retry(reason)
-    }
-
-    fn send_queued(&mut self, queue: &mut Queue<R>, context: &mut Context<'_>) {
-        let can_commit = self.overdue.is_none() && context.facts.isr.is_sufficient();
-        let sent = queue.partition_point(PendingWrite::is_sent);
-        for (index, pending) in queue.iter_mut().enumerate().skip(sent) {
-            let acks = pending.write.acks;
-            let awaits_predecessor = index > 0 && !may_pipeline(pending.header(), context);
-            let is_held = self.route_of(pending) != Route::Source;
-            if is_held || awaits_predecessor || acks == Acks::All && !can_commit {
-                return;
-            }
-            assert!(!pending.is_sent(), "the leader never sends a batch twice");
-            assert!(self.is_active, "no write is forwarded once a stop is requested");
-            pending.stage = Stage::Sent;
-            context.order.on_sent(pending.header(), context.now);
-            self.direct_writes.on_sent(pending.header());
-            let batch = Arc::clone(&pending.write.batch);
-            self.effects.push_back(Effect::Send { id: pending.id, batch, acks });
-        }
-    }
-}
-
-/// The key of a batch's queue.
-fn producer_of(batch: &BatchHeader) -> ProducerId {
-    if batch.has_producer_id() { batch.producer_id } else { ProducerId::NONE }
-}
-
-/// Whether a batch may be sent before its predecessors have finished. A source that does not know
-/// the producer, or has expired it, would let the batch overtake a failed one.
-fn may_pipeline(batch: &BatchHeader, context: &Context<'_>) -> bool {
-    !batch.has_producer_id()
-        || !context.order.is_idle(batch.producer_id, context.now) && (context.log)(batch).is_known
 }
 
 #[cfg(test)]

@@ -83,7 +83,11 @@ def measure_link(report, kafka, round_trip_ms):
             medians, means = zip(*times, strict=True)
             compare(f"transaction, {producers} at once", "ms", medians, target=300, at_most=True)
             report.line("the same, on average", means[0], "ms", means[1])
-        compare("throughput", "MB/s", [throughput(*path) for path in paths], target=70)
+        for path in paths:
+            # Otherwise the first path would pay while Java compiles Kafka's code for large writes.
+            throughput(*path, RECORDS // 2)
+        compare("throughput", "MB/s", [throughput(*path) for path in paths],
+                target=90 if round_trip_ms else 70)
 
 
 def run_standby(standby, *arguments, check):

@@ -6,6 +6,7 @@ mod transactional;
 pub(crate) mod validation;
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use protocol::batch::{ProduceRules, RecordBatch, RefusedBatch};
@@ -19,8 +20,8 @@ use protocol::messages::produce_response::{
 };
 use protocol::messages::{ProduceRequest, ProduceResponse};
 use protocol::transaction::TransactionGuard;
-use raft::MetadataImage;
 use raft::acl::{Operation, ResourceType};
+use raft::{MetadataImage, TopicImage};
 use storage::Origin;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
@@ -28,8 +29,10 @@ use tokio::time::{Instant, timeout_at};
 use crate::api::cluster::listener_view::leader_endpoints;
 use crate::api::mirrors::early_writes::EarlyWrites;
 use crate::error::{ActorRefusal, Error};
-use crate::limits::admission::AppendPermit;
-use crate::partition::{Acks, AppendRequest, AppendResult, OriginalBatch, PartitionHandle};
+use crate::limits::admission::{APPEND_BYTES_MIN, AppendPermit};
+use crate::partition::{
+    Acks, AppendRequest, AppendResult, Caller, OriginalBatch, PartitionHandle,
+};
 use crate::request::access::Denial;
 use crate::request::context::RequestContext;
 use crate::request::started::{Reply, StartedRequest};
@@ -58,14 +61,16 @@ pub async fn begin(context: RequestContext, request: ProduceRequest) -> StartedR
     let image = context.broker.host.image();
     let mut topics = Vec::with_capacity(request.topic_data.len());
     let transactional_id = request.transactional_id.as_deref();
+    let caller = Arc::new(caller_of(&context, &image, &request));
+    let terms = acks.map(|acks| Terms { acks, caller: &caller });
     let mut validation = Validation::new(&context);
     for topic in request.topic_data {
         topics.push(
-            begin_topic(&context, &image, &mut validation, topic, acks, transactional_id).await,
+            begin_topic(&context, &image, &mut validation, topic, terms, transactional_id).await,
         );
     }
-    if let Some((transactional_id, acks)) = transactional_id.zip(acks) {
-        Box::pin(append_transactional(&context, transactional_id, &mut topics, acks)).await;
+    if let Some((transactional_id, terms)) = transactional_id.zip(terms) {
+        Box::pin(append_transactional(&context, transactional_id, &mut topics, terms)).await;
     }
     StartedRequest::later(async move {
         let response = gather(topics, timeout, &context).await;
@@ -80,6 +85,43 @@ pub async fn begin(context: RequestContext, request: ProduceRequest) -> StartedR
             .any(|partition| partition.error_code != 0);
         if refused { Reply::Close } else { Reply::Nothing }
     })
+}
+
+/// A request for a mirror topic may be held. It is charged as a whole, because each of its batches
+/// keeps the request's frame in memory.
+fn caller_of(context: &RequestContext, image: &MetadataImage, request: &ProduceRequest) -> Caller {
+    let mut topics = request.topic_data.iter().filter_map(|it| find_topic(context, image, it));
+    let hold_permit = topics.find(|topic| topic.mirror.is_some()).and_then(|_| {
+        let partitions = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
+        let batches = partitions.filter_map(|partition| partition.records.as_ref());
+        let bytes = batches.map(|batch| batch.len().max(APPEND_BYTES_MIN)).sum();
+        context.broker.budgets.held_write_bytes.account(context.session.owner()).try_take(bytes)
+    });
+    Caller {
+        connection: context.writes.clone().unwrap_or_default(),
+        disconnected: context.disconnected.clone().filter(|_| request.acks != 0),
+        timeout_ms: request.timeout_ms,
+        hold_permit,
+    }
+}
+
+fn find_topic<'a>(
+    context: &RequestContext,
+    image: &'a MetadataImage,
+    topic: &TopicProduceData,
+) -> Option<&'a Arc<TopicImage>> {
+    if context.version >= TOPIC_IDS_FROM {
+        image.topics.visible_by_id(TopicId(topic.topic_id))
+    } else {
+        image.topics.by_name(&topic.name)
+    }
+}
+
+/// What all batches of a request with valid `acks` have in common.
+#[derive(Clone, Copy)]
+struct Terms<'a> {
+    acks: Acks,
+    caller: &'a Arc<Caller>,
 }
 
 struct PendingTopic {
@@ -132,20 +174,16 @@ async fn begin_topic(
     image: &MetadataImage,
     validation: &mut Validation<'_>,
     topic: TopicProduceData,
-    acks: Option<Acks>,
+    terms: Option<Terms<'_>>,
     transactional_id: Option<&str>,
 ) -> PendingTopic {
     let by_id = context.version >= TOPIC_IDS_FROM;
-    let found = if by_id {
-        image.topics.visible_by_id(TopicId(topic.topic_id))
-    } else {
-        image.topics.by_name(&topic.name)
-    };
+    let found = find_topic(context, image, &topic);
     let unknown =
         if by_id { ErrorCode::UnknownTopicId } else { ErrorCode::UnknownTopicOrPartition };
     let refusal = match found {
         None => Some(unknown),
-        Some(_) if acks.is_none() => Some(ErrorCode::InvalidRequiredAcks),
+        Some(_) if terms.is_none() => Some(ErrorCode::InvalidRequiredAcks),
         Some(found) if raft::is_internal(&found.name) => Some(ErrorCode::InvalidTopicException),
         Some(_) => None,
     };
@@ -157,10 +195,10 @@ async fn begin_topic(
     let mut partitions = Vec::with_capacity(topic.partition_data.len());
     for data in topic.partition_data {
         let index = PartitionIndex(data.index);
-        let pending = match (refusal, acks) {
-            (None, Some(acks)) => {
+        let pending = match (refusal, terms) {
+            (None, Some(terms)) => {
                 let id = TopicIdPartition { topic_id, partition: index };
-                begin_partition(context, image, validation, id, data, rules, acks).await
+                begin_partition(context, image, validation, id, data, rules, terms).await
             }
             (Some(code), _) => refused(index, &Error::from_code(code)),
             (None, None) => refused(index, &Error::from_code(ErrorCode::InvalidRequiredAcks)),
@@ -195,7 +233,7 @@ async fn begin_partition(
     id: TopicIdPartition,
     data: PartitionProduceData,
     rules: ProduceRules,
-    acks: Acks,
+    Terms { acks, caller }: Terms<'_>,
 ) -> Pending {
     if image.topics.partition(id).is_none() {
         return refused(id.partition, &Error::from_code(ErrorCode::UnknownTopicOrPartition));
@@ -220,7 +258,9 @@ async fn begin_partition(
         let batch = TransactionalBatch { partition: handle, batch: produced.batch, original };
         return Pending::Unverified(Box::new(batch));
     }
-    let original = Some(OriginalBatch { records, is_only_for_source, transactional_id: None });
+    let caller = Arc::clone(caller);
+    let original =
+        Some(OriginalBatch { records, is_only_for_source, transactional_id: None, caller });
     append(context, &handle, produced.batch, original, acks, TransactionGuard::None).await
 }
 
@@ -244,7 +284,7 @@ async fn append_transactional(
     context: &RequestContext,
     transactional_id: &str,
     topics: &mut [PendingTopic],
-    acks: Acks,
+    Terms { acks, caller }: Terms<'_>,
 ) {
     let mut batches = Vec::new();
     for (_, pending) in topics.iter().flat_map(|topic| &topic.partitions) {
@@ -264,6 +304,7 @@ async fn append_transactional(
                             records,
                             is_only_for_source: true,
                             transactional_id: Some(transactional_id.into()),
+                            caller: Arc::clone(caller),
                         });
                         // No commit may be requested for records that are not copied yet.
                         let acks = if original.is_some() { Acks::All } else { acks };

@@ -1,16 +1,17 @@
 //! Sends forwarded batches to one broker of the source over one connection, in the order of their
-//! arrival. It never sends a batch twice.
+//! arrival. It sends each batch once: the partition's leader decides about repetitions.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::StreamExt;
-use futures_util::future::{Either, pending};
+use futures_util::future::{Either, Fuse, pending};
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 use mirror::forwarding::events::Acks;
 use mirror::forwarding::outcome::{ForwardError, SourceFault, SourceRefusal, outcome_of};
-use net::{Connection, Reconnecting};
+use net::{Client, Connection, Reconnecting};
 use protocol::api::ApiKey;
 use protocol::error_code::ErrorCode;
 use protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
@@ -21,7 +22,8 @@ use tokio::task::coop::unconstrained;
 use crate::mirrors::shared::MirrorShared;
 use crate::partition::mirror::services::ForwardedBatch;
 
-/// Connections to each broker. Kafka handles one request of a connection at a time.
+/// Connections to each broker for idempotent batches, and as many for batches without a producer
+/// id. Kafka handles one request of a connection at a time.
 const LANES: i64 = 8;
 
 /// Further connections to each broker, opened on first use. Transactional producers cannot share
@@ -49,24 +51,30 @@ const SOURCE_TIMEOUT_MS: i32 = 15_000;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// How long a connection may be silent before a new one is tried.
+const SILENCE_MAX: Duration = Duration::from_secs(2);
+
+/// The same for batches that a retry could double. The source may merely be waiting for a dead
+/// follower, which Kafka notices after 9 s by default.
+const SILENCE_MAX_WITHOUT_IDEMPOTENCE: Duration = Duration::from_secs(12);
+
 /// An unused connection is closed after this long, because the source may limit their number.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
 /// The connection for a batch: always the same for a producer's writes to a partition.
 pub(in crate::mirrors) fn lane_of(batch: &ForwardedBatch) -> u16 {
-    let key = match batch.header.has_producer_id() {
-        true => batch.header.producer_id.0,
-        false => i64::from(batch.partition.partition.0),
-    };
+    let producer = batch.header.producer_id.0;
     let lane = match batch.transactional_id {
-        Some(_) => LANES + key.rem_euclid(TRANSACTIONAL_LANES),
-        None => key.rem_euclid(LANES),
+        Some(_) => 2 * LANES + producer.rem_euclid(TRANSACTIONAL_LANES),
+        None if batch.header.has_producer_id() => LANES + producer.rem_euclid(LANES),
+        None => i64::from(batch.partition.partition.0).rem_euclid(LANES),
     };
     FIRST_LANE + u16::try_from(lane).unwrap_or(0)
 }
 
 /// Runs until the sender is dropped. Each batch in the channel has had an append permit.
 pub(in crate::mirrors) async fn run(
+    client: Client,
     link: Arc<Reconnecting>,
     shared: Arc<MirrorShared>,
     mut arrivals: mpsc::UnboundedReceiver<ForwardedBatch>,
@@ -75,13 +83,20 @@ pub(in crate::mirrors) async fn run(
     let mut calls = FuturesUnordered::new();
     // The set wakes its own task whenever it has polled all of its futures, and tokio then wakes
     // another thread. A future that is never polled again saves that for each lone request.
-    calls.push(Either::Left(pending::<()>()));
+    calls.push(Either::Left(pending::<bool>()));
     let mut in_flight = 0;
+    let mut watchdog = pin!(Fuse::terminated());
+    // If a replacement is silent too, then the source or the link is slow, and needs its time.
+    let mut has_worked = false;
     loop {
         let is_idle = in_flight == 0 && link.open_connection().is_some();
         tokio::select! {
             biased;
-            Some(()) = calls.next() => in_flight -= 1,
+            Some(has_response) = calls.next() => {
+                in_flight -= 1;
+                has_worked = has_response;
+            }
+            () = &mut watchdog, if in_flight > 0 && has_worked => {}
             batch = arrivals.recv() => match batch {
                 Some(batch) => queue.push_back(batch),
                 None => return,
@@ -102,12 +117,36 @@ pub(in crate::mirrors) async fn run(
             match link.connection(CONNECT_TIMEOUT).await {
                 // Calls are first polled in this order. None may yield before it has sent.
                 Ok(open) => {
+                    if in_flight == 0 || !has_worked {
+                        let silence_max = silence_max_for(&queue[0]);
+                        let watch = close_if_silent(&client, &shared, open.clone(), silence_max);
+                        watchdog.set(watch.fuse());
+                    }
                     let batches = queue.drain(..count).collect();
                     calls.push(Either::Right(unconstrained(call(open, &shared, batches))));
                     in_flight += 1;
                 }
                 Err(error) => fail(queue.drain(..), &error),
             }
+        }
+    }
+}
+
+fn silence_max_for(batch: &ForwardedBatch) -> Duration {
+    if batch.header.has_producer_id() { SILENCE_MAX } else { SILENCE_MAX_WITHOUT_IDEMPOTENCE }
+}
+
+/// Must run only while a response is due. A new connection is no way around the source's quota.
+async fn close_if_silent(
+    client: &Client,
+    shared: &MirrorShared,
+    connection: Connection,
+    silence_max: Duration,
+) {
+    loop {
+        client.until_silent(&connection, silence_max).await;
+        if !shared.availability.lock().is_throttled(shared.clock.now()) {
+            return connection.close_as_silent();
         }
     }
 }
@@ -132,12 +171,18 @@ fn may_share_request(one: &ForwardedBatch, other: &ForwardedBatch) -> bool {
         && (one.transactional_id.is_none() || producer(one) == producer(other))
 }
 
-async fn call(connection: Connection, shared: &MirrorShared, batches: Vec<ForwardedBatch>) {
-    let Some(request) = request(&batches) else { return };
+/// Reports the outcome of each batch, and returns whether the source has responded.
+async fn call(
+    connection: Connection,
+    shared: &MirrorShared,
+    batches: Vec<ForwardedBatch>,
+) -> bool {
+    let Some(request) = request(&batches) else { return false };
     if request.transactional_id.is_some()
         && connection.version(ApiKey::Produce).is_none_or(|version| version < IMPLICIT_ADD_FROM)
     {
-        return refuse_transaction(batches);
+        refuse_transaction(batches);
+        return false;
     }
     let response = match connection.call(&request.into(), RESPONSE_TIMEOUT).await {
         Ok(response) => ProduceResponse::try_from(response).unwrap_or_default(),
@@ -153,7 +198,8 @@ async fn call(connection: Connection, shared: &MirrorShared, batches: Vec<Forwar
                     );
                 }
             }
-            return fail(batches, &error);
+            fail(batches, &error);
+            return false;
         }
     };
     let now = shared.clock.now();
@@ -171,6 +217,7 @@ async fn call(connection: Connection, shared: &MirrorShared, batches: Vec<Forwar
             batch.finish(outcome);
         }
     }
+    true
 }
 
 /// `None` if all the writes have been cancelled.
@@ -268,7 +315,7 @@ mod tests {
         let (sender, arrivals) = mpsc::unbounded_channel();
         let shared =
             MirrorShared::new("m".into(), Clock::simulated(TimestampMs(0)), NodeMemory::default());
-        tokio::spawn(run(Arc::clone(&link), Arc::new(shared), arrivals));
+        tokio::spawn(run(client, Arc::clone(&link), Arc::new(shared), arrivals));
         tokio::time::pause();
         tokio::time::timeout(2 * IDLE_MAX, first.closed()).await.unwrap();
         tokio::time::resume();

@@ -19,7 +19,7 @@ const GAP_WINDOW_MS: i64 = 120_000;
 const IN_DOUBT_MS: i64 = 60_000;
 
 /// How long the writes that an earlier leader has forwarded may still reach the source.
-const HANDOVER_MS: i64 = super::TIMEOUT_MS;
+const HANDOVER_MS: i64 = super::ATTEMPT_MS;
 
 /// What a leader has seen since it began to forward.
 #[derive(Debug)]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use protocol::batch::RecordBatch;
 use protocol::ids::Offset;
 
-use super::events::{Acks, IsrSize, WriteId};
+use super::events::{Acks, IsrSize, Sender, WriteId};
 use super::outcome::{SourceAppend, SourceFault, SourceRefusal};
 use crate::problem::Problem;
 use crate::states::MirroringState;
@@ -15,6 +15,8 @@ use crate::states::MirroringState;
 pub enum Effect<R> {
     /// Send the batch to the source once, and report the outcome under `id`.
     Send { id: WriteId, batch: Arc<RecordBatch>, acks: Acks },
+    /// Report the end of a pause, after which the sender's first write is repeated.
+    Pause { sender: Sender, pause_ms: i64 },
     /// Let the copy reach this offset even in an offset topic, because a write waits for it.
     RaiseCopyLimit(Offset),
     /// Respond with success.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use protocol::batch::{BatchHeader, RecordBatch};
-use protocol::ids::{Offset, ProducerId, Sequence};
+use protocol::ids::{Offset, ProducerId, Sequence, TimestampMs};
 
 use super::outcome::ForwardOutcome;
 use crate::machine::WriteAccess;
@@ -15,6 +15,8 @@ pub enum Event<R> {
     Write(Write<R>),
     /// The source has responded to a write, or failed to.
     Responded { id: WriteId, outcome: ForwardOutcome },
+    /// The pause after a sender's failed attempt is over.
+    PauseEnded(Sender),
     /// The [`LeaderFacts`] may have changed.
     FactsChanged,
     /// Time has passed, so writes may have missed their deadlines.
@@ -38,12 +40,43 @@ pub struct Write<R> {
     /// The batch as it was sent. Dropping it cancels a write that still waits for a connection.
     pub batch: Arc<RecordBatch>,
     pub acks: Acks,
+    /// The number of the client's connection.
+    pub connection: u64,
+    /// How long the client waits for the response; 0 if there is no memory to hold the write.
+    pub timeout_ms: i32,
     /// Returned to the leader exactly once, in the effect that ends the write.
     pub request: R,
 }
 
-/// Which acknowledgement a forwarded write waits for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+impl<R> Write<R> {
+    pub(super) fn sender(&self) -> Sender {
+        if self.batch.header.has_producer_id() {
+            Sender::Producer(self.batch.header.producer_id)
+        } else {
+            Sender::Connection(self.connection)
+        }
+    }
+}
+
+/// What can change about a client while its write is held.
+pub trait ClientRequest {
+    /// Whether the client has given up, so that it may have sent the batch again.
+    fn is_abandoned(&self) -> bool;
+
+    /// When a forwarded write of its connection last succeeded, or [`TimestampMs::NONE`].
+    fn last_success(&self) -> TimestampMs;
+}
+
+/// Whose writes have to stay in order. All producers sort before all connections.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Sender {
+    Producer(ProducerId),
+    /// For batches without a producer id.
+    Connection(u64),
+}
+
+/// Which acknowledgement a forwarded write waits for, from the weakest to the strictest.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Acks {
     /// The source's leader has the batch.
     Leader,
@@ -51,11 +84,12 @@ pub enum Acks {
     All,
 }
 
-/// Matches a response of the source with its write.
+/// Matches a response of the source with one attempt of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WriteId {
-    pub(super) producer: ProducerId,
+    pub(super) sender: Sender,
     pub(super) number: u64,
+    pub(super) attempt: u32,
 }
 
 /// The state of the partition's leader at the time of an event.

@@ -9,12 +9,19 @@ use super::events::{Acks, LeaderFacts, SequenceLookup, Write, WriteId};
 use super::outcome::{ForwardOutcome, SourceAppend, SourceRefusal};
 use crate::machine::WriteAccess;
 
+/// The longest hold, whatever a client's timeout is.
+const HOLD_MAX_MS: i64 = 300_000;
+
 #[derive(Debug)]
 pub(super) struct PendingWrite<R> {
     pub id: WriteId,
     pub write: Write<R>,
-    pub deadline: TimestampMs,
+    pub held_until: TimestampMs,
+    /// When the last attempt began; before the first, when the write arrived.
+    pub sent_at: TimestampMs,
     pub stage: Stage,
+    /// Whether an earlier attempt may have put the batch into the source's log.
+    was_in_doubt: bool,
 }
 
 #[derive(Debug)]
@@ -32,7 +39,30 @@ pub(super) enum Verdict {
     Fail(Failure),
 }
 
+impl Verdict {
+    /// Why an attempt has failed, if the leader should make another. A source that has accepted a
+    /// batch and does not show it might store every repetition.
+    pub fn reason_to_repeat(&self) -> Option<&RetryReason> {
+        let Verdict::Fail(Failure::Retry { reason, .. }) = self else { return None };
+        (*reason != RetryReason::NotFound).then_some(reason)
+    }
+}
+
 impl<R> PendingWrite<R> {
+    /// The last fifth of the client's timeout is left for a last attempt and for the response.
+    pub fn new(id: WriteId, write: Write<R>, now: TimestampMs) -> Self {
+        let hold_ms = (i64::from(write.timeout_ms) * 4 / 5).clamp(0, HOLD_MAX_MS);
+        let held_until = TimestampMs(now.0 + hold_ms);
+        PendingWrite {
+            id,
+            write,
+            held_until,
+            sent_at: now,
+            stage: Stage::Queued,
+            was_in_doubt: false,
+        }
+    }
+
     pub fn header(&self) -> &BatchHeader {
         &self.write.batch.header
     }
@@ -41,14 +71,25 @@ impl<R> PendingWrite<R> {
         !matches!(self.stage, Stage::Queued)
     }
 
-    /// The verdict that makes the producer send the batch again.
-    pub fn retry(&self, reason: RetryReason) -> Verdict {
-        let is_in_doubt = match &self.stage {
-            Stage::Queued => false,
-            Stage::Responded(Err(error)) => !error.had_no_effect(),
+    /// Whether the source may have the batch.
+    pub fn is_in_doubt(&self) -> bool {
+        match &self.stage {
+            Stage::Queued => self.was_in_doubt,
+            Stage::Responded(Err(error)) => self.was_in_doubt || !error.had_no_effect(),
             Stage::Sent | Stage::Responded(Ok(_)) => true,
-        };
-        Verdict::Fail(Failure::Retry { reason, is_in_doubt })
+        }
+    }
+
+    /// Gives up the current attempt. A late response to it is ignored.
+    pub fn requeue(&mut self) {
+        self.was_in_doubt = self.is_in_doubt();
+        self.stage = Stage::Queued;
+        self.id.attempt = self.id.attempt.wrapping_add(1);
+    }
+
+    /// The verdict after which the leader or the producer sends the batch again.
+    pub fn retry(&self, reason: RetryReason) -> Verdict {
+        Verdict::Fail(Failure::Retry { reason, is_in_doubt: self.is_in_doubt() })
     }
 
     /// Judges a write whose offset is committed locally. Another batch may be at that offset,
@@ -64,9 +105,12 @@ impl<R> PendingWrite<R> {
         }
     }
 
-    /// Judges an unsent write after a stop. The log has reset its producers, so it would append a
+    /// Judges a queued write after a stop. The log has reset its producers, so it would append a
     /// late duplicate of a batch that it no longer remembers.
     pub fn judge_after_stop(&self, log: SequenceLookup<'_>) -> Verdict {
+        if self.header().is_transactional() && self.is_in_doubt() {
+            return self.retry(RetryReason::Stopped);
+        }
         let logged = log(self.header());
         if logged.has_passed(self.header()) && logged.duplicate_at.is_none() {
             return Verdict::Fail(Failure::OutdatedBatch);
@@ -98,7 +142,10 @@ impl<R> PendingWrite<R> {
                 "with acks=all, a forwarded write succeeds only once its copy is committed"
             ),
             Verdict::AppendLocally => {
-                assert!(!self.is_sent(), "a write goes to only one of the two clusters");
+                assert!(
+                    self.header().has_producer_id() || !self.is_in_doubt(),
+                    "only a batch that a log can recognise may go to both clusters"
+                );
                 assert_eq!(
                     facts.write_access,
                     WriteAccess::Allowed,

@@ -1,14 +1,19 @@
 //! Runs the golden scripts in `testscripts/`. Every batch has one record, and writes are numbered
-//! from #1. The partition begins as MIRRORING, with an empty log and a minimum ISR of 2.
+//! from #1. They come from connection 0 with a timeout of 30 s, unless a script says otherwise.
+//! The partition begins as MIRRORING, with an empty log and a minimum ISR of 2.
 
+use std::cell::Cell;
+use std::fmt;
+use std::rc::Rc;
 use std::str::FromStr;
+use std::sync::Arc;
 
 use golden::Golden;
 use protocol::batch::{BatchBuilder, RecordBatch};
-use protocol::ids::{ProducerEpoch, Sequence};
+use protocol::ids::{ProducerEpoch, ProducerId, Sequence};
 use protocol::messages::produce_response::PartitionProduceResponse;
 
-use super::events::{IsrSize, LoggedSequences};
+use super::events::{Acks, IsrSize, LoggedSequences};
 use super::outcome::outcome_of;
 use super::*;
 
@@ -59,8 +64,36 @@ impl Log {
     }
 }
 
+#[derive(Default)]
+struct Connection {
+    is_closed: Cell<bool>,
+    last_success: Cell<Option<TimestampMs>>,
+}
+
+struct Request {
+    number: usize,
+    connection: Rc<Connection>,
+}
+
+impl ClientRequest for Request {
+    fn is_abandoned(&self) -> bool {
+        self.connection.is_closed.get()
+    }
+
+    fn last_success(&self) -> TimestampMs {
+        self.connection.last_success.get().unwrap_or(TimestampMs::NONE)
+    }
+}
+
+impl fmt::Display for Request {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.number)
+    }
+}
+
 struct Script {
-    forwarding: Forwarding<usize>,
+    forwarding: Forwarding<Request>,
+    connections: BTreeMap<u64, Rc<Connection>>,
     order: ProducerOrder,
     facts: LeaderFacts,
     log: Log,
@@ -76,6 +109,7 @@ impl Script {
         forwarding.configure("standby", true, now);
         Script {
             forwarding,
+            connections: BTreeMap::new(),
             order: ProducerOrder::default(),
             facts: LeaderFacts {
                 write_access: WriteAccess::ReadOnly(MirroringState::Mirroring),
@@ -108,6 +142,9 @@ impl Script {
             "source" => {
                 self.observe(CopyEvent::SourceEnd(Offset(argument(command, "end").unwrap())))
             }
+            "disconnect" => self.connections[&0].is_closed.set(true),
+            "other-partition-succeeds" => self.connections[&0].last_success.set(Some(self.now)),
+            "resume" => self.facts.write_access = WriteAccess::ReadOnly(MirroringState::Mirroring),
             "commit" => self.facts.high_watermark = self.log.end(),
             "isr" => self.facts.isr.in_sync = argument(command, "size").unwrap(),
             "drain" => self.facts.holds_writes = argument(command, "holds").unwrap(),
@@ -134,7 +171,11 @@ impl Script {
             return format!("ordinary-write #{request}\n");
         }
         let acks = if argument(command, "acks") == Some(1) { Acks::Leader } else { Acks::All };
-        self.feed(Event::Write(Write { batch, acks, request }))
+        let connection = argument(command, "connection").unwrap_or(0);
+        let timeout_ms = argument(command, "timeout").unwrap_or(30_000);
+        let shared = Rc::clone(self.connections.entry(connection).or_default());
+        let request = Request { number: request, connection: shared };
+        self.feed(Event::Write(Write { batch, acks, connection, timeout_ms, request }))
     }
 
     fn respond(&mut self, command: &str) -> String {
@@ -165,7 +206,7 @@ impl Script {
         self.forwarding.observe(event, &self.order, self.now);
     }
 
-    fn feed(&mut self, event: Event<usize>) -> String {
+    fn feed(&mut self, event: Event<Request>) -> String {
         let log = |batch: &BatchHeader| self.log.sequences(batch);
         let mut context =
             Context { facts: self.facts, log: &log, order: &mut self.order, now: self.now };
@@ -178,7 +219,7 @@ impl Script {
         output
     }
 
-    fn execute(&mut self, effect: Effect<usize>) -> String {
+    fn execute(&mut self, effect: Effect<Request>) -> String {
         match effect {
             Effect::Send { id, batch, .. } => {
                 let index = self.writes.iter().position(|write| Arc::ptr_eq(write, &batch));
@@ -186,6 +227,7 @@ impl Script {
                 self.in_flight.insert(request, id);
                 format!("send #{request}")
             }
+            Effect::Pause { .. } => "back-off".to_owned(),
             Effect::RaiseCopyLimit(offset) => format!("raise-copy-limit {offset}"),
             Effect::Acknowledge { request, appended } => {
                 format!("acknowledge #{request} offset={}", appended.first_offset)
@@ -194,7 +236,7 @@ impl Script {
                 format!("compare-records #{request} offset={}", appended.first_offset)
             }
             Effect::AppendLocally(request) => {
-                let header = self.writes[request - 1].header;
+                let header = self.writes[request.number - 1].header;
                 assert!(self.order.admit_local(&header, self.now));
                 if self.log.sequences(&header).duplicate_at.is_none() {
                     self.log.batches.push(BatchHeader { base_offset: self.log.end(), ..header });
@@ -226,6 +268,20 @@ fn scripts_match_their_golden_output() {
 }
 
 #[test]
+fn held_write_counts_as_failed_for_an_automatic_failover_unless_a_drain_holds_it() {
+    let has_failed = |commands: [&str; 2]| {
+        let mut script = Script::new();
+        for command in commands {
+            assert!(!script.command(command).contains("fail"));
+        }
+        script.forwarding.status(script.now).unwrap().has_failed_write
+    };
+    assert!(has_failed(["write", "respond to=1 error=19"]));
+    assert!(has_failed(["pause", "write"]));
+    assert!(!has_failed(["drain holds=true", "write"]));
+}
+
+#[test]
 fn only_a_producer_with_five_pending_writes_is_blocked() {
     let mut script = Script::new();
     for sequence in 0..5 {
@@ -242,7 +298,8 @@ fn local_write_does_not_overtake_a_write_that_failed_when_forwarding_ended() {
     script.command("request-stop");
     script.command("write sequence=0");
     let Script { forwarding, mut order, now, .. } = script;
-    assert_eq!(forwarding.end(&mut order, now), [1]);
+    let failed = forwarding.end(&mut order, now);
+    assert_eq!(Vec::from_iter(failed.iter().map(|request| request.number)), [1]);
     let admitted = ["sequence=1", "sequence=0", "sequence=1"]
         .map(|write| order.admit_local(&batch_of(write, Offset::ZERO).header, now));
     assert_eq!(admitted, [false, true, true]);

@@ -2,6 +2,7 @@
 nothing, and a migration needs no pause. Also what the reports say, and chains and loops."""
 
 import contextlib
+import itertools
 import json
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -19,10 +20,13 @@ from harness.clients.steady_producers import (
 from harness.clusters import segments
 from harness.clusters.metrics import Scrape
 from harness.clusters.topics import delete_records
+from harness.hosts.distance import DistantKafka
+from harness.hosts.link import Link
 from harness.mirroring.mirrors import EXACTLY_NONE, assert_drain_waits, assert_refuses_writes
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(1800)]
 
+FETCH = 1
 FORWARD = {"mirror.writes": "forward"}
 # A killed Kafka can register again only once its session has expired.
 SHORT_SESSION = {"broker.session.timeout.ms": 4000, "broker.heartbeat.interval.ms": 500}
@@ -161,6 +165,27 @@ def test_rolling_migration_fails_no_send(source, destination, programs, start_pr
     assert sorted(at_source) == sorted(it for it in at_destination if it[1] <= ends[it[0]])
 
 
+@pytest.mark.long
+def test_batches_of_a_busy_producer_are_fetched_in_advance(single):
+    value, errors = bytes(50_000), []
+    with DistantKafka(relay=Link) as kafka:
+        topic, cli = harness.create_topic(kafka, "busy", 1), single.mirrors()
+        cli.create(topic, kafka.far, **FORWARD)
+        cli.must("--start", "--mirror", topic, "--topics", topic, "--wait")
+        producer = Producer({"bootstrap.servers": single.bootstrap, "enable.idempotence": True,
+                             "batch.num.messages": 1})
+        with kafka.relay.recording() as traffic:
+            for _ in range(200):
+                producer.produce(topic, value, on_delivery=lambda error, _: errors.append(error))
+            assert producer.flush(120) == 0 and not any(errors), errors
+        fetches = traffic.of_api(FETCH).where(lambda it: it.response_bytes > len(value))
+        print(fetches)
+        assert any(two.sent_at < one.received_at for one, two in itertools.pairwise(fetches))
+        assert fetches.bytes < 220 * len(value)
+        stored = load.read_all(kafka.bootstrap, topic, 1)
+        assert len(stored) == 200 and load.read_all(single.bootstrap, topic, 1) == stored
+
+
 def test_reports_name_direct_writers_and_count_their_records(source, destination, unique):
     topic = harness.create_topic(source, unique("direct"), 1)
     write(source, topic, 100)
@@ -209,10 +234,14 @@ def test_topics_are_created_grown_and_purged_at_the_source(source, destination, 
     assert len(load.read_all(source.bootstrap, created, 1)) == 2
     at_destination.create_partitions([NewPartitions(created, 3)])[created].result(30)
     assert partition_counts(created) == [3, 3]
-    at_destination.delete_topics([created])[created].result(30)
-    harness.eventually(lambda: partition_counts(created) == [3, 0])
-    with pytest.raises(KafkaException, match="was deleted on this cluster"):
-        at_destination.create_topics(new)[created].result(30)
+    with pytest.raises(KafkaException, match="send the request to the source first"):
+        at_destination.delete_topics([created])[created].result(30)
+    assert partition_counts(created) == [3, 3]
+    for admin, counts in [(at_source, [0, 3]), (at_destination, [0, 0])]:
+        admin.delete_topics([created])[created].result(30)
+        harness.eventually(lambda counts=counts: partition_counts(created) == counts)
+    at_destination.create_topics(new)[created].result(30)
+    assert partition_counts(created) == [1, 1]
 
     for topic in (automatic, local):
         write(destination, topic, 1)

@@ -5,6 +5,9 @@ mod administration;
 mod automatic_failover;
 mod cases;
 mod producers;
+mod read_ahead;
+mod requests;
+mod waiting;
 
 use chaos::Command;
 use protocol::ids::NodeId;

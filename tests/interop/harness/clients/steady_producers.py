@@ -36,6 +36,9 @@ class SteadyProducer(harness.Process):
     def _events(self, event):
         return re.findall(rf"{self.topic} {event} (.*)\n", self.log.read_text())
 
+    def failures(self):
+        return self._events("failed")
+
     def write_to(self, topic):
         self.topic = topic
         self._send(topic)
@@ -49,15 +52,15 @@ class SteadyProducer(harness.Process):
         """Waits until it is getting acknowledgements."""
         wanted = len(self._events("acknowledged")) + 30
         harness.eventually(
-            lambda: len(self._events("acknowledged")) >= wanted or self._events("failed"),
+            lambda: len(self._events("acknowledged")) >= wanted or self.failures(),
             120, f"writes of {self.name}", 0.1)
-        assert not self._events("failed"), self._events("failed")[:5]
+        assert not self.failures(), self.failures()[:5]
 
     def flush(self):
         """Ends its writes to the topic. All of them must have succeeded."""
         self._send("")
         [sent] = harness.eventually(lambda: self._events("flushed"), 120, f"{self.name}'s flush")
-        assert len(self.acknowledged()) == int(sent), self._events("failed")[:5]
+        assert len(self.acknowledged()) == int(sent), self.failures()[:5]
 
 
 def assert_stored_once_in_order(cluster, topic, producers):

@@ -37,8 +37,8 @@ def javascript_project(parent, files):
     return modules.parent
 
 
-def build_go(program, *sources):
-    # With the module and the flags of the example, franz-go is in Go's caches.
+def build_go(program, *sources, module=EXAMPLES / "go"):
+    # With these flags, scripts/setup.sh has left the module's libraries in Go's caches.
     subprocess.run(["go", "build", "-gcflags=all=-N -l", "-o", program, *sources], check=True,
-                   cwd=EXAMPLES / "go", env={**os.environ, "CGO_ENABLED": "0", "GOPROXY": "off"})
+                   cwd=module, env={**os.environ, "CGO_ENABLED": "0", "GOPROXY": "off"})
     return program

@@ -1,0 +1,204 @@
+//! Copies a busy producer's forwarded batches back one by one, with several fetches in flight.
+//!
+//! An ordinary fetch begins where the previous response ended, so there is one per round trip. A
+//! producer's five requests are then acknowledged together, and each waits for the other four at
+//! every step of the way. But if a partition has only one producer, the offset of each batch is
+//! known as soon as its predecessor is forwarded. Such a partition leaves the fetch session, and a
+//! [`Reader`] fetches from those offsets in advance.
+//!
+//! Anything unexpected ends the reader. The partition then resumes as after an interruption, with
+//! a comparison of the logs, so errors and other producers need no handling here.
+
+mod reader;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use protocol::batch::{self, BatchHeader};
+use protocol::ids::{LeaderEpoch, TopicIdPartition};
+use protocol::messages::fetch_response::PartitionData;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+use self::reader::{Reader, is_same_write};
+use super::history_check::HistoryCheck;
+use super::{MirrorFetcherMsg, MirrorFetcherState, Stage};
+use crate::runtime::runtimes::AbortOnDrop;
+
+/// The readers of one fetcher. Each needs a connection, because its last fetch is always waiting.
+const READERS_MAX: u16 = 8;
+const FIRST_LANE: u16 = 0x8000;
+
+/// How many batches in a row must have come from one producer.
+const STREAK_MIN: usize = 32;
+
+/// Smaller batches delay each other too little to be worth a fetch each.
+const BLOCKED_BYTES_MIN: usize = 64 << 10;
+
+/// The most batches between their forwarding and their append. A producer has only five.
+const BATCHES_MAX: usize = 8;
+
+/// The start and the end of a reader each cost a few round trips, so they must be rare.
+const PAUSE_AFTER_END: Duration = Duration::from_secs(30);
+
+/// The latest forwarded batches of a partition that continue one producer's sequence.
+#[derive(Debug, Default)]
+pub(super) struct Streak {
+    latest: VecDeque<BatchHeader>,
+    length: usize,
+    paused_until: Option<Instant>,
+}
+
+impl Streak {
+    /// Adds a batch, and returns whether it continues the streak.
+    fn extend(&mut self, batch: BatchHeader) -> bool {
+        let continues = self.latest.back().is_some_and(|last| {
+            (last.producer_id, last.producer_epoch, last.last_sequence().plus(1))
+                == (batch.producer_id, batch.producer_epoch, batch.base_sequence)
+        });
+        // A transaction's marker takes an offset too.
+        let is_predictable = continues && batch.has_producer_id() && !batch.is_transactional();
+        if !is_predictable {
+            self.latest.clear();
+            self.length = 0;
+        } else if self.latest.len() == BATCHES_MAX {
+            self.latest.pop_front();
+        }
+        self.latest.push_back(batch);
+        self.length += 1;
+        is_predictable
+    }
+
+    fn is_worth_a_reader(&self) -> bool {
+        self.length >= STREAK_MIN && self.paused_until.is_none_or(|until| until <= Instant::now())
+    }
+}
+
+pub(super) type ReadAheads = BTreeMap<TopicIdPartition, ReadAhead>;
+
+/// The fetcher's side of a running reader.
+#[derive(Debug)]
+pub(super) struct ReadAhead {
+    lane: u16,
+    /// The number of the request after which it began.
+    number: u64,
+    forwarded: mpsc::Sender<BatchHeader>,
+    /// Responses with one batch each. The channel closes when the reader ends.
+    fetched: mpsc::Receiver<PartitionData>,
+    _task: AbortOnDrop,
+}
+
+impl MirrorFetcherState {
+    pub(super) fn on_forwarded(&mut self, id: TopicIdPartition, batch: BatchHeader) {
+        let Some(assigned) = self.partitions.get_mut(&id) else { return };
+        let continues = assigned.streak.extend(batch);
+        if let Some(ahead) = self.read_aheads.get(&id)
+            && (!continues || ahead.forwarded.try_send(batch).is_err())
+        {
+            self.end_read_ahead(id);
+        }
+    }
+
+    /// Starts a reader if that pays. `copied` are the partition's batches in the response that is
+    /// being processed, so no request of the session is in flight.
+    pub(super) fn consider_read_ahead(&mut self, id: TopicIdPartition, copied: &Bytes) {
+        let assigned = self.partitions.get(&id);
+        let Some(assigned) = assigned.filter(|it| it.streak.is_worth_a_reader()) else { return };
+        let first_lane = FIRST_LANE + READERS_MAX * u16::from(self.id.index);
+        let is_free = |lane: &u16| self.read_aheads.values().all(|ahead| ahead.lane != *lane);
+        let Some(lane) = (first_lane..first_lane + READERS_MAX).find(is_free) else { return };
+        if assigned.source_epoch == LeaderEpoch::NONE || !self.is_limited_by_round_trips(id) {
+            return;
+        }
+        let Some(Ok(last_copied)) = batch::split(copied.clone()).last() else { return };
+        let mut latest = assigned.streak.latest.iter();
+        if !latest.any(|batch| is_same_write(batch, &last_copied.header)) {
+            return;
+        }
+        let (forwarded, announced) = mpsc::channel(BATCHES_MAX);
+        for batch in latest {
+            forwarded.try_send(*batch).expect("the channel has room for a streak's batches");
+        }
+        let (responses, fetched) = mpsc::channel(BATCHES_MAX);
+        let reader = Reader {
+            client: self.client.clone(),
+            link: self.client.reconnecting(self.id.broker, lane),
+            client_id: self.client_id.clone(),
+            partition: assigned.partition.clone(),
+            source_epoch: assigned.source_epoch,
+            timeout: self.config.fetch.request_timeout,
+        };
+        let (myself, last_copied) = (self.myself.clone(), last_copied.header);
+        let task = self.host.runtimes.spawn_data(async move {
+            let wake = || myself.cast(MirrorFetcherMsg::ReaderProgressed).ok();
+            let deliver = |data| responses.try_send(data).ok().and_then(|()| wake());
+            Box::pin(reader.run(last_copied, announced, deliver)).await;
+            drop(responses);
+            wake();
+        });
+        tracing::debug!(mirror = %self.shared.name, partition = %id, "reading ahead");
+        let (number, task) = (self.number, AbortOnDrop::new(task));
+        self.read_aheads.insert(id, ReadAhead { lane, number, forwarded, fetched, _task: task });
+        self.session.hold(id, true);
+    }
+
+    /// Whether a partition of the session has a producer that only distance slows down.
+    fn is_limited_by_round_trips(&self, id: TopicIdPartition) -> bool {
+        self.session.is_wanted(id)
+            && !self.id.throttled
+            && self.sizing.distant_round_trip().is_some()
+            && self.copy_limit(id).is_none()
+            && self.running.get(&id).is_some_and(|partition| {
+                partition.shared().blocked_bytes.load(Ordering::Relaxed) >= BLOCKED_BYTES_MIN
+            })
+    }
+
+    /// Appends the next batch of each reader. It runs after every message, so that a reader also
+    /// ends whenever its partition is released, parked or positioned again.
+    pub(super) fn continue_read_aheads(&mut self) {
+        self.read_aheads.retain(|id, ahead| {
+            let assigned = self.partitions.get(id);
+            assigned.is_some_and(|it| !it.parked && it.valid_from <= ahead.number)
+        });
+        // A response of the session waits for a moment without appends.
+        if matches!(self.stage, Stage::Holding(_)) {
+            return;
+        }
+        for id in Vec::from_iter(self.read_aheads.keys().copied()) {
+            let is_appending = self.outstanding.contains_key(&id);
+            let ahead = self.read_aheads.get_mut(&id).filter(|_| !is_appending);
+            match ahead.map(|ahead| ahead.fetched.try_recv()) {
+                Some(Ok(data)) if self.continues_position(id, &data) => {
+                    self.take_records(id, data);
+                    self.report_contacts();
+                }
+                None | Some(Err(mpsc::error::TryRecvError::Empty)) => {}
+                Some(_) => self.end_read_ahead(id),
+            }
+            // Its backlog is no reason to change the session's requests.
+            self.sizing.set_behind(id, false);
+            self.backlogs.remove(id);
+        }
+    }
+
+    /// A batch from a later offset would pass for the end of a gap that compaction has left.
+    fn continues_position(&self, id: TopicIdPartition, data: &PartitionData) -> bool {
+        let first = data.records.as_ref().and_then(|records| BatchHeader::parse(records).ok());
+        first.zip(self.session.position(id)).is_some_and(|(it, at)| it.base_offset == at.offset)
+    }
+
+    fn end_read_ahead(&mut self, id: TopicIdPartition) {
+        self.read_aheads.remove(&id);
+        let Some(assigned) = self.partitions.get_mut(&id).filter(|it| !it.parked) else { return };
+        tracing::debug!(mirror = %self.shared.name, partition = %id, "no longer reading ahead");
+        assigned.streak.paused_until = Some(Instant::now() + PAUSE_AFTER_END);
+        assigned.history = HistoryCheck::Due;
+        self.renew |= self.session.has_sent(id);
+        self.restart_partition(id);
+        if self.session.is_wanted(id) {
+            self.wake();
+        }
+    }
+}

@@ -1,0 +1,37 @@
+//! What a leader that holds a forwarded write needs to know about the write's client.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use net::Grant;
+use tokio_util::sync::CancellationToken;
+
+use crate::runtime::clock::SharedMoment;
+
+/// Shared by the writes of one client connection.
+#[derive(Debug, Clone)]
+pub struct ConnectionWrites {
+    /// Unique within the process.
+    pub(super) number: u64,
+    /// When a forwarded write last succeeded, in any partition.
+    pub(super) last_success: SharedMoment,
+}
+
+impl Default for ConnectionWrites {
+    fn default() -> ConnectionWrites {
+        static NEXT_NUMBER: AtomicU64 = AtomicU64::new(0);
+        let number = NEXT_NUMBER.fetch_add(1, Ordering::Relaxed);
+        ConnectionWrites { number, last_success: SharedMoment::default() }
+    }
+}
+
+/// Shared by the batches of one Produce request.
+#[derive(Debug)]
+pub struct Caller {
+    pub connection: ConnectionWrites,
+    /// Cancelled when the client has left. `None` with acks=0, whose clients need not stay.
+    pub disconnected: Option<Arc<CancellationToken>>,
+    pub timeout_ms: i32,
+    /// The request's part of the budget for held writes. Without one, its writes are not held.
+    pub hold_permit: Option<Grant>,
+}
