@@ -1,6 +1,7 @@
 //! Every API this node serves, in one table: who may call it, which permissions it needs, and what
 //! handles it. The handlers are in their own files. What an API's items are, and where its errors
-//! go, is marked in its schema (see `protocol::items`).
+//! go, is marked in its schema (see `protocol::items`). [`effects`] says which cluster an API
+//! changes while a mirror forwards writes.
 
 pub(crate) mod admin;
 mod audit;
@@ -8,6 +9,7 @@ pub mod authorization;
 mod batching;
 pub(crate) mod cluster;
 mod configs;
+pub mod effects;
 pub(crate) mod groups;
 pub(crate) mod merging;
 pub(crate) mod mirrors;

@@ -3,6 +3,7 @@
 //! so that the client's next request sees it. It decides nothing.
 
 pub(crate) mod creation;
+mod deletion;
 pub(crate) mod reassignments;
 
 use std::collections::BTreeSet;
@@ -170,7 +171,7 @@ pub async fn delete_topics(
         };
         return refuse(&context, &request.into(), &Error::from_code(code));
     }
-    let response: DeleteTopicsResponse = forward(&context, request).await;
+    let response = deletion::delete_topics(&context, request).await;
     let done = response.responses.iter().filter(|topic| topic.error_code == 0);
     let gone: Vec<TopicId> = done.map(|topic| TopicId(topic.topic_id)).collect();
     wait_until_seen(&context.broker.host, |image| {
@@ -299,7 +300,7 @@ pub async fn alter_client_quotas(
     let response: AlterClientQuotasResponse = forward(&context, request.clone()).await;
     if response.entries.iter().any(|entry| entry.error_code == 0) {
         let is_applied =
-            |image: &MetadataImage| image.quotas.decide_alter(&request).records.is_empty();
+            |image: &MetadataImage| image.decide_alter_quotas(&request).records.is_empty();
         wait_until_seen(&context.broker.host, is_applied).await;
     }
     response

@@ -197,7 +197,7 @@ fn decide_request(
         Decidable::CreateAcls(request) => image.decide_create_acls(request).map(Response::from),
         Decidable::DeleteAcls(request) => image.decide_delete_acls(request).map(Response::from),
         Decidable::DeleteTopics(request) => {
-            image.decide_delete_topics(request, inputs.mutations).map(Response::from)
+            image.decide_delete_topics(request, authority, inputs.mutations).map(Response::from)
         }
         Decidable::CreatePartitions(request) => image
             .decide_create_partitions(request, authority, inputs.seed, inputs.mutations)
@@ -206,7 +206,7 @@ fn decide_request(
             .decide_incremental_alter_configs(request, authority, &inputs.voters)
             .map(Into::into),
         Decidable::AlterClientQuotas(request) => {
-            image.quotas.decide_alter(request).map(Into::into)
+            image.decide_alter_quotas(request).map(Into::into)
         }
         Decidable::AlterConfigs(request) => {
             image.decide_alter_configs(request, &inputs.voters).map(Response::from)

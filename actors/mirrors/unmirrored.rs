@@ -5,7 +5,7 @@ use config::MirrorConfig;
 use mirror::patterns::TopicPatterns;
 use mirror::problem::{Item, List, Problem};
 use protocol::ids::TopicName;
-use raft::{Listing, MetadataImage, MirrorName, ResourceKind};
+use raft::{Listing, MetadataImage, MirrorName};
 
 use super::source::scan::{ListedTopic, TopicListing};
 
@@ -36,7 +36,7 @@ pub struct ReservedNames(Vec<(MirrorName, TopicPatterns)>);
 
 impl ReservedNames {
     pub fn new(image: &MetadataImage) -> ReservedNames {
-        let forwarding = image.mirror_names().filter(|name| is_forwarding(image, name));
+        let forwarding = image.mirror_names().filter(|name| image.is_forwarding(name));
         let with_patterns = forwarding.filter_map(|mirror| {
             let config = image.mirror_config(&mirror).ok()?;
             Some((
@@ -52,13 +52,6 @@ impl ReservedNames {
         let (mirror, _) = self.0.iter().find(|(_, patterns)| patterns.matches(topic))?;
         (!raft::is_internal(topic)).then_some(mirror)
     }
-}
-
-/// Whether a mirror forwards writes, and has not failed over.
-pub fn is_forwarding(image: &MetadataImage, mirror: &str) -> bool {
-    let mut topics = image.protected_topics(mirror).peekable();
-    config::forwards_writes(image.configs.settings(ResourceKind::Mirror, mirror))
-        && (topics.peek().is_none() || topics.any(|topic| image.forwards_writes(topic.id)))
 }
 
 /// A problem for topics that are not mirrored, and one for those that lack partitions.

@@ -263,7 +263,7 @@ impl Access<'_> {
                 let allowed = found.unwrap_or(*without_acl);
                 // The source may have a denial for this topic that is not here yet.
                 match resource_type == ResourceType::Topic && image.acls.is_awaited_by(name) {
-                    true => allowed.without(Operation::Read).without(Operation::Write),
+                    true => while_awaiting_acls(image, name, allowed),
                     false => allowed,
                 }
             }
@@ -273,6 +273,17 @@ impl Access<'_> {
     fn caller(&self) -> Caller<'_> {
         let session = &self.context.session;
         Caller { principal: &session.principal, address: session.address }
+    }
+}
+
+/// Nobody may read or write a topic whose ACLs are not copied yet, or have its mirror change it at
+/// the source.
+fn while_awaiting_acls(image: &MetadataImage, topic: &str, allowed: Operations) -> Operations {
+    let allowed = allowed.without(Operation::Read).without(Operation::Write);
+    let id = image.topics.id_of(topic);
+    match id.is_some_and(|id| image.forwards_writes(id) && !image.is_gone_at_source(id)) {
+        true => allowed.without(Operation::Delete).without(Operation::Alter),
+        false => allowed,
     }
 }
 

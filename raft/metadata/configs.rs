@@ -209,7 +209,7 @@ impl MetadataImage {
                 config::check_topic_settings(&after)
                     .map_err(|fault| invalid(fault.to_string()))?;
                 if authority == Authority::Client {
-                    self.check_kept(name, before, &after)?;
+                    self.check_kept(resource, before, &after)?;
                 }
             }
             ResourceKind::Broker if self.has_elr() => check_min_isr(name, before, &after)?,
@@ -229,13 +229,16 @@ impl MetadataImage {
         Err(Error::InvalidRequest { reason })
     }
 
-    /// Refuses a client's change that the topic's mirror would undo at its next sync.
+    /// Refuses a client's change that the topic's mirror would undo at its next sync. If the
+    /// mirror forwards writes, even a value that the copy already has is refused: the client means
+    /// the source's topic, which may have another value.
     fn check_kept(
         &self,
-        name: &str,
+        change: &AlterConfigsResource,
         before: &ExplicitSettings,
         after: &ExplicitSettings,
     ) -> Result<(), Error> {
+        let name = change.resource_name.as_str();
         // The source's settings overwrite those of a paused topic once it is resumed.
         let held = self.topics.by_name(name).and_then(|topic| topic.mirror.as_ref());
         let held = held.filter(|held| held.desired != MirrorDesired::Stopped);
@@ -243,9 +246,10 @@ impl MetadataImage {
         let config = self.mirror_config(mirror)?;
         let excluded = PatternSet::new(&config.topic_properties_exclude)
             .map_err(|error| Error::InvalidConfig { reason: error.to_string() })?;
-        let mut changed = before.keys().chain(after.keys()).filter(|key| {
+        let is_forwarded = self.topics.id_of(name).is_some_and(|id| self.forwards_writes(id));
+        let mut changed = change.configs.iter().map(|entry| &entry.name).filter(|key| {
             let is_own = config::is_never_mirrored(key) || excluded.matches(key);
-            !is_own && before.get(*key) != after.get(*key)
+            !is_own && (is_forwarded || before.get(*key) != after.get(*key))
         });
         changed.next().map_or(Ok(()), |key| {
             let reason = format!(

@@ -109,6 +109,26 @@ pub enum Error {
         state: &'static str,
         command: &'static str,
     },
+    /// The deletion of a topic whose writes are forwarded.
+    #[error(
+        "Topic '{topic}' was not deleted, because the source of mirror '{mirror}' has not \
+         confirmed that it is gone there. To delete both copies, send the request to the source \
+         first, and then repeat it on this cluster. To delete only this cluster's copy, see \
+         `heliograph guide requests`."
+    )]
+    TopicAtSource { topic: TopicName, mirror: MirrorName },
+    /// A change that a forwarding mirror does not pass on to its source.
+    #[error(
+        "Mirror '{mirror}' copies {what} from its source. Send this request to the source \
+         instead."
+    )]
+    CopiedFromSource { what: &'static str, mirror: MirrorName },
+    /// The deletion of an ACL that a forwarding mirror would copy again.
+    #[error(
+        "Mirror '{mirror}' has copied a matching ACL from its source, and would copy it again. \
+         Delete that ACL at the source. To block a user at once, add a DENY ACL on this cluster."
+    )]
+    CopiedAcl { mirror: MirrorName },
     /// An internal topic that the cluster still needs.
     #[error("Topic '{topic}' is needed while mirrors exist.")]
     TopicNeeded { topic: TopicName },
@@ -238,6 +258,9 @@ impl Error {
                 ErrorCode::InvalidRequest.code()
             }
             Self::MirrorTopic { .. }
+            | Self::TopicAtSource { .. }
+            | Self::CopiedFromSource { .. }
+            | Self::CopiedAcl { .. }
             | Self::TopicNeeded { .. }
             | Self::TooManyPartitions { .. } => ErrorCode::PolicyViolation.code(),
             Self::AheadOfController { .. } => ErrorCode::NotController.code(),

@@ -7,6 +7,7 @@ mod automatic_failover;
 mod backfill;
 mod binding;
 mod bootstrap;
+mod forwarding;
 mod freeze;
 mod history;
 mod hold;

@@ -2,6 +2,7 @@
 //! a node's API table directly, as their connection would after a login.
 
 mod cases;
+mod forwarding;
 mod kafka;
 mod matrix;
 mod shares;

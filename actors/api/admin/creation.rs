@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep};
 use super::{forward, forward_request};
 use crate::mirrors::error::Error;
 use crate::mirrors::forwarding::source_admin::{SourceAdmin, until_failover};
-use crate::mirrors::unmirrored::{ReservedNames, is_forwarding};
+use crate::mirrors::unmirrored::ReservedNames;
 use crate::request::context::RequestContext;
 use crate::runtime::clock::wire_millis;
 
@@ -123,7 +123,8 @@ fn topic_routes(image: &MetadataImage, request: &CreateTopicsRequest) -> Routes 
     routes
 }
 
-/// A paused topic cannot follow its source, so the controller gets it, and refuses.
+/// A paused topic cannot follow its source, and neither can the copy of a deleted one. The
+/// controller gets those, and refuses.
 fn partition_routes(image: &MetadataImage, request: &CreatePartitionsRequest) -> Routes {
     let mut routes = Routes::new();
     for requested in &request.topics {
@@ -131,6 +132,7 @@ fn partition_routes(image: &MetadataImage, request: &CreatePartitionsRequest) ->
             && let Some(member) = &topic.mirror
             && topic.is_active_in(&member.mirror)
             && image.forwards_writes(topic.id)
+            && !image.is_gone_at_source(topic.id)
         {
             let route = match requested.assignments {
                 None => Ok(member.mirror.clone()),
@@ -181,7 +183,7 @@ impl<'a> Creation<'a> {
             };
             if let Some(mut response) = response {
                 let image = self.context.broker.host.image();
-                if route.is_ok_and(|mirror| !is_forwarding(&image, &mirror)) {
+                if route.is_ok_and(|mirror| !image.is_forwarding(&mirror)) {
                     finished.extend(results(&mut response).iter().map(|row| row.name.to_owned()));
                 } else {
                     finished.extend(counts.into_keys());
@@ -225,7 +227,7 @@ impl<'a> Creation<'a> {
             !topics.any(|topic| topic.is_read_only())
         };
         if !progress.is_complete()
-            && !is_forwarding(&host.image(), mirror)
+            && !host.image().is_forwarding(mirror)
             && host.wait_for_image(time_left(), is_writable).await
         {
             // The controller gets only the topics that have no final result yet.

@@ -1,25 +1,30 @@
-//! Changes topics at the source of a mirror that forwards writes, for a client of this cluster and
-//! under the mirror's login. Each call makes one attempt, and first checks the cluster's id.
+//! Changes and queries the source of a mirror that forwards writes, for a client of this cluster
+//! and under the mirror's login. Each call makes one attempt, and checks the cluster's id.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use mirror::loss::Presence;
 use mirror::problem::Problem;
-use protocol::api::{Request, Response};
+use protocol::api::{ApiKey, Request, Response};
 use protocol::error_code::ErrorCode;
-use protocol::ids::{Offset, TopicName, TopicPartition};
+use protocol::ids::{Offset, TopicId, TopicIdPartition, TopicName, TopicPartition};
 use protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
-use protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse, MetadataRequest};
+use protocol::messages::{
+    DeleteRecordsRequest, DeleteRecordsResponse, FindCoordinatorRequest, FindCoordinatorResponse,
+    MetadataRequest,
+};
 
 use crate::host::Host;
 use crate::mirrors::RunningMirrors;
 use crate::mirrors::error::Error;
-use crate::mirrors::source::check_cluster;
+use crate::mirrors::offsets::{groups, share_groups};
+use crate::mirrors::source::allowance::Allowance;
 use crate::mirrors::source::scan::{MetadataScan, metadata_request};
+use crate::mirrors::source::{self, ScanPlan, check_cluster};
 use crate::mirrors::sync::{self, SyncContext, expect};
-use crate::mirrors::unmirrored::is_forwarding;
 use crate::partition::mirror::services::SourcePartition;
 
 /// Kafka handles one request of a connection at a time, and these two kinds can be slow.
@@ -28,6 +33,9 @@ const DELETION_LANE: u16 = 0x6001;
 
 /// Timeout for one request to the source.
 const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// How long a request waits for a query of the source. Clients usually give up after 30 s.
+pub(crate) const QUERY_WAIT: Duration = Duration::from_secs(10);
 
 /// How long the source may wait for its followers to delete records.
 const DELETION_TIMEOUT_MAX_MS: i32 = 15_000;
@@ -45,7 +53,7 @@ pub(crate) async fn until_failover<T>(
 ) -> Option<T> {
     tokio::select! {
         biased;
-        _ = host.wait_for_image(wait, |image| !is_forwarding(image, mirror)) => None,
+        _ = host.wait_for_image(wait, |image| !image.is_forwarding(mirror)) => None,
         result = work => Some(result),
     }
 }
@@ -151,10 +159,65 @@ impl SourceAdmin {
         Ok(starts)
     }
 
+    /// Those of the names for which the source confirms that it has no topic.
+    pub(crate) async fn missing_topics(
+        &self,
+        mut names: BTreeSet<TopicName>,
+    ) -> Result<BTreeSet<TopicName>, Error> {
+        let SyncContext { host, shared, client } = &self.context;
+        let plan = ScanPlan { topics: Some(names.iter().cloned().collect()), mirrors_of: None };
+        let scan = source::scan(client.clone(), plan, TIMEOUT).await?;
+        check_cluster(host, &shared.name, scan.cluster_id.as_deref())?;
+        let brokers = client.view().brokers.len();
+        names.retain(|name| scan.presence(name, TopicId::ZERO, brokers) == Presence::Missing);
+        Ok(names)
+    }
+
+    /// The start offsets of a share group in these topics, as far as a sync can read them.
+    pub(crate) async fn share_offsets(
+        &self,
+        group: &str,
+        topics: &BTreeMap<&str, TopicId>,
+    ) -> Result<Vec<(TopicIdPartition, i64)>, Error> {
+        self.scan(metadata_request(Some(&[]))).await?;
+        let client = &self.context.client;
+        if client.versions(TIMEOUT).await?.pick(ApiKey::DescribeShareGroupOffsets).is_none() {
+            return Ok(Vec::new());
+        }
+        let lookup = client.call_any(FindCoordinatorRequest::for_group(group), TIMEOUT);
+        let found: FindCoordinatorResponse = expect(Box::pin(lookup).await)?;
+        let coordinator = found.coordinators.first().ok_or(Problem::SourceUnreachable)?;
+        if !is_readable(group, coordinator.error_code)? {
+            return Ok(Vec::new());
+        }
+        let (names, allowance) = ([group.to_owned()], Allowance::of(client));
+        let is_wanted = |topic: &str| topics.contains_key(topic);
+        let query =
+            share_groups::fetch(client, coordinator.node_id, &names, &is_wanted, None, &allowance);
+        let mut offsets = BTreeMap::new();
+        for found in Box::pin(query).await? {
+            if is_readable(group, found.error_code)? {
+                offsets = groups::mirrored(found.topics, topics, &BTreeMap::new());
+            }
+        }
+        Ok(offsets.into_iter().map(|(partition, start)| (partition, start.offset)).collect())
+    }
+
     async fn scan(&self, request: MetadataRequest) -> Result<MetadataScan, Error> {
         let SyncContext { host, shared, client } = &self.context;
         let scan = MetadataScan::new(expect(Box::pin(client.call_any(request, TIMEOUT)).await)?);
         check_cluster(host, &shared.name, scan.cluster_id.as_deref())?;
         Ok(scan.with_local_ids(&host.image()))
+    }
+}
+
+/// Whether the source shows a share group to the mirror. An error leaves that open.
+fn is_readable(group: &str, code: i16) -> Result<bool, Error> {
+    match ErrorCode::from_code(code) {
+        ErrorCode::None => Ok(true),
+        ErrorCode::GroupIdNotFound
+        | ErrorCode::GroupAuthorizationFailed
+        | ErrorCode::UnsupportedVersion => Ok(false),
+        code => Err(Problem::GroupRefused { group: group.to_owned(), code }.into()),
     }
 }

@@ -127,9 +127,20 @@ impl Controls {
     where
         T: TryFrom<Response, Error = protocol::Error> + Send + 'static,
     {
+        self.submit_as(Forwarding::default(), request).await
+    }
+
+    async fn submit_as<T>(
+        &self,
+        sender: Forwarding,
+        request: impl Into<Request>,
+    ) -> Result<T, Error>
+    where
+        T: TryFrom<Response, Error = protocol::Error> + Send + 'static,
+    {
         let request = request.into();
         let forward = |node: Arc<Broker>| async move {
-            typed(controller_client::forward(&node.host, Forwarding::default(), &request).await?)
+            typed(controller_client::forward(&node.host, sender, &request).await?)
         };
         self.on_any_node(forward).await
     }

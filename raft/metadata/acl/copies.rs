@@ -133,6 +133,24 @@ impl MetadataImage {
         (stopped, mirrored)
     }
 
+    /// Returns a check that refuses to delete the ACLs that follow the source of a forwarding
+    /// mirror. Such a deletion would succeed, and the next sync would undo it.
+    pub(super) fn acl_deletion_check(&self) -> impl Fn(&[&Acl]) -> Result<(), Error> {
+        let forwarding = self.acls.copies.iter().filter(|(mirror, _)| self.is_forwarding(mirror));
+        let mirrors = Vec::from_iter(
+            forwarding.map(|(mirror, copies)| (mirror, copies, self.topics_by_stop(mirror).0)),
+        );
+        move |acls: &[&Acl]| {
+            for (mirror, copies, stopped) in &mirrors {
+                // No sync deletes an ACL of a stopped topic, so a client must be able to.
+                if acls.iter().any(|acl| copies.contains(*acl) && !applies_to_any(acl, stopped)) {
+                    return Err(Error::CopiedAcl { mirror: MirrorName::clone(mirror) });
+                }
+            }
+            Ok(())
+        }
+    }
+
     /// Brings a mirror's copies up to date with its source's ACLs, and makes new topics readable.
     ///
     /// # Errors

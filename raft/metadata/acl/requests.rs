@@ -79,11 +79,13 @@ impl MetadataImage {
     pub fn decide_delete_acls(&self, request: &DeleteAclsRequest) -> Decision<DeleteAclsResponse> {
         let (mut deleted, mut count, mut examined) = (BTreeSet::new(), 0, 0);
         let mut response = DeleteAclsResponse::default();
+        let check_not_copied = self.acl_deletion_check();
         for filter in &request.filters {
             let found = check_count(request.filters.len())
                 .and_then(|()| check_examined(examined))
                 .and_then(|()| self.acls.matching(filter, &mut examined))
-                .and_then(|found| check_count(count + weight(&found)).map(|()| found));
+                .and_then(|found| check_count(count + weight(&found)).map(|()| found))
+                .and_then(|found| check_not_copied(&found).map(|()| found));
             let (error_code, error_message) = status(&found);
             let found = found.unwrap_or_default();
             count += weight(&found);

@@ -8,11 +8,11 @@ use protocol::messages::{
 };
 
 use super::{
-    CLIENT_ID, ClientQuota, EntityName, IP, QuotaEntity, QuotaKey, QuotaValue, QuotasImage, USER,
-    address_name,
+    CLIENT_ID, ClientQuota, EntityName, IP, QuotaEntity, QuotaKey, QuotaValue, USER, address_name,
 };
 use crate::metadata::decision::Decision;
 use crate::metadata::error::Error;
+use crate::metadata::image::MetadataImage;
 use crate::metadata::records::MetadataRecord;
 
 const ADDRESS_KEYS: &[QuotaKey] = &[QuotaKey::ConnectionCreationRate];
@@ -23,10 +23,10 @@ const CLIENT_KEYS: &[QuotaKey] = &[
     QuotaKey::ControllerMutationRate,
 ];
 
-impl QuotasImage {
+impl MetadataImage {
     /// Sets and removes quotas, with one result per entry. An entry applies as a whole or not at
     /// all, and values that are already in force get no record.
-    pub fn decide_alter(
+    pub fn decide_alter_quotas(
         &self,
         request: &AlterClientQuotasRequest,
     ) -> Decision<AlterClientQuotasResponse> {
@@ -37,7 +37,7 @@ impl QuotasImage {
                 if !seen.insert(entity.clone()) {
                     return Err(invalid("The entity appears more than once in the request."));
                 }
-                self.changes(&entity, &entry.ops)
+                self.quota_changes(&entity, &entry.ops)
             });
             response.entries.push(result(entry, outcome.as_ref().err()));
             records.extend(outcome.unwrap_or_default());
@@ -48,7 +48,7 @@ impl QuotasImage {
         Decision::new(records, response)
     }
 
-    fn changes(
+    fn quota_changes(
         &self,
         entity: &QuotaEntity,
         operations: &[OpData],
@@ -64,8 +64,15 @@ impl QuotasImage {
                 return Err(invalid(format!("{} is changed more than once.", key.name())));
             }
             let value = (!operation.remove).then(|| value(key, operation.value)).transpose()?;
-            let is_copy = self.copiers.contains_key(&(entity.clone(), key));
-            if value != self.get(entity, key) || is_copy {
+            let copier = self.quotas.copiers.get(&(entity.clone(), key));
+            // A value that is set here stays, but the next sync would undo a removal.
+            if let Some(mirror) = copier.filter(|it| operation.remove && self.is_forwarding(it)) {
+                return Err(Error::CopiedFromSource {
+                    what: "this quota",
+                    mirror: mirror.clone(),
+                });
+            }
+            if value != self.quotas.get(entity, key) || copier.is_some() {
                 let entity = entity.clone();
                 records.push(MetadataRecord::ClientQuota(ClientQuota { entity, key, value }));
             }

@@ -31,7 +31,7 @@ fn request(entity: &str, changes: &[(&str, Option<f64>)]) -> AlterClientQuotasRe
 }
 
 fn alter(image: &mut MetadataImage, entity: &str, key: &str, value: Option<f64>) -> i16 {
-    let decision = image.quotas.decide_alter(&request(entity, &[(key, value)]));
+    let decision = image.decide_alter_quotas(&request(entity, &[(key, value)]));
     image.replay_batch(&decision.records).unwrap();
     decision.response.entries[0].error_code
 }
@@ -95,7 +95,7 @@ fn invalid_entities_keys_and_values_change_nothing() {
     let validated = AlterClientQuotasRequest { validate_only: true, ..request("user", &[set]) };
     for request in [validated, request("user", &[set, set]), request("user", &[set, ("x", set.1)])]
     {
-        assert_eq!(image.quotas.decide_alter(&request).records, []);
+        assert_eq!(image.decide_alter_quotas(&request).records, []);
     }
 }
 

@@ -364,7 +364,8 @@ fn delete(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
     });
     let request =
         DeleteTopicsRequest { topics: by_name.chain(by_id).collect(), ..Default::default() };
-    let decision = script.image.decide_delete_topics(&request, MutationAllowance::UNLIMITED);
+    let decision =
+        script.image.decide_delete_topics(&request, authority(args), MutationAllowance::UNLIMITED);
     finish(script, Ok(decision), |response| {
         let result = |t: &delete_topics_response::DeletableTopicResult| {
             let name = t.name.as_deref().unwrap_or("?");

@@ -7,6 +7,7 @@ use protocol::messages::{
     DeleteTopicsRequest, DeleteTopicsResponse, delete_topics_response::DeletableTopicResult,
 };
 
+use super::Authority;
 use crate::metadata::decision::Decision;
 use crate::metadata::error::Error;
 use crate::metadata::image::{MetadataImage, TopicImage};
@@ -33,10 +34,12 @@ impl MetadataImage {
     /// Deletes topics, one result per topic in the order of the request. A topic that is listed
     /// twice is kept, even if once by name and once by id: the client may not know what it
     /// deletes. A mirror topic can be deleted in any state, and discovery ignores its name from
-    /// then on, unless the source has lost that topic too.
+    /// then on, unless the source has lost that topic too. If its writes are forwarded, a broker
+    /// must have seen that the source lacks it, and says so with [`Authority::Mirror`].
     pub fn decide_delete_topics(
         &self,
         request: &DeleteTopicsRequest,
+        authority: Authority,
         mut allowance: MutationAllowance,
     ) -> Decision<DeleteTopicsResponse> {
         let mut records = Vec::new();
@@ -48,11 +51,13 @@ impl MetadataImage {
             } else {
                 found
                     .and_then(|topic| self.check_not_needed(topic))
+                    .and_then(|topic| self.check_not_at_source(topic, mention, authority))
                     .and_then(|topic| allowance.spend(topic.partitions.len()).map(|()| topic))
             };
             if let Ok(topic) = &outcome {
                 records.extend(self.staging_removal(topic.id));
-                records.extend(removal(topic, self.is_gone_at_source(topic.id)));
+                let is_gone = authority == Authority::Mirror || self.is_gone_at_source(topic.id);
+                records.extend(removal(topic, is_gone));
             }
             response.responses.push(result(mention, &outcome));
         }
@@ -106,6 +111,24 @@ impl MetadataImage {
                 let topic = self.topics.visible_by_id(topic_id).map(|topic| &**topic);
                 topic.ok_or(Error::UnknownTopicId { topic_id })
             }
+        }
+    }
+
+    /// A recorded loss is enough for a request that names the topic's id. Its name could also mean
+    /// a new topic that the source has by now.
+    fn check_not_at_source<'a>(
+        &self,
+        topic: &'a TopicImage,
+        mention: Mention<'_>,
+        authority: Authority,
+    ) -> Result<&'a TopicImage, Error> {
+        let is_gone = authority == Authority::Mirror
+            || (mention.name.is_none() && self.is_gone_at_source(topic.id));
+        match self.forwarding_mirror(topic) {
+            Some(mirror) if !is_gone => {
+                Err(Error::TopicAtSource { topic: topic.name.clone(), mirror: mirror.clone() })
+            }
+            Some(_) | None => Ok(topic),
         }
     }
 

@@ -95,6 +95,10 @@ impl MetadataImage {
             .ok_or_else(|| Error::UnknownTopic { topic: requested.name.clone() })?;
         match authority {
             Authority::Client => {
+                if let Some(mirror) = self.forwarding_mirror(topic).cloned() {
+                    let what = "the partitions of this topic";
+                    return Err(Error::CopiedFromSource { what, mirror });
+                }
                 check_not_mirrored(topic)?;
                 check_not_internal(&topic.name)?;
             }

@@ -19,6 +19,7 @@ REFUSAL = (r"#\[error\(|\b(?:bail!|anyhow!|ensure!|Err|refuse|Halt::\w+)\("
 # The code that speaks to operators, and where else than in a REFUSAL it keeps such messages.
 SOURCES = {
     "actors/api/admin/creation.rs": None,
+    "actors/api/groups/share_resets.rs": None,
     "actors/api/mirrors/**/*.rs": None,
     "actors/controller/*.rs": None,
     "actors/error.rs": None,

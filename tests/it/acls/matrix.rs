@@ -110,7 +110,7 @@ impl Outcome {
 }
 
 /// The sets of permissions that are not enough for a case.
-fn insufficient(case: &Case) -> BTreeSet<Vec<Grant>> {
+pub fn insufficient(case: &Case) -> BTreeSet<Vec<Grant>> {
     use Operation::*;
     let mut sets = BTreeSet::new();
     for needed in &case.needs {
@@ -134,7 +134,7 @@ fn insufficient(case: &Case) -> BTreeSet<Vec<Grant>> {
 }
 
 /// The user who has exactly these permissions.
-fn user(permissions: &[Grant]) -> String {
+pub fn user(permissions: &[Grant]) -> String {
     permissions
         .iter()
         .fold("u".to_owned(), |name, it| format!("{name}x{}y{}", it.0.code(), it.1.code()))

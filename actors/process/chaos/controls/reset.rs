@@ -22,6 +22,7 @@ use raft::{MetadataImage, ResourceKind};
 use super::expiry::paths;
 use super::{Controls, TIMEOUT, check_code, not_yet, retry};
 use crate::api::cluster::await_topics::wait_until_served;
+use crate::host::controller_client::Forwarding;
 use crate::process::chaos::Chaos;
 
 /// The operation of IncrementalAlterConfigs that deletes a setting.
@@ -66,7 +67,11 @@ impl Controls {
         let topics =
             ids.iter().map(|id| DeleteTopicState { name: None, topic_id: id.0 }).collect();
         let request = DeleteTopicsRequest { topics, ..Default::default() };
-        for topic in self.submit::<DeleteTopicsResponse>(request).await?.responses {
+        // With a client's authority, the topics of a forwarding mirror would be kept.
+        let image = self.image()?;
+        let for_mirror = ids.iter().any(|id| image.forwards_writes(*id));
+        let forwarding = Forwarding { for_mirror, ..Forwarding::default() };
+        for topic in self.submit_as::<DeleteTopicsResponse>(forwarding, request).await?.responses {
             check_code(topic.error_code, topic.error_message.as_deref()).map_err(not_yet)?;
         }
         self.await_images(|image| ids.iter().all(|id| image.topics.by_id(*id).is_none())).await;

@@ -1,0 +1,157 @@
+//! Says where each API takes effect while a mirror forwards writes. Clients then take this cluster
+//! for the source, so no request may succeed on a copy and leave the original as it was.
+//!
+//! The handlers and the controller implement this table, and two tests hold them to it.
+//! `tests/it/acls/forwarding.rs` sends every API, and watches what reaches the source.
+//! `tests/sim/mirroring/forwarding/requests.rs` needs a case for each API that is forwarded or
+//! refused, and compares both clusters.
+
+use protocol::api::ApiKey;
+
+/// What a request does to something that a forwarding mirror copies. Whatever the mirror leaves
+/// out belongs to this cluster, and is changed here.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Effect {
+    /// It changes the source, after this cluster has checked the caller's permissions.
+    Forwarded,
+    /// It is refused. If the response has a place for a message, that points to the source.
+    Refused,
+    /// It changes only this cluster, and no sync undoes that.
+    Local,
+    /// It changes nothing.
+    None,
+    /// Clients cannot send it.
+    BetweenNodes,
+}
+
+/// Classifies an API. The match has no wildcard, so that a new API cannot be forgotten.
+#[expect(clippy::too_many_lines, reason = "one flat match over all APIs")]
+pub const fn effect(key: ApiKey) -> Effect {
+    use ApiKey::*;
+    match key {
+        // Records and transactions.
+        Produce | InitProducerId | AddPartitionsToTxn | AddOffsetsToTxn | TxnOffsetCommit
+        | EndTxn => Effect::Forwarded,
+        // The positions of consumer groups.
+        OffsetCommit | OffsetDelete | DeleteGroups => Effect::Forwarded,
+        // Topics. The last two create those that are missing.
+        CreateTopics | CreatePartitions | DeleteRecords | Metadata | StreamsGroupHeartbeat => {
+            Effect::Forwarded
+        }
+        // One command must not destroy both copies, and only the source ends its transactions.
+        DeleteTopics | WriteTxnMarkers => Effect::Refused,
+        // The next sync would undo these.
+        AlterConfigs
+        | IncrementalAlterConfigs
+        | DeleteAcls
+        | AlterClientQuotas
+        | AlterShareGroupOffsets
+        | DeleteShareGroupOffsets => Effect::Refused,
+        // A client must never pass on the permissions of the mirror's user.
+        CreateAcls | AlterUserScramCredentials => Effect::Local,
+        // A group has its members on one cluster.
+        JoinGroup
+        | SyncGroup
+        | Heartbeat
+        | LeaveGroup
+        | ConsumerGroupHeartbeat
+        | ShareGroupHeartbeat => Effect::Local,
+        // Only the cluster that has delivered a record can take its acknowledgement.
+        ShareFetch
+        | ShareAcknowledge
+        | InitializeShareGroupState
+        | WriteShareGroupState
+        | DeleteShareGroupState => Effect::Local,
+        // Each cluster has its own nodes and replicas.
+        ElectLeaders
+        | AlterPartitionReassignments
+        | AlterReplicaLogDirs
+        | UnregisterBroker
+        | AddRaftVoter
+        | RemoveRaftVoter
+        | UpdateFeatures => Effect::Local,
+        // Mirrors belong to their destination.
+        CreateMirror | DeleteMirror | StartMirrorTopics | StopMirrorTopics | PauseMirrorTopics
+        | ResumeMirrorTopics | CopyMirrorOffsets | StartMirroring | StopMirroring
+        | LeaseMirrorDrain | AttachMirrorTopics | BindMirrorSource | FreezeMirrorTopics
+        | UpdateBackfill | StageMirrorTopics | SwapMirrorTopics => Effect::Local,
+        // This broker always refuses these.
+        CreateDelegationToken
+        | RenewDelegationToken
+        | ExpireDelegationToken
+        | StreamsGroupTopologyDescriptionUpdate => Effect::None,
+        // Queries and logins.
+        ApiVersions
+        | SaslHandshake
+        | SaslAuthenticate
+        | DescribeUserScramCredentials
+        | DescribeDelegationToken
+        | Fetch
+        | ListOffsets
+        | OffsetForLeaderEpoch
+        | DescribeProducers
+        | DescribeCluster
+        | DescribeConfigs
+        | DescribeLogDirs
+        | DescribeQuorum
+        | ListConfigResources
+        | DescribeTopicPartitions
+        | ListPartitionReassignments
+        | DescribeAcls
+        | DescribeClientQuotas
+        | FindCoordinator
+        | ConsumerGroupDescribe
+        | ShareGroupDescribe
+        | StreamsGroupDescribe
+        | ListGroups
+        | DescribeGroups
+        | OffsetFetch
+        | DescribeShareGroupOffsets
+        | DescribeTransactions
+        | ListTransactions
+        | ReadShareGroupState
+        | ReadShareGroupStateSummary
+        | ListMirrors
+        | DescribeMirrors
+        | DescribeMirrorDetails
+        | CheckMirror
+        | CheckMirrorSource
+        | CountStopRemovals
+        | PreviewMirrorStart
+        | PreviewMirrorStop
+        | DescribeStagedTopics => Effect::None,
+        InspectStagingLogs
+        | ScanMirrorLogs
+        | DescribeBootstrapPort
+        | FindTransaction
+        | ResolveTransaction
+        | CheckForwardedTransactions
+        | LocateOffsets
+        | PreviewTruncations
+        | PollSourceSilence
+        | RetryMirrorTopics
+        | ApplyDrainLease
+        | AwaitTopics
+        | ReadMirrorStates
+        | WriteMirrorStates
+        | QuorumHello
+        | JoinQuorum
+        | FetchMetadata
+        | RaftRpc
+        | Forward
+        | AlterPartition
+        | BrokerRegistration
+        | BrokerHeartbeat
+        | AllocateProducerIds
+        | FailOverMirror
+        | RecordMirrorAcls
+        | RecordMirrorEvents
+        | RecordMirrorQuotas
+        | RecordMirrorStatus
+        | RecordMirrorStops
+        | RecordSourceClusterId
+        | Probe
+        | OpenLink
+        | BumpLeaderEpochs => Effect::BetweenNodes,
+    }
+}
