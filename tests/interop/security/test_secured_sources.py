@@ -12,7 +12,7 @@ from pathlib import Path
 
 import harness
 import pytest
-from confluent_kafka import KafkaException
+from confluent_kafka import Consumer, KafkaException, TopicPartition
 from confluent_kafka.admin import (
     AclOperation,
     AclPermissionType,
@@ -432,5 +432,42 @@ def test_check_names_each_permission_that_forwarding_lacks(source, destination, 
     create()
     source.set_permissions(name, [(AclOperation.READ, ResourceType.GROUP)], AclPermissionType.DENY)
     harness.eventually(lambda: "READ on groups" in check())
+    cli.must("--stop", "--mirror", name, "--topics", ".*", "--wait")
+    cli.must("--delete", "--mirror", name)
+
+
+@pytest.mark.long
+def test_commits_and_deletions_need_the_mirrors_permissions_on_groups(source, destination, issuer,
+                                                                      unique):
+    name = harness.create_topic(source, unique("commits"), 1)
+    source.set_password(name, SECRET)
+    source.set_permissions(name, [*PERMISSIONS, (AclOperation.WRITE, ResourceType.TOPIC)])
+    commit(source, name, name, [0])
+    cli, admin = destination.mirrors(), harness.admin(destination.bootstrap)
+    cli.create(name, source.listener("SASL"), **login(issuer, user=name),
+               **{"mirror.writes": "forward"})
+    cli.must("--start", "--mirror", name, "--topics", name, "--wait")
+
+    def is_denied():
+        return "commits-denied" in cli.status(name, "--json").stdout
+
+    def delete():
+        return admin.delete_consumer_groups([name])[name].result(20) is None
+
+    assert is_denied(), "the check foresees it"
+    source.set_permissions(name, [(AclOperation.READ, ResourceType.GROUP)], name=name)
+    harness.eventually(lambda: not is_denied())
+    commit(destination, name, name, [0])
+
+    # Kafka has no such group yet, so only its commit reveals the missing permission.
+    consumer = Consumer({"bootstrap.servers": destination.bootstrap, "group.id": unique("new")})
+    with contextlib.closing(consumer), pytest.raises(KafkaException, match="LOAD_IN_PROGRESS"):
+        consumer.commit(offsets=[TopicPartition(name, 0, 0)], asynchronous=False)
+    harness.eventually(is_denied)
+
+    with pytest.raises(KafkaException, match="GROUP_AUTHORIZATION_FAILED"):
+        delete()
+    source.set_permissions(name, [(AclOperation.DELETE, ResourceType.GROUP)], name=name)
+    harness.eventually(delete)
     cli.must("--stop", "--mirror", name, "--topics", ".*", "--wait")
     cli.must("--delete", "--mirror", name)
