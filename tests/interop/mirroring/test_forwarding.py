@@ -4,6 +4,7 @@ nothing, and a migration needs no pause. Also what the reports say, and chains a
 import contextlib
 import itertools
 import json
+import subprocess
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
@@ -234,8 +235,14 @@ def test_topics_are_created_grown_and_purged_at_the_source(source, destination, 
     assert len(load.read_all(source.bootstrap, created, 1)) == 2
     at_destination.create_partitions([NewPartitions(created, 3)])[created].result(30)
     assert partition_counts(created) == [3, 3]
-    with pytest.raises(KafkaException, match="send the request to the source first"):
+    # The version that librdkafka sends has no place for a message.
+    with pytest.raises(KafkaException, match="POLICY_VIOLATION"):
         at_destination.delete_topics([created])[created].result(30)
+    refused = subprocess.run(
+        [destination.binary, "kafka-topics", "--bootstrap-server", destination.bootstrap,
+         "--delete", "--topic", created], capture_output=True, text=True, timeout=60)
+    printed = " ".join((refused.stdout + refused.stderr).split())
+    assert refused.returncode == 1 and "send the request to the source first" in printed, printed
     assert partition_counts(created) == [3, 3]
     for admin, counts in [(at_source, [0, 3]), (at_destination, [0, 0])]:
         admin.delete_topics([created])[created].result(30)
