@@ -19,6 +19,7 @@ pub(crate) mod shard_machine;
 
 mod appends;
 mod current_image;
+mod hanging_offsets;
 mod load;
 mod markers;
 mod stale;

@@ -21,6 +21,7 @@ use storage::LogId;
 
 use crate::host::Host;
 use crate::partition::isr_change::IsrChanges;
+use crate::partition::mirror::lost_tail::LostTail;
 use crate::partition::mirror::services::MirrorServices;
 use crate::partition::waiters::Waiters;
 use crate::partition::{Partition, PartitionArgs, PartitionHandle, PartitionShared};
@@ -209,7 +210,6 @@ impl ReplicasState {
         if self.caught_up || registered.is_none_or(|broker| broker.epoch != epoch) {
             return;
         }
-        self.caught_up = true;
         let warning = internal_topics::warn_while_lacking(Arc::clone(&self.host));
         self._replica_warning = Some(AbortOnDrop::new(self.host.runtimes.spawn_data(warning)));
         self.watch_disk_space();
@@ -262,6 +262,7 @@ impl ReplicasState {
         for (id, _) in image.topics.partitions_with_staging() {
             self.reconcile(&image, id, true);
         }
+        self.caught_up = true;
     }
 
     fn on_image_changed(&mut self, delta: &MetadataDelta) {
@@ -362,8 +363,12 @@ impl ReplicasState {
             let (name, incarnation) = (topic.name.clone(), topic.log_incarnation);
             let waiters = self.waiters.get(&id).unwrap_or_default();
             self.waiters.insert(id, Arc::clone(&waiters));
-            let shared =
+            let mut shared =
                 PartitionShared::new(name, id.topic_id, id.partition, incarnation, waiters);
+            if !self.caught_up {
+                let is_whole = self.host.log_dir().is_ok_and(|dir| dir.is_whole(&shared.log_id()));
+                shared.lost_tail = LostTail::after_restart(is_whole);
+            }
             self.shared.insert(id, Arc::new(shared));
             self.spawn_partition(image, id);
         }

@@ -17,6 +17,7 @@ use ractor::Message;
 
 use super::ShardKind;
 use super::current_image::CurrentImage;
+use super::load::LoadSource;
 use super::sender::Effort;
 use super::stale::{self, Stale};
 use crate::host::Host;
@@ -38,6 +39,11 @@ pub trait ShardMachine:
     /// What is known about the work for a client's command.
     fn effort(_command: &Self::Command) -> Effort {
         Effort::Unknown
+    }
+
+    /// A command of the shard's own that has to be handled before this one.
+    fn prerequisite(_source: &LoadSource, _command: &Self::Command) -> Option<Self::Command> {
+        None
     }
 
     /// The command that removes stale data, if this machine may have any.
@@ -116,6 +122,10 @@ impl ShardMachine for GroupMachine {
             _ => 0,
         };
         Effort::Unknown.unless_large(entries)
+    }
+
+    fn prerequisite(source: &LoadSource, command: &GroupCommand) -> Option<GroupCommand> {
+        super::hanging_offsets::abort_before(source, command)
     }
 
     fn remove_stale(&self, host: &Host, stale: &Stale) -> Option<GroupCommand> {

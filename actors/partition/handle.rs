@@ -22,6 +22,7 @@ use super::follower_ranges::FollowerRanges;
 use super::isr_change::IsrUnchanged;
 use super::mirror::MirrorInput;
 use super::mirror::copy_limit::CopyLimit;
+use super::mirror::lost_tail::LostTail;
 use super::mirror::totals::MirrorTotals;
 use super::waiters::Waiters;
 use super::{
@@ -59,6 +60,7 @@ pub struct PartitionShared {
     pub has_copy_ended: AtomicBool,
     /// How far it may be copied, if it belongs to `mirror.offset.topics`.
     pub copy_limit: CopyLimit,
+    pub(crate) lost_tail: LostTail,
     /// [`mirror::forwarding::Forwarding::blocked_bytes`] when batches were last copied.
     pub(crate) blocked_bytes: AtomicUsize,
     /// What its followers hold, while it leads.
@@ -86,6 +88,7 @@ impl PartitionShared {
             delays_deletion: AtomicBool::new(false),
             has_copy_ended: AtomicBool::new(false),
             copy_limit: CopyLimit::default(),
+            lost_tail: LostTail::default(),
             blocked_bytes: AtomicUsize::new(0),
             follower_ranges: FollowerRanges::default(),
             view: RwLock::default(),

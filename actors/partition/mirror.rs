@@ -3,6 +3,7 @@
 //! happens; `mirror/effects.rs` carries out the effects.
 
 pub(crate) mod copy_limit;
+pub(crate) mod lost_tail;
 pub(crate) mod own_log;
 pub(crate) mod preview;
 pub(crate) mod removal;
@@ -358,6 +359,7 @@ impl MirrorRunner {
                     self.suspend_deletions();
                     self.time_failover();
                     self.note_failure();
+                    self.give_up_lost_tail();
                     for effect in effects {
                         events.extend(self.execute(partition, effect));
                     }
@@ -481,6 +483,7 @@ impl MirrorRunner {
             MirrorInput::Discard => self.feed(partition, LeadershipEvent::DiscardAllowed),
             MirrorInput::SourceEnd(end) => {
                 self.history_end = self.history_end.or(Some(end));
+                self.shared.lost_tail.limit_to(end);
                 partition.observe_copy(CopyEvent::SourceEnd(end));
             }
             MirrorInput::WriteFailed(producer_id) => {

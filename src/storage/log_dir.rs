@@ -182,6 +182,14 @@ impl LogDir {
         self.shared.was_killed
     }
 
+    /// Whether a log was found with all that the last process wrote. None is after a power cut.
+    #[must_use]
+    pub fn is_whole(&self, log: &LogId) -> bool {
+        let had_power = self.previous_broker_epoch().is_some() || self.was_killed();
+        let found = self.shared.found.binary_search(log);
+        had_power && found.is_ok_and(|at| self.shared.incomplete.binary_search(&at).is_err())
+    }
+
     /// Whether any log lost records that the kind of the last stop does not explain.
     #[must_use]
     pub fn lost_records(&self) -> bool {

@@ -54,7 +54,8 @@ fn find(
     let current = LeaderEpoch(requested.current_leader_epoch);
     let running = context.broker.partitions.get(&id);
     let leader = serving_replica(running, &image, id, current, AllowedReplicas::Leader)?;
-    if leader.handle.shared().is_truncating() {
+    let shared = leader.handle.shared();
+    if shared.is_truncating() || shared.awaits_lost_tail(&image, &leader.view) {
         return Err(ErrorCode::NotLeaderOrFollower);
     }
     let (view, epoch) = (&leader.view, LeaderEpoch(requested.leader_epoch));

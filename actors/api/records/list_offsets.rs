@@ -137,7 +137,8 @@ async fn find(
     let current = LeaderEpoch(partition.current_leader_epoch);
     let running = context.broker.partitions.get(&id);
     let found = serving_replica(running, &image, id, current, replicas)?;
-    let ServingReplica { view, serving, .. } = found;
+    let ServingReplica { handle, view, serving } = found;
+    let lacks_tail = handle.shared().awaits_lost_tail(&image, &view);
     let broker = &context.broker;
     let found = lookup(context, &view, partition.timestamp, up_to).await;
     let found = found.map_err(|error| {
@@ -150,7 +151,7 @@ async fn find(
         return Err(ErrorCode::NotLeaderOrFollower);
     }
     let near_end = found.is_none() || partition.timestamp == LATEST;
-    if near_end && up_to != ReadUpTo::LogEnd && view.is_behind_its_takeover() {
+    if near_end && up_to != ReadUpTo::LogEnd && (lacks_tail || view.is_behind_its_takeover()) {
         return Err(if context.version >= NOT_AVAILABLE_FROM {
             ErrorCode::OffsetNotAvailable
         } else {

@@ -111,9 +111,9 @@ impl SourceChecker<'_> {
         Ok(())
     }
 
-    /// The offsets of forwarded transactions do not mean that a group is in use at the source.
+    /// Commits that this cluster has forwarded do not mean that a group is in use at the source.
     async fn remove_forwarded_groups(&self, status: &mut SourceStatus) {
-        if self.host.image().has_transactional_ids(&self.shared.name) {
+        if self.host.image().is_forwarding(&self.shared.name) {
             let forwarded = check_everywhere(self.host, &[]).await.forwarded_groups;
             let is_forwarded = |group: &String| forwarded.binary_search(group).is_ok();
             status.groups.retain(|group| group.has_members || !is_forwarded(&group.group_id));

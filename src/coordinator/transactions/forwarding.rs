@@ -178,7 +178,9 @@ impl Transaction {
                 forwarding: Some(Forwarding::by(mirror)),
                 ..self.fenced(now, EpochPerTransaction)
             }),
-            Commit if self.phase.is_idle() => refuse(ErrorCode::InvalidTxnState),
+            // A power cut may have taken the transaction's start. Applications recover from this
+            // error, but INVALID_TXN_STATE is fatal to them.
+            Commit if self.phase.is_idle() => refuse(ErrorCode::InvalidProducerIdMapping),
             Commit => {
                 let written = self.partitions.iter().filter(|at| !is_group_partition(at));
                 let step = ForwardingStep::Locate(self.producer, written.cloned().collect());

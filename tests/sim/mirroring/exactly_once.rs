@@ -8,6 +8,7 @@ mod clusters;
 mod failback;
 mod history;
 mod instance;
+mod standby_loss;
 mod story;
 mod window;
 

@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use mirror::backfill::BackfillPhase;
 use mirror::problem::Problem;
+use protocol::ids::{NodeId, TopicPartition};
 use protocol::messages::update_backfill_request::{BackfillTopic, BackfillUpdate};
 use protocol::messages::{UpdateBackfillRequest, UpdateBackfillResponse};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::harness::mirroring::clients::{GROUP, Producer};
+use crate::harness::mirroring::connection::Connection;
 use crate::harness::mirroring::operator::{MIRROR, MIRROR_RESOURCE, Start};
 use crate::harness::mirroring::pair::{self, Pair, restart};
 use crate::harness::mirroring::site::{Site, TOPIC, accepted, retry};
@@ -37,6 +39,14 @@ async fn wait_for_offset(site: &Site, offset: i64) {
         found => Err(format!("{found:?} instead of {offset}")),
     })
     .await;
+}
+
+/// Commits on the standby before the mirror forwards, so that the source knows nothing of it.
+async fn commit_before_forwarding(pair: &Pair, offset: i64) {
+    pair.standby.set(MIRROR_RESOURCE, MIRROR, "mirror.writes", "refuse").await;
+    sleep(SOME_COPIES).await;
+    pair.standby.commit(0, offset).await;
+    pair.standby.set(MIRROR_RESOURCE, MIRROR, "mirror.writes", "forward").await;
 }
 
 /// Stops the mirror while the link is broken.
@@ -74,7 +84,7 @@ fn group_that_has_moved_keeps_its_offset_through_stops_and_starts() {
     for seed in seeds(3) {
         run(seed, async |pair| {
             let mut offset = 12;
-            pair.standby.commit(0, offset).await;
+            commit_before_forwarding(pair, offset).await;
             for _ in 0..2 {
                 fail_over(pair).await;
                 if pair.below(2) == 0 {
@@ -96,9 +106,23 @@ fn group_that_has_moved_keeps_its_offset_through_stops_and_starts() {
 }
 
 #[test]
+fn start_keeps_forwarded_commits_and_announces_that_it_undoes_later_ones() {
+    run(1, async |pair| {
+        pair.standby.commit(0, 12).await;
+        fail_over(pair).await;
+        assert_eq!(announced_rewind(&pair.standby).await, None);
+        assert_eq!(offset_after_start(pair).await, Some(12));
+        fail_over(pair).await;
+        pair.standby.commit(0, 15).await;
+        assert_eq!(announced_rewind(&pair.standby).await, Some(3));
+        assert_eq!(offset_after_start(pair).await, Some(12));
+    });
+}
+
+#[test]
 fn start_announces_that_a_truncation_lowers_a_moved_group() {
     run(1, async |pair| {
-        pair.standby.commit(0, 15).await;
+        commit_before_forwarding(pair, 15).await;
         fail_over(pair).await;
         let last = Producer::default().write(&pair.standby, 0, &[100]).await;
         pair.standby.commit(0, last + 1).await;
@@ -114,6 +138,77 @@ fn start_announces_that_it_rewinds_the_group_of_a_drill() {
         pair.standby.commit(0, 18).await;
         assert_eq!(announced_rewind(&pair.standby).await, Some(8));
         assert_eq!(offset_after_start(pair).await, Some(10));
+    });
+}
+
+#[test]
+fn offset_in_records_that_only_the_standby_has_does_not_reach_the_source() {
+    run(1, async |pair| {
+        fail_over(pair).await;
+        let last = Producer::default().write(&pair.standby, 0, &[100]).await;
+        pair.standby.start(Start::Keep).await;
+        pair.standby.wait_for("FAILED", |row| row.state == "FAILED").await;
+        assert!(timeout(SOME_COPIES, pair.standby.commit(0, last + 1)).await.is_err());
+        assert_eq!(pair.source.committed(0).await, Some(10));
+        assert_eq!(offset_after_start(pair).await, Some(10));
+        pair.standby.commit(0, 12).await;
+        assert_eq!(pair.source.committed(0).await, Some(12));
+    });
+}
+
+#[test]
+fn paused_mirror_still_forwards_commits() {
+    run(1, async |pair| {
+        pair.standby.pause().await;
+        pair.standby.wait_for("PAUSED", |row| row.state == "PAUSED").await;
+        pair.standby.commit(0, 12).await;
+        assert_eq!(pair.source.committed(0).await, Some(12));
+    });
+}
+
+/// Where a consumer would begin.
+async fn position(site: &Site) -> i64 {
+    let input = TopicPartition::new(TOPIC, 0);
+    Connection::new(site, "consumer", None).stable_offset(GROUP, &input).await
+}
+
+#[test]
+fn group_that_ran_here_while_it_was_excluded_is_not_rewound_when_it_is_included() {
+    run(1, async |pair| {
+        pair.standby.set(MIRROR_RESOURCE, MIRROR, "mirror.groups.exclude", GROUP).await;
+        sleep(SOME_COPIES).await;
+        pair.standby.commit(0, 15).await;
+        assert_eq!(pair.source.committed(0).await, Some(10));
+        pair.standby.set(MIRROR_RESOURCE, MIRROR, "mirror.groups.exclude", "").await;
+        sleep(SOME_COPIES).await;
+        assert_eq!(position(&pair.standby).await, 15);
+    });
+}
+
+#[test]
+fn group_reads_the_records_that_replace_those_which_the_source_has_lost() {
+    run(1, async |pair| {
+        let node = NodeId(1);
+        let earlier = pair.source.cluster.snapshot(node).without_topics(raft::CONSUMER_OFFSETS);
+        pair.write(5).await;
+        pair.converge().await;
+        pair.standby.commit(0, 25).await;
+
+        let source = &mut pair.source.cluster;
+        let remains = earlier.completed_from(source.snapshot(node));
+        source.crash(&[node], Crash::PowerCut).await;
+        source.restore(&remains);
+        source.heal().await;
+        pair.write(10).await;
+        pair.standby.wait_for("FAILED", |row| row.state == "FAILED").await;
+        assert_eq!(pair.source.committed(0).await, Some(25));
+
+        let copy = offset_after_start(pair).await;
+        assert_eq!((copy, position(&pair.standby).await), (Some(20), 20));
+        pair.standby.commit(0, 23).await;
+        assert_eq!(position(&pair.standby).await, 23);
+        pair.source.commit(0, 25).await;
+        wait_for_offset(&pair.standby, 25).await;
     });
 }
 
@@ -137,7 +232,7 @@ async fn finish_backfill(site: &Site) {
 #[test]
 fn start_after_a_backfill_announces_the_rewind_to_an_offset_that_was_not_moved() {
     run(1, async |pair| {
-        pair.standby.commit(0, 20).await;
+        commit_before_forwarding(pair, 20).await;
         fail_over(pair).await;
         finish_backfill(&pair.standby).await;
         assert_eq!(announced_rewind(&pair.standby).await, Some(10));

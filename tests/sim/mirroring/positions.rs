@@ -224,8 +224,8 @@ fn group_resumes_on_a_forwarding_standby_before_any_sync_and_no_sync_rewinds_it(
         trip.swap("").await;
         sleep(SOME_SYNCS).await;
         trip.expect_on_both(&[("g", 104)]).await;
-        standby.consume("g", 106).await;
         standby.site.cluster.to_source.heal();
+        standby.consume("g", 106).await;
         kafka.consume("idle", 7).await;
         sleep(3 * SOME_SYNCS).await;
         standby.expect(&[("g", 107), ("idle", 8)]).await;

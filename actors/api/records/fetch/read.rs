@@ -77,7 +77,7 @@ pub(super) async fn read_partition(
     room: Room,
 ) -> Result<Read, ErrorCode> {
     let (id, spec) = (handle.shared().id(), &due.partition.spec);
-    if options.replica.is_none() && handle.shared().is_truncating() {
+    if options.replica.is_none() && must_consumer_wait(context, &handle, &view, spec.offset) {
         return Err(ErrorCode::NotLeaderOrFollower);
     }
     let truncations = view.truncations();
@@ -147,6 +147,18 @@ pub(super) async fn read_partition(
         awaits_commit,
         commits,
     })
+}
+
+/// Whether the log is about to lose records, or to get back those before a consumer's position.
+fn must_consumer_wait(
+    context: &RequestContext,
+    handle: &PartitionHandle,
+    view: &ReadView,
+    position: Offset,
+) -> bool {
+    let shared = handle.shared();
+    shared.is_truncating()
+        || position > view.log_end() && shared.awaits_lost_tail(&context.broker.host.image(), view)
 }
 
 /// If the fetcher cannot continue at its position, says why in `data` and returns true.

@@ -12,13 +12,14 @@ use protocol::api::{Request, Response};
 use protocol::error_code::ErrorCode;
 use protocol::ids::{NodeId, TimestampMs, TopicId, TopicIdPartition, TopicPartition};
 use protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use protocol::messages::offset_fetch_request::{
     OffsetFetchRequestGroup, OffsetFetchRequestTopics,
 };
 use protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use protocol::messages::{
-    FetchRequest, FetchResponse, OffsetFetchRequest, OffsetFetchResponse, ProduceRequest,
-    ProduceResponse,
+    FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse, OffsetFetchRequest,
+    OffsetFetchResponse, ProduceRequest, ProduceResponse,
 };
 use storage::ReadView;
 use tokio::time::{Instant, sleep};
@@ -44,6 +45,8 @@ pub type Producer = TransactionalProducer<Connection>;
 #[derive(Clone)]
 pub struct Connection {
     pub name: String,
+    /// The group that it joins, and whose offsets it commits.
+    pub group: String,
     pub transaction_timeout: Duration,
     client: Client,
     running: Running,
@@ -60,11 +63,16 @@ impl Connection {
         let trace = site.cluster.trace.clone();
         Connection {
             name: name.to_owned(),
+            group: GROUP.to_owned(),
             transaction_timeout: TRANSACTION_TIMEOUT,
             client: Client::new(options),
             running,
             trace,
         }
+    }
+
+    pub fn in_group(self, group: &str) -> Connection {
+        Connection { group: group.to_owned(), ..self }
     }
 
     pub fn note(&self, text: &str) {
@@ -217,6 +225,17 @@ impl Connection {
         response.groups[0].topics[0].partitions[0].committed_offset.max(0)
     }
 
+    /// Where a partition ends for consumers, once its leader says so.
+    pub async fn end_offset(&self, target: &TopicPartition) -> i64 {
+        let partition_index = target.partition.0;
+        let latest = ListOffsetsPartition { partition_index, timestamp: -1, ..Default::default() };
+        let topic = ListOffsetsTopic { name: target.topic.to_string(), partitions: vec![latest] };
+        let request =
+            ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..Default::default() };
+        let code_of = |response: &ListOffsetsResponse| response.topics[0].partitions[0].error_code;
+        self.call(target, request.into(), code_of).await.unwrap().topics[0].partitions[0].offset
+    }
+
     /// Fetches once. Returns the committed records, and the offset to fetch next.
     pub async fn fetch(&self, target: &TopicPartition, from: i64) -> (Records, i64) {
         let partitions = vec![FetchPartition {
@@ -271,7 +290,7 @@ impl Transport for Connection {
     fn settings(&self) -> ProducerSettings {
         ProducerSettings {
             transactional_id: self.name.clone(),
-            group: GROUP.to_owned(),
+            group: self.group.clone(),
             transaction_timeout: self.transaction_timeout,
             has_own_epochs: true,
         }

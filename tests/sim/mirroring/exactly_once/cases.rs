@@ -77,13 +77,20 @@ async fn is_blocked(action: impl Future) -> bool {
 
 /// Checks that exactly these transactions have their records, and the last one its offset.
 async fn expect(site: &Site, numbers: &[u64]) {
+    let offset = reader(site).stable_offset(GROUP, &input()).await;
+    assert_eq!(offset.unsigned_abs(), numbers.last().copied().unwrap_or(0), "the group's offset");
+    expect_stored(site, numbers).await;
+}
+
+/// The same for the site's own copy of the offset. A consumer would get the source's.
+async fn expect_stored(site: &Site, numbers: &[u64]) {
     let reader = reader(site);
     for target in partitions(&[COPIES]) {
         let values = Vec::from_iter(reader.read_all(&target).await.into_values());
         assert_eq!(values, numbers, "the records of {target}");
     }
-    let offset = reader.stable_offset(GROUP, &input()).await;
-    assert_eq!(offset.unsigned_abs(), numbers.last().copied().unwrap_or(0), "the group's offset");
+    let offset = site.committed(0).await.map(i64::unsigned_abs);
+    assert_eq!(offset, numbers.last().copied(), "the stored offset");
 }
 
 #[test]
@@ -124,8 +131,9 @@ fn commit_fails_if_one_partition_already_has_the_abort_of_the_source() {
 fn requested_commit_outlasts_a_timeout_a_new_coordinator_and_a_new_producer() {
     run(async |clusters, producer| {
         let holds = [Window::EndResponse, Window::BeforeMarkers].map(|it| clusters.hold(it));
-        let _sync = clusters.hold(Window::SyncResponse);
         commit_until(&holds[0], producer, 1).await.abort();
+        // The source's offset would otherwise make up for a wrong abort.
+        clusters.pair.standby.set(MIRROR_RESOURCE, MIRROR, "mirror.groups.exclude", GROUP).await;
         sleep(TRANSACTION_TIMEOUT).await;
         reload_coordinators(&clusters.pair.standby).await;
         let mut starting = Box::pin(clusters.producer(ID));
@@ -341,7 +349,8 @@ fn copied_offset_does_not_supersede_a_pending_one() {
         write(&mut producer, 5).await.unwrap();
         let _next = deliver_copy(clusters, hold).await;
         producer.end(Commit).await.unwrap();
-        expect(&clusters.pair.standby, &[1, 5]).await;
+        sleep(SETTLING).await;
+        expect_stored(&clusters.pair.standby, &[1, 5]).await;
     });
 }
 
@@ -352,7 +361,7 @@ fn copied_offset_does_not_rewind_what_a_transaction_has_committed() {
         let hold = hold_copy_of(clusters, 3).await;
         commit(&mut producer, 5).await;
         let next = deliver_copy(clusters, hold).await;
-        expect(&clusters.pair.standby, &[1, 5]).await;
+        expect_stored(&clusters.pair.standby, &[1, 5]).await;
         drop(next);
 
         reload_coordinators(&clusters.pair.standby).await;

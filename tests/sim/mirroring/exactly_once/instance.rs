@@ -10,8 +10,6 @@ use actors::runtime::entropy::Entropy;
 use protocol::control::TransactionEnd;
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicPartition;
-use protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
-use protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::clusters::{COPIES, COUNTS, STATUS};
@@ -19,10 +17,11 @@ use super::history::{Commit, History, Transaction, Value};
 use super::story::Event;
 use crate::harness::clients::transactional_producer::{Member, Output};
 use crate::harness::mirroring::clients::GROUP;
-use crate::harness::mirroring::connection::{Connection, Producer, group_coordinator};
+use crate::harness::mirroring::connection::{Connection, Producer};
+use crate::harness::mirroring::group_requests::is_loss_of_membership;
 use crate::harness::mirroring::site::{Records, TOPIC};
 
-const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(300);
+pub const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(300);
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What the instances share with the story.
@@ -97,41 +96,7 @@ impl Instance {
     /// No heartbeat is sent during a transaction, so a long one turns this instance into a zombie.
     async fn send_heartbeat(&mut self) {
         let Some(member) = &mut self.member else { return };
-        let (mut names, mut owned) = (BTreeMap::new(), Vec::new());
-        for name in [TOPIC, COPIES] {
-            let topic_id = self.connection.topic_id(name).await.0;
-            let inputs = self.assigned.iter().filter(|input| input.topic.as_str() == name);
-            let partitions = inputs.map(|input| input.partition.0).collect();
-            owned.push(TopicPartitions { topic_id, partitions });
-            names.insert(topic_id, name);
-        }
-        owned.retain(|topic| !topic.partitions.is_empty());
-        let request = ConsumerGroupHeartbeatRequest {
-            group_id: GROUP.to_owned(),
-            member_id: member.id.clone(),
-            member_epoch: member.epoch,
-            rebalance_timeout_ms: 60_000,
-            subscribed_topic_names: Some(vec![TOPIC.to_owned(), COPIES.to_owned()]),
-            topic_partitions: Some(owned),
-            ..Default::default()
-        };
-        let code_of = |response: &ConsumerGroupHeartbeatResponse| response.error_code;
-        match self.connection.call(&group_coordinator(), request.into(), code_of).await {
-            Ok(response) => {
-                member.epoch = response.member_epoch;
-                let Some(assignment) = response.assignment else { return };
-                self.assigned.clear();
-                for topic in assignment.topic_partitions {
-                    let input = |index| TopicPartition::new(names[&topic.topic_id], index);
-                    self.assigned.extend(topic.partitions.iter().copied().map(input));
-                }
-            }
-            Err(ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch) => {
-                member.epoch = 0;
-                self.assigned.clear();
-            }
-            Err(code) => panic!("a heartbeat got {code:?}"),
-        }
+        self.connection.send_heartbeat(member, &[TOPIC, COPIES], &mut self.assigned).await;
         self.tasks.retain(|input, _| self.assigned.contains(input));
     }
 
@@ -144,7 +109,9 @@ impl Instance {
             let mut count = 0;
             if input.topic.as_str() == COPIES {
                 let changelog = TopicPartition::new(COUNTS, input.partition.0);
-                let last = self.connection.read_all(&changelog).await.pop_last();
+                let end = self.connection.end_offset(&changelog).await;
+                let records = self.connection.read_all(&changelog).await;
+                let last = records.into_iter().rfind(|(offset, _)| *offset < end);
                 count = last.map_or(0, |(_, value)| Value::decode(value).count);
             }
             self.connection.note(&format!("resumes {input} at {position} with the count {count}"));
@@ -218,7 +185,7 @@ impl Instance {
         match self.write(producer, &outputs, &offsets).await {
             Ok(()) if !aborts => return self.commit(producer, number).await,
             Ok(()) | Err(ErrorCode::RequestTimedOut | ErrorCode::IllegalGeneration) => {}
-            Err(ErrorCode::UnknownMemberId | ErrorCode::StaleMemberEpoch) => {
+            Err(code) if is_loss_of_membership(code) => {
                 self.record(Event::ZombieRefused);
             }
             Err(code) => return Err(code),

@@ -1,4 +1,4 @@
-//! The steps of a forwarded transaction at which a story can hold it.
+//! The steps of a forwarded transaction or commit at which a story can hold it.
 
 use protocol::api::{Request, Response};
 use protocol::batch::{self, BatchHeader};
@@ -24,8 +24,11 @@ pub enum Window {
     BeforeMarkers,
     /// Markers are copied to partition 0 of each topic, but not to partition 1.
     BetweenMarkers,
-    /// The periodic sync has read the groups' offsets.
+    /// The periodic sync or a coordinator has read a group's offsets.
     SyncResponse,
+    /// A commit outside a transaction.
+    PlainCommitRequest,
+    PlainCommitResponse,
     ClientWriteRequest,
     ClientOffsetsRequest,
     ClientCommitRequest,
@@ -54,6 +57,7 @@ impl Window {
         SyncResponse,
     ];
 
+    /// All that a transactional application passes.
     pub fn all() -> Vec<Window> {
         [&Window::OF_CLIENTS[..], &Window::OF_COMMITS, &Window::OTHERS].concat()
     }
@@ -62,6 +66,7 @@ impl Window {
         match message {
             Message::Request(request) => match (self, request) {
                 (InitRequest, Request::InitProducerId(_))
+                | (PlainCommitRequest, Request::OffsetCommit(_))
                 | (WriteRequest | ClientWriteRequest, Request::Produce(_))
                 | (OffsetsRequest | ClientOffsetsRequest, Request::TxnOffsetCommit(_)) => true,
                 (CommitRequest | ClientCommitRequest, Request::EndTxn(end)) => end.committed,
@@ -70,6 +75,7 @@ impl Window {
             },
             Message::Response(response) => match (self, response) {
                 (InitResponse, Response::InitProducerId(_))
+                | (PlainCommitResponse, Response::OffsetCommit(_))
                 | (WriteResponse, Response::Produce(_))
                 | (OffsetsResponse, Response::TxnOffsetCommit(_))
                 | (EndResponse | ClientEndResponse, Response::EndTxn(_))

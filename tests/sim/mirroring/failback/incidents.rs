@@ -50,10 +50,7 @@ impl Story {
         if self.follows_loss {
             Box::pin(create_internal_topics(&self.pair.source)).await;
         }
-        // Groups that use a forwarding standby commit only there, unless they fail back.
-        if !(self.is_restoring && self.setup.forwards) {
-            Box::pin(self.check_kafka()).await;
-        }
+        Box::pin(self.check_kafka()).await;
         Box::pin(self.check_standby()).await;
         Box::pin(self.wait_for_copy()).await;
         if self.follows_loss {

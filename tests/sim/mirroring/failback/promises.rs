@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use protocol::ids::TopicPartition;
 use storage::disk::Disk;
 
-use super::applications::{COMPACTED, Clients, FORGOTTEN, IDLE, SHARE};
+use super::applications::{COMPACTED, Clients, SHARE};
 use super::story::Story;
 use crate::harness::mirroring::site::{records, retry};
 use crate::harness::simulation::log_directory;
@@ -102,7 +102,7 @@ impl Story {
         }
         let start = copy.log_start().max(self.kafka.connection.log(id).await.log_start()).0;
         for group in self.applications.ledger.groups(id) {
-            if group == SHARE || (self.setup.forwards && ![IDLE, FORGOTTEN].contains(&group)) {
+            if group == SHARE {
                 continue;
             }
             let original = self.kafka.position(id, group).await.max(start);

@@ -1,6 +1,6 @@
 //! Decides which of the groups' offsets at the source a backfill may replace.
 //!
-//! An offset that no client has committed here is only the mirror's copy, so the source's own
+//! An offset that the mirror has copied or forwarded is only a copy, so the source's own
 //! counts, unless it lies before that copy. The source has then lost a commit, or somebody has
 //! rewound the group, and only the operator can choose. The same holds if both clusters have new
 //! offsets. Kafka does not report when an offset was committed, so "new" means that it differs
@@ -8,7 +8,7 @@
 
 use std::collections::BTreeSet;
 
-use protocol::offset_origin::{OffsetAuthor, OffsetOrigin};
+use protocol::offset_origin::OffsetOrigin;
 use serde::{Deserialize, Serialize};
 
 use crate::mirrors::backfill::options::Cluster;
@@ -59,8 +59,8 @@ pub struct Position<'a> {
     pub has_source_lost_records: bool,
     /// The offset of the first record that is written again because the source has aborted it.
     pub first_stranded: Option<i64>,
-    /// The highest offset that a forwarded transaction can have committed, if there were any.
-    pub forwarded_max: Option<i64>,
+    /// The highest offset that a forwarded commit can have had.
+    pub forwarded_max: i64,
 }
 
 /// Runs on other machines compare these hashes, so the function must not depend on the process.
@@ -113,10 +113,9 @@ impl KnownOffsets {
     /// The offset that the mirror has copied, if the source has fallen back behind it.
     pub fn forgotten(&self, position: &Position<'_>) -> Option<i64> {
         let mut copied = position.origin.copied_offset;
-        // The offsets of a group that ran here are not copied. It has read what both clusters had
-        // deleted, and what a restored source has again.
-        if position.origin.author == OffsetAuthor::MovedClient && position.has_source_lost_records
-        {
+        // The copied offset of a transactional or share group that ran here is outdated. The group
+        // has read what both clusters had deleted, and what a restored source has again.
+        if position.origin.has_run_here() && position.has_source_lost_records {
             copied = copied.max(position.copy_start);
         }
         let copied = copied.min(position.destination);
@@ -161,11 +160,10 @@ impl KnownOffsets {
         // offset that Kafka reports does not.
         let is_unchanged =
             at_source == origin.copied_offset || (is_share && at_source < origin.copied_offset);
-        // A forwarded transaction commits its offsets on both clusters, and they are not copied.
-        let was_forwarded = origin.author == OffsetAuthor::MovedClient
-            && forwarded_max.is_some_and(|max| {
-                (origin.copied_offset..=destination.min(max)).contains(&at_source)
-            });
+        // The source also has the offsets of forwarded transactions, and perhaps a commit whose
+        // response was lost. Neither is recorded as a copy.
+        let was_forwarded = origin.is_forwarded
+            && (origin.copied_offset..=destination.min(forwarded_max)).contains(&at_source);
         if is_unchanged || was_forwarded || at_source == destination {
             return Some(Cluster::Standby);
         }
@@ -197,18 +195,18 @@ mod tests {
             copy_start: 0,
             has_source_lost_records: false,
             first_stranded: None,
-            forwarded_max: Some(30),
+            forwarded_max: 30,
         }
     }
 
     #[test]
-    fn offsets_of_forwarded_transactions_need_no_choice() {
+    fn forwarded_commits_need_no_choice() {
         let copy = OffsetOrigin::of_copy(10, TimestampMs::NONE);
-        let origin = copy.after_commit_while_mirrored(TimestampMs::NONE);
+        let origin = copy.after_commit_while_forwarding(TimestampMs::NONE);
         let choose = |offset| KnownOffsets::default().choose(&position(origin, offset), None);
         assert_eq!([9, 30, 31].map(choose), [None, Some(Cluster::Standby), None]);
-        let plain = Position { forwarded_max: None, ..position(origin, 30) };
-        assert_eq!(KnownOffsets::default().choose(&plain, None), None);
+        let local = position(copy.after_commit_while_mirrored(TimestampMs::NONE), 30);
+        assert_eq!(KnownOffsets::default().choose(&local, None), None);
     }
 
     #[test]
