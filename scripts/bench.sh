@@ -3,8 +3,8 @@
 # of their target as SHORT, and exits with 1 if one is below half of it. Takes an hour; the
 # arguments choose parts: start, latencies, chaos, produce, mirroring, compaction, processes,
 # replication, mirrormaker, distance, security, attacks, transactions, share, groups, scale,
-# spring, round-trips, forwarding, failback, restore. The part soak takes two more hours, and runs
-# only if it is named; tests/bench/bench_soak.py has its options.
+# spring, round-trips, forwarding, commits, failback, restore. The part soak takes two more hours,
+# and runs only if it is named; tests/bench/bench_soak.py has its options.
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)

@@ -64,6 +64,7 @@ flink() {
 debezium() {
   artifact org.apache.kafka connect-runtime "$connect"
   artifact io.debezium debezium-connector-mysql 3.7.1.Final
+  artifact io.debezium debezium-connector-postgres 3.7.1.Final
   artifact org.apache.logging.log4j log4j-slf4j-impl "$log4j"
 }
 

@@ -1,6 +1,8 @@
 """What transactional clients do behind a forwarding standby when Kafka dies, and the failover
-aborts their transaction: the table in src/guides/reference/forwarding.md."""
+aborts their transaction: the table in src/guides/reference/forwarding.md. Also what they do when
+the standby fails, and when their group is reset."""
 
+import contextlib
 import json
 import re
 import signal
@@ -11,6 +13,7 @@ from confluent_kafka import KafkaException
 from harness.clients import confluent, load, transactions
 from harness.clients.connect import Connect
 from harness.clients.products import java_program
+from harness.commands.tools import Tools
 from harness.mirroring.forwarding_standby import KAFKA_SETTINGS, TIMEOUT_S, ForwardingStandby
 from harness.packages.package_sources import build_go
 
@@ -54,13 +57,12 @@ def fail_over_during_a_transaction(standby):
 def copy_through_a_disaster(kafka, standby, running):
     """Runs a program that copies a topic, checks that it does so exactly once without a restart,
     and returns its log."""
-    producer, written = confluent.producer(standby, **{"enable.idempotence": True}), []
+    written = []
 
     def write():
-        for number in range(len(written), len(written) + 10):
-            written.append(str(number))
-            producer.produce("copy-in", str(number), partition=number % PARTITIONS)
-        assert producer.flush(60) == 0
+        numbers = range(len(written), len(written) + 10)
+        write_numbers(standby, numbers)
+        written.extend(map(str, numbers))
 
     def run(*program):
         with running([*program, standby.bootstrap, "copy", "copy-0", "classic"]) as process:
@@ -83,6 +85,62 @@ def test_java_client_copies_exactly_once_with_a_new_producer(copy_through_a_disa
     log = copy_through_a_disaster(*harness.java_command("CopyLoop"))
     assert re.search("failed: .*(CommitFailed|InvalidProducerEpoch)", log)
     assert "ProducerFenced" not in log, "Spring Kafka skips input on this exception"
+
+
+def write_numbers(cluster, numbers):
+    producer = confluent.producer(cluster, **{"enable.idempotence": True})
+    for number in numbers:
+        producer.produce("copy-in", str(number), partition=number % PARTITIONS)
+    assert producer.flush(60) == 0
+
+
+def copy_ten_more(cluster, kafka, end):
+    write_numbers(cluster, range(end - 10, end))
+    wait_output(kafka, [*map(str, range(end))])
+
+
+def copy_loop(cluster):
+    return harness.java_command("CopyLoop", cluster.bootstrap, "copy", "copy-0", "classic")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("keeps_running", [False, True], ids=["restarted", "running"])
+def test_power_cut_of_all_nodes_of_the_standby_repeats_no_output(kafka, running, keeps_running):
+    with ForwardingStandby(nodes=3) as standby, contextlib.ExitStack() as programs:
+        standby.create(kafka)
+        program = programs.enter_context(running(copy_loop(standby)))
+        copy_ten_more(standby, kafka, 10)
+        with standby.lost_in_a_power_cut():
+            copy_ten_more(standby, kafka, 20)
+        if not keeps_running:
+            program.kill()
+            programs.enter_context(running(copy_loop(standby)))
+        standby.restart()
+        copy_ten_more(standby, kafka, 30)
+        wait_output(standby, [*map(str, range(30))])
+
+
+@pytest.mark.long
+def test_java_client_continues_exactly_on_kafka_when_the_standby_is_lost(kafka, standby, running):
+    with running(copy_loop(standby)):
+        copy_ten_more(standby, kafka, 10)
+        write_numbers(standby, range(10, 20))
+        standby.kill()
+    with running(copy_loop(kafka)):
+        copy_ten_more(kafka, kafka, 30)
+
+
+@pytest.mark.long
+def test_one_reset_on_the_standby_rewinds_a_transactional_group(kafka, standby, running):
+    with running(copy_loop(standby)):
+        copy_ten_more(standby, kafka, 10)
+    tools = Tools(standby)
+    harness.eventually(lambda: "Empty" in tools("consumer-groups", "--list --state"), 60,
+                       "the end of the member's session", interval=0.5)
+    tools("consumer-groups", "--group copy --all-topics --reset-offsets --to-earliest --execute")
+    assert confluent.stored_offsets(kafka, "copy", "copy-in") == {0: 0, 1: 0}
+    with running(copy_loop(standby)):
+        wait_output(kafka, [*map(str, range(10))] * 2)
 
 
 def test_librdkafka_gets_a_final_error_and_the_status_names_its_id(source, unique):

@@ -147,6 +147,25 @@ def test_streams_keeps_running_and_counts_exactly_when_kafka_is_killed(kafka, ap
 
 
 @pytest.mark.long
+@pytest.mark.timeout(900)
+def test_streams_counts_exactly_after_a_power_cut_of_the_standby(kafka, application):
+    with ForwardingStandby(nodes=3) as standby:
+        standby.create(kafka)
+        with application.on(standby):
+            with standby.lost_in_a_power_cut():
+                application.wait_progress()
+            application.streams.kill()
+        standby.restart()
+        with application.on(standby):
+            application.input.stop()
+            stored = {key for _, _, key, _ in load.read_all(kafka.bootstrap, "lines", PARTITIONS)}
+            assert stored >= application.acknowledged
+            for cluster in (kafka, standby):
+                assert_exact(cluster, stored)
+            application.stop()
+
+
+@pytest.mark.long
 @pytest.mark.timeout(3600)
 def test_streams_resumes_on_kafka_and_counts_exactly_when_the_standby_is_lost(kafka, application):
     for _ in range(STANDBY_LOSSES):

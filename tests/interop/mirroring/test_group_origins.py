@@ -47,7 +47,7 @@ class Group:
     def offset(self, cluster):
         if self.is_share:
             return ShareGroup(cluster, self.name, self.trip.topic).start()
-        return self.trip.position(self.name, cluster).offset
+        return confluent.stored_offsets(cluster, self.name, self.trip.topic).get(0)
 
     def wait(self, cluster, offset):
         harness.eventually(lambda: self.offset(cluster) == offset, what=f"{self.name} at {offset}")
@@ -56,11 +56,30 @@ class Group:
 KINDS = [False, pytest.param(True, marks=pytest.mark.long)]
 
 
-@pytest.mark.parametrize("is_share", KINDS)
-def test_start_keeps_a_moved_group_and_names_the_one_that_it_rewinds(trip, standby, is_share):
+def test_start_keeps_forwarded_commits_and_names_the_groups_that_it_rewinds(trip, standby):
     trip.mirror(settings=FORWARD)
-    moved, drill = Group(trip, "moved", is_share), Group(trip, "drill", is_share)
+    idle, moved, drill = groups = [Group(trip, it) for it in ("idle", "moved", "drill")]
+    idle.commit(standby, 6)
     moved.commit(standby, 7)
+    trip.stop()
+    moved.commit(standby, 8)
+    drill.commit(standby, 9)
+    runs = [trip.cli.run(*trip.selection(), "--start", it) for it in ("--dry-run", "--wait")]
+    drill.wait(standby, 2)
+    moved.wait(standby, 7)
+    for cluster in (trip.kafka, standby):
+        assert [it.offset(cluster) for it in groups] == [6, 7, 2]
+    for done in runs:
+        text = " ".join((done.stdout + done.stderr).split())
+        assert f"{drill.name} (by 7 offsets)" in text and f"{moved.name} (by 1 offset)" in text
+        assert idle.name not in text
+
+
+@pytest.mark.long
+def test_share_group_that_has_consumed_locally_keeps_its_start_offset(trip, standby):
+    trip.mirror(settings=FORWARD)
+    moved, drill = Group(trip, "moved", True), Group(trip, "drill", True)
+    ShareGroup(standby, moved.name, trip.topic).work(10)
     trip.stop()
     moved.commit(standby, 8)
     drill.commit(standby, 9)
@@ -70,18 +89,6 @@ def test_start_keeps_a_moved_group_and_names_the_one_that_it_rewinds(trip, stand
     for done in runs:
         text = " ".join((done.stdout + done.stderr).split())
         assert f"again: {drill.name} (by 7 offsets)." in text and moved.name not in text, text
-
-
-@pytest.mark.long
-def test_share_group_that_has_consumed_locally_keeps_its_start_offset(trip, standby):
-    trip.mirror(settings=FORWARD)
-    moved, drill = Group(trip, "moved", True), Group(trip, "drill", True)
-    ShareGroup(standby, moved.name, trip.topic).work(10)
-    trip.stop()
-    drill.commit(standby, 9)
-    trip.must("--start", "--wait")
-    drill.wait(standby, 2)
-    assert moved.offset(standby) == 10
 
 
 @pytest.mark.long

@@ -105,7 +105,6 @@ def test_migration_without_downtime_leaves_kafka_under_a_running_producer(tmp_pa
     with contextlib.closing(Reader(tmp_path, "migrate", source.bootstrap, "rolling")) as reader:
         (create,) = reader.section("Copy the topics")
         forward, status, compare, switch_over = reader.section("Move without downtime")
-        (move_back,) = reader.section("If you change your mind")
         reader.run("seq 100 | produce $source")
         reader.expect(create, READY)
         reader.expect(forward, READY)
@@ -118,10 +117,11 @@ def test_migration_without_downtime_leaves_kafka_under_a_running_producer(tmp_pa
         await_group_at(210)
         reader.expect(status, r"id \d+ \(100 records")
         reader.run("consume $standby 10 >> received")
-        reader.run(move_back)
-        await_group_at(220)
+        # The reader changes their mind, and moves the group back to Kafka for a while.
+        reader.run("consume $source 10 >> received")
+        await_group_at(230)
         reader.expect(switch_over, "FAILED OVER")
         reader.run("touch enough; wait $producer")
         sent = int((tmp_path / "sent").read_text())
-        reader.run(f"consume $standby {sent - 220} >> received")
+        reader.run(f"consume $standby {sent - 230} >> received")
         assert [*map(int, (tmp_path / "received").read_text().split())] == [*range(1, sent + 1)]

@@ -108,7 +108,8 @@ class Protected(RoundTrip):
         group = f"{self.topic}-at-{offset}"
         self.groups[group] = offset
         confluent.commit(self.kafka, group, self.topic, [offset])
-        harness.eventually(lambda: self.position(group, self.standby).offset == offset, 90)
+        harness.eventually(
+            lambda: confluent.stored_offsets(self.standby, group, self.topic)[0] == offset, 90)
 
     def look_up(self, cluster, records):
         """The offsets that a cluster gives for the timestamps of these records."""

@@ -1,16 +1,18 @@
-"""A worker of Kafka Connect, with the connectors for files."""
+"""A worker of Kafka Connect, by default with the connectors for files."""
 
 import json
 import urllib.request
 
 import harness
 
+FILE_CONNECTORS = harness.LIBS.with_name("connect")
+
 
 class Connect:
     """One worker of a Kafka Connect cluster."""
 
-    def __init__(self, cluster, directory, **overrides):
-        self.cluster, self.directory = cluster, directory
+    def __init__(self, cluster, directory, libs=FILE_CONNECTORS, **overrides):
+        self.cluster, self.directory, self.libs = cluster, directory, libs
         self.address = f"http://127.0.0.1:{harness.free_ports(1)[0]}"
         self.process = None
         settings = {
@@ -28,10 +30,14 @@ class Connect:
 
     def __enter__(self):
         command = harness.java_command("org.apache.kafka.connect.cli.ConnectDistributed",
-                                       self.settings, heap="512m",
-                                       libs=harness.LIBS.with_name("connect"))
+                                       self.settings, heap="512m", libs=self.libs)
         self.process = harness.Process(command, self.directory / "connect.log")
-        harness.eventually(lambda: self.call("GET", "/connectors") is not None, 60, "a worker")
+        try:
+            harness.eventually(lambda: self.call("GET", "/connectors") is not None, 180,
+                               "a worker")
+        except AssertionError as error:
+            self.__exit__(None, error, None)
+            raise
         return self
 
     def __exit__(self, _kind, error, _trace):

@@ -1,9 +1,11 @@
 """A standby that forwards to a real Kafka, operated only with `heliograph standby`."""
 
+import contextlib
 import json
 import os
 
 import harness
+from harness.clusters import segments
 
 TIMEOUT_S = 180
 FEW_PARTITIONS = {"offsets.topic.num.partitions": 2, "transaction.state.log.num.partitions": 2}
@@ -58,6 +60,20 @@ class ForwardingStandby(harness.Heliograph):
             assert status["automaticFailover"]["state"] == "armed", status
             return True
         harness.eventually(is_armed, TIMEOUT_S, "an armed failover", interval=1)
+
+    @contextlib.contextmanager
+    def lost_in_a_power_cut(self):
+        """All nodes die after the block, without what their partitions got during it. That
+        includes the topics of offsets and transactions."""
+        flushed = {it: it.stat().st_size for it in segments.find(self.data(), "data/*/*.log")}
+        assert flushed
+        yield
+        self.kill()
+        for file, size in flushed.items():
+            os.truncate(file, size)
+        # A node recognises a restart of its machine by the boot id in this file.
+        for file in segments.find(self.data(), "data/.lock"):
+            file.write_text("an earlier boot\n")
 
     def fail_back(self, stop_applications, *options):
         """Stops the applications only when the command asks for that. Returns its output."""

@@ -1,0 +1,273 @@
+"""Share groups, Kafka Connect, Debezium and a schema registry run behind a forwarding standby, and
+either cluster is killed for good: what the page "what-survives" says."""
+
+import contextlib
+import itertools
+import json
+import os
+import threading
+import urllib.request
+from concurrent.futures import ThreadPoolExecutor
+
+import harness
+import pytest
+from harness.clients import confluent, load, queues
+from harness.clients.connect import Connect
+from harness.clients.postgresql import PostgreSQL
+from harness.commands.tools import Tools
+from harness.mirroring.forwarding_standby import KAFKA_SETTINGS, TIMEOUT_S, ForwardingStandby
+from harness.protocol.share_offsets import QUICK, ShareGroup
+
+pytestmark = [pytest.mark.long, pytest.mark.mirroring, pytest.mark.timeout(900)]
+
+either_cluster = pytest.mark.parametrize("lost", ["kafka", "standby"])
+
+WORKER_SETTINGS = {"offset.storage.topic": "connect-offsets", "offset.storage.partitions": 2,
+                   "status.storage.partitions": 1, "plugin.discovery": "service_load"}
+PYTHON_WITH_KARAPACE = os.environ.get("PYTHON_WITH_KARAPACE")
+
+
+@pytest.fixture
+def kafka():
+    with harness.Kafka(overrides={**KAFKA_SETTINGS, **QUICK}) as cluster:
+        harness.create_topic(cluster, "orders", 1)
+        yield cluster
+
+
+@pytest.fixture
+def standby(kafka):
+    with ForwardingStandby(nodes=1) as cluster:
+        cluster.create(kafka)
+        yield cluster
+
+
+@pytest.fixture
+def lose_cluster(lost, kafka, standby):
+    """Kills a cluster under an application, and does only what the guide says. Yields the other
+    cluster and the application, which `start` has restarted only if the standby was lost."""
+    @contextlib.contextmanager
+    def lose(application, start):
+        if lost == "kafka":
+            kafka.kill()
+            standby.run("failover", "--yes")
+            yield standby, application
+        else:
+            standby.kill()
+            application.process.kill()
+            with start(kafka) as restarted:
+                yield kafka, restarted
+    return lose
+
+
+def wait(condition, what):
+    return harness.eventually(condition, TIMEOUT_S, what, interval=0.5)
+
+
+class Input:
+    """Calls `write` with the numbers from 0 on, five times a second, during a `with` block."""
+
+    def __init__(self, write):
+        self.write, self.count = write, 0
+        self.ended, self.pool = threading.Event(), ThreadPoolExecutor(1)
+
+    def __enter__(self):
+        self.writer = self.pool.submit(self._run)
+        return self
+
+    def __exit__(self, *_):
+        self.ended.set()
+        self.pool.shutdown()
+        self.writer.result()
+
+    def _run(self):
+        while not self.ended.wait(0.2):
+            self.write(self.count)
+            self.count += 1
+
+    def wait_progress(self, read):
+        """Waits until `read` returns a number that has not been written yet."""
+        number = self.count + 10
+        wait(lambda: number in read(), f"the number {number}")
+
+
+def count_repeats(numbers):
+    """Fails if a number is missing, or if the numbers first appear out of order."""
+    distinct = list(dict.fromkeys(numbers))
+    assert distinct == list(range(len(distinct)))
+    print(f"{len(numbers) - len(distinct)} of {len(distinct)} records were repeated")
+    return len(numbers) - len(distinct)
+
+
+def work_through(worker, cluster, count):
+    """Writes records, waits until the worker has finished them, and returns their offsets."""
+    written = set(confluent.produce(cluster, "orders", count).values())
+    wait(lambda: written <= set(worker.lines("done")), "the worker's acknowledgements")
+    return sorted(offset for _, offset in written)
+
+
+def deliveries(worker):
+    return [offset for _, offset, _ in worker.lines("got")]
+
+
+@either_cluster
+def test_share_group_repeats_its_work_only_if_the_standby_is_lost(kafka, standby, lost,
+                                                                  lose_cluster, tmp_path):
+    def start(cluster):
+        return queues.Worker(cluster, "workers", "orders", tmp_path / f"{cluster.name}.log")
+
+    confluent.produce(kafka, "orders", 5)
+    assert ShareGroup(kafka, "workers", "orders").alter(5) == 0
+    wait(lambda: ShareGroup(standby, "workers", "orders").start() == 5, "the group's copy")
+    with start(standby) as first:
+        before = work_through(first, standby, 10)
+        with lose_cluster(first, start) as (survivor, last):
+            after = work_through(last, survivor, 10)
+    delivered = [offset for worker in {first, last} for offset in deliveries(worker)]
+    assert sorted(delivered) == sorted(before * (2 if lost == "standby" else 1) + after)
+
+
+def test_share_group_unknown_to_kafka_skips_its_backlog_unless_it_is_reset(kafka, standby,
+                                                                           tmp_path):
+    def start(cluster, group):
+        return queues.Worker(cluster, group, "orders", tmp_path / f"{group}-{cluster.name}.log")
+
+    def wait_started(worker, cluster):
+        wait(lambda: confluent.produce(cluster, "orders", 1) and worker.lines("done"), "a record")
+
+    for group in ("forgotten", "reset"):
+        with start(standby, group) as worker:
+            wait_started(worker, standby)
+    backlog = {offset for _, offset in confluent.produce(standby, "orders", 10).values()}
+    standby.kill()
+    options = "--group reset --topic orders --reset-offsets --to-earliest --execute"
+    Tools(kafka, java=True)("share-groups", options)
+    with start(kafka, "forgotten") as forgotten, start(kafka, "reset") as reset:
+        wait_started(forgotten, kafka)
+        work_through(reset, kafka, 1)
+    assert backlog.isdisjoint(deliveries(forgotten))
+    assert backlog <= set(deliveries(reset))
+
+
+def read_numbers(cluster):
+    return [int(value) for *_, value in load.read_all(cluster.bootstrap, "orders", 1)]
+
+
+# test_forwarded_clients.py has the loss of Kafka under an exactly-once source.
+@pytest.mark.parametrize(("lost", "exactly_once"),
+                         [("kafka", "disabled"), ("standby", "disabled"), ("standby", "enabled")])
+def test_source_and_sink_connectors_skip_nothing(standby, lost, exactly_once, lose_cluster,
+                                                 tmp_path):
+    source, sink = tmp_path / "source.txt", tmp_path / "sink.txt"
+
+    def start(cluster):
+        return Connect(cluster, tmp_path, **WORKER_SETTINGS,
+                       **{"exactly.once.source.support": exactly_once,
+                          "consumer.isolation.level": "read_committed"})
+
+    def append(number):
+        with source.open("a") as file:
+            print(number, file=file)
+
+    def read_sink():
+        return [int(line) for line in sink.read_text().split("\n")[:-1]]
+
+    with start(standby) as connect, Input(append) as lines:
+        connect.call("PUT", "/connectors/in/config", {
+            "connector.class": "FileStreamSource", "file": str(source), "topic": "orders"})
+        connect.call("PUT", "/connectors/out/config", {
+            "connector.class": "FileStreamSink", "file": str(sink), "topics": "orders"})
+        lines.wait_progress(read_sink)
+        wait(lambda: connect.call("GET", "/connectors/in/offsets")["offsets"], "a stored position")
+        wait(lambda: confluent.stored_offsets(standby, "connect-out", "orders")[0], "a commit")
+        with lose_cluster(connect, start) as (survivor, _):
+            lines.wait_progress(read_sink)
+    by_source, by_both = count_repeats(read_numbers(survivor)), count_repeats(read_sink())
+    assert read_sink().count(0) == 1, "a connector has lost its position"
+    if exactly_once == "enabled":
+        assert by_source == 0
+    if lost == "kafka":
+        assert by_both == by_source, "the sink has read records again"
+
+
+@either_cluster
+def test_debezium_misses_no_row_of_postgresql(standby, lose_cluster, tmp_path):
+    libs = harness.download("debezium")
+
+    def start(cluster):
+        return Connect(cluster, tmp_path, libs, **WORKER_SETTINGS)
+
+    def changes(cluster):
+        records = load.read_all(cluster.bootstrap, "shop.public.orders", 1)
+        return [json.loads(value)["payload"] for *_, value in records]
+
+    def ids(cluster):
+        return [change["after"]["id"] for change in changes(cluster)]
+
+    with PostgreSQL(tmp_path / "postgresql") as database, start(standby) as connect:
+        database.query("CREATE TABLE orders (id INT PRIMARY KEY)")
+        with Input(lambda number: database.query(f"INSERT INTO orders VALUES ({number})")) as rows:
+            connect.call("PUT", "/connectors/shop/config", {
+                "connector.class": "io.debezium.connector.postgresql.PostgresConnector",
+                "plugin.name": "pgoutput", "topic.prefix": "shop",
+                "database.hostname": "127.0.0.1", "database.port": database.port,
+                "database.user": "postgres", "database.dbname": "postgres",
+                "value.converter": "org.apache.kafka.connect.json.JsonConverter"})
+            wait(lambda: changes(standby)[-1]["op"] == "c", "the end of the snapshot")
+            # PostgreSQL never sends the changes before the slot's position again.
+            [now] = database.query("SELECT pg_current_wal_lsn()")
+            wait(lambda: database.query("SELECT 1 FROM pg_replication_slots "
+                                        f"WHERE confirmed_flush_lsn > '{now}'"), "a slot's move")
+            with lose_cluster(connect, start) as (survivor, _):
+                rows.wait_progress(lambda: ids(survivor))
+    count_repeats(ids(survivor))
+    operations = [kind for kind, _ in itertools.groupby(it["op"] for it in changes(survivor))]
+    assert "r" not in operations[1:], "Debezium has taken another snapshot"
+
+
+class Registry:
+    """A Karapace. Each number stands for a subject with a schema of its own."""
+
+    def __init__(self, process, port):
+        self.process, self.address = process, f"http://127.0.0.1:{port}"
+
+    def _call(self, path, body=None):
+        headers = {"Content-Type": "application/vnd.schemaregistry.v1+json"}
+        data = body and json.dumps(body).encode()
+        request = urllib.request.Request(self.address + path, data, headers)
+        with urllib.request.urlopen(request, timeout=60) as response:
+            return json.load(response)
+
+    def register(self, number):
+        """Returns the schema's id."""
+        schema = json.dumps({"type": "record", "name": f"Event{number}", "fields": []})
+        return self._call(f"/subjects/events-{number}/versions", {"schema": schema})["id"]
+
+    def look_up(self, schema_id):
+        schema = json.loads(self._call(f"/schemas/ids/{schema_id}")["schema"])
+        return int(schema["name"].removeprefix("Event"))
+
+
+@either_cluster
+@pytest.mark.skipif(not PYTHON_WITH_KARAPACE, reason="PYTHON_WITH_KARAPACE is not set")
+def test_schema_registry_keeps_every_id(standby, lose_cluster, running):
+    port, ids = harness.free_ports(1)[0], {}
+
+    @contextlib.contextmanager
+    def start(cluster):
+        with running([PYTHON_WITH_KARAPACE, "-m", "karapace"], KARAPACE_PORT=str(port),
+                     KARAPACE_BOOTSTRAP_URI=cluster.bootstrap, KARAPACE_KARAPACE_REGISTRY="true",
+                     KARAPACE_LOG_LEVEL="WARNING") as process:
+            yield Registry(process, port)
+
+    def register(number):
+        ids[number] = wait(lambda: registry.register(number), "a registration")
+
+    with start(standby) as registry, contextlib.ExitStack() as restarted, \
+            Input(register) as schemas:
+        schemas.wait_progress(lambda: ids)
+        survivor, _ = restarted.enter_context(lose_cluster(registry, start))
+        schemas.wait_progress(lambda: ids)
+    # A new registry knows only what the remaining cluster has stored.
+    with start(survivor) as registry:
+        register(len(ids))
+        assert [registry.look_up(it) for it in ids.values()] == list(ids)
