@@ -6,12 +6,12 @@ use std::time::Duration;
 use client::mirrors::admin::MirrorAdmin;
 use client::mirrors::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
 use protocol::batch::BatchBuilder;
-use protocol::ids::{Offset, TopicPartition};
+use protocol::ids::TopicPartition;
 use storage::ReadView;
 use tokio::time::sleep;
 
 use crate::harness::distant_link::{DistantLink, ROUND_TRIP};
-use crate::harness::mirroring::operator::MIRROR;
+use crate::harness::mirroring::operator::{MIRROR, MIRROR_RESOURCE};
 use crate::harness::mirroring::pair::{self, Pair};
 use crate::harness::mirroring::site::{Site, batches};
 use crate::harness::mirroring::site_client::SiteClient;
@@ -19,6 +19,7 @@ use crate::harness::seeds::seeds;
 use crate::harness::simulation::Crash;
 
 const TOPIC: &str = "far";
+const BROKER_RESOURCE: i8 = 4;
 const BATCH_BYTES: usize = 60_000;
 
 /// A connection carries about one batch in a round trip.
@@ -76,7 +77,7 @@ impl Distant<'_> {
 
     fn is_copied(&self, index: i32) -> bool {
         let end = |site| log(site, index).map(|log| log.log_end());
-        let copied: Option<Offset> = end(&self.pair.standby);
+        let copied = end(&self.pair.standby);
         copied.is_some() && copied == end(&self.pair.source)
     }
 
@@ -164,6 +165,22 @@ fn first_copy_fills_many_connections_and_closes_them_afterwards() {
             assert!(far.link.state().connections < USUAL_CONNECTIONS);
         });
     }
+}
+
+#[test]
+fn throttle_limits_all_connections_together() {
+    run(1, 3, async |far| {
+        // This rate is four windows in a round trip.
+        let standby = &far.pair.standby;
+        standby.set(BROKER_RESOURCE, "", "mirror.replication.throttled.rate", "3200000").await;
+        standby.set(MIRROR_RESOURCE, MIRROR, "mirror.replication.throttled.replicas", "*").await;
+        far.start_with(300).await;
+        let carried = far.copy().await;
+        let average = carried.iter().sum::<usize>() / carried.len();
+        let windows = average / usize::try_from(WINDOW).unwrap();
+        // A throttle allows a burst of one second.
+        assert!(windows >= 2 && windows_at_peak(&carried) <= 6, "{carried:?}");
+    });
 }
 
 #[test]
