@@ -61,8 +61,7 @@ impl Comparer<'_> {
         included: &TopicPatterns,
     ) -> Result<Vec<String>, Error> {
         // Usually one ACL covers all groups, and then this is the only request.
-        if !self.image.is_forwarding(self.context.mirror())
-            || !self.is_group_denied(PROBE).await?
+        if !self.image.is_forwarding(self.context.mirror()) || !self.is_group_denied(PROBE).await?
         {
             return Ok(Vec::new());
         }
