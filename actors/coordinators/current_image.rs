@@ -74,6 +74,10 @@ impl MirroredPartitions for CurrentImage {
         !self.0.offset_owners.mirrors_of(&self.0.image(), group_id).is_empty()
     }
 
+    fn excludes_group(&self, group_id: &str, topic_id: TopicId) -> bool {
+        self.0.offset_owners.excludes(&self.0.image(), group_id, topic_id)
+    }
+
     fn next_version(&self) -> i64 {
         self.0.offset_owners.next_version()
     }

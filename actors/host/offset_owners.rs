@@ -65,6 +65,17 @@ impl OffsetOwners {
         self.owners(image).get(mirror)?.groups.matches(group).then(|| mirror.clone())
     }
 
+    /// Whether a source owns offsets in the topic, but its mirror leaves out the group.
+    pub(crate) fn excludes(
+        &self,
+        image: &Arc<MetadataImage>,
+        group: &str,
+        topic: TopicId,
+    ) -> bool {
+        image.topics.by_id(topic).is_some_and(|topic| is_owned(image, topic))
+            && self.of(image, group, topic).is_none()
+    }
+
     /// The mirrors whose sources own the group's offsets in any topic.
     pub(crate) fn mirrors_of(&self, image: &Arc<MetadataImage>, group: &str) -> Vec<MirrorName> {
         let owners = self.owners(image);

@@ -2,6 +2,7 @@
 //! owns the offsets of the mirror's groups, and the coordinator holds a copy.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicIdPartition;
@@ -28,15 +29,19 @@ pub struct LocalPosition {
     pub floor: i64,
     /// The offsets of unanswered commits that a reset has replaced. They may still arrive.
     pub revoked: BTreeSet<i64>,
+    /// The offsets that may have been forwarded for records which the source has lost since.
+    pub lost: Option<RangeInclusive<i64>>,
 }
 
 impl LocalPosition {
     /// Whether the copy is right and the source is wrong. A commit with a leader epoch is that of
-    /// a consumer at the source, and never a late one of ours.
+    /// a consumer at the source, and never an outdated one of ours.
     #[must_use]
     pub fn overrides(&self, source_offset: i64, source_leader_epoch: i32) -> bool {
-        let is_late = source_leader_epoch < 0 && self.revoked.contains(&source_offset);
-        self.position.offset >= 0 && (source_offset < self.floor.max(0) || is_late)
+        let is_lost = self.lost.as_ref().is_some_and(|lost| lost.contains(&source_offset));
+        let is_outdated =
+            source_leader_epoch < 0 && (is_lost || self.revoked.contains(&source_offset));
+        self.position.offset >= 0 && (source_offset < self.floor.max(0) || is_outdated)
     }
 }
 

@@ -85,6 +85,12 @@ pub trait MirroredPartitions: Debug + Send {
         false
     }
 
+    /// Whether a mirror's source would own the group's offsets in a topic, if the mirror included
+    /// the group.
+    fn excludes_group(&self, _group_id: &str, _topic_id: TopicId) -> bool {
+        false
+    }
+
     /// Advances the node's counter that orders forwarded changes and the reads of a mirror's sync.
     fn next_version(&self) -> i64 {
         1

@@ -237,9 +237,8 @@ fn take(cx: &Context<'_>, request: OffsetCommitRequest, sender: Sender) -> Commi
                     .map(|stored| stored.current(&request.group_id, place.1, cx.mirrored));
                 let previous = previous.as_ref();
                 let offset = partition.committed_offset;
-                let Some(mut origin) = next_origin(cx, sender, id, offset, previous) else {
-                    continue;
-                };
+                let origin = next_origin(cx, sender, &request.group_id, id, offset, previous);
+                let Some(mut origin) = origin else { continue };
                 let mut truncation = cx.mirrored.last_truncation(id);
                 let epoch = LeaderEpoch(partition.committed_leader_epoch);
                 if matches!(sender, Sender::Mirror) {
@@ -290,6 +289,7 @@ pub(super) fn places_in_transactions(cx: &Context<'_>, group: &str) -> BTreeSet<
 fn next_origin(
     cx: &Context<'_>,
     sender: Sender,
+    group_id: &str,
     id: TopicIdPartition,
     offset: i64,
     previous: Option<&CommittedOffset>,
@@ -302,7 +302,7 @@ fn next_origin(
             return None;
         }
         cx.mirrored.origin_of_copy(id, offset, cx.now, previous_origin)
-    } else if cx.mirrored.is_forwarded(id) {
+    } else if cx.mirrored.is_forwarded(id) && !cx.mirrored.excludes_group(group_id, id.topic_id) {
         previous_origin.after_commit_while_forwarding(cx.mirrored.stopped_at(id))
     } else {
         cx.mirrored.origin_after_commit(id, previous_origin)

@@ -6,6 +6,7 @@
 //! group's output has been copied too.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 
 use protocol::error_code::ErrorCode;
 use protocol::ids::{LeaderEpoch, TimestampMs, TopicIdPartition};
@@ -45,6 +46,20 @@ impl GroupMachine {
         floors.into_iter().flatten().max().unwrap_or(0).min(current.offset)
     }
 
+    /// The forwarded offsets that a truncation has passed. The source may still have one of them,
+    /// without the leader epoch by which a consumer would notice that it skips new records.
+    pub(super) fn lost_offsets(
+        &self,
+        group_id: &str,
+        id: TopicIdPartition,
+        place: &Place,
+    ) -> Option<RangeInclusive<i64>> {
+        let stored = self.offsets.finder(group_id)(place)?.offset;
+        let CommittedOffset { offset, origin, .. } = self.current_offset(group_id, id, place)?;
+        let forwarded = origin.copied_offset.max(origin.transaction_offset).min(stored);
+        (origin.is_forwarded && offset < forwarded).then(|| offset + 1..=forwarded)
+    }
+
     /// The copies to compare. A stable read leaves out those with a pending offset: the source
     /// may not have received it yet, and its transaction may end before the answer arrives.
     pub(super) fn local_positions(
@@ -65,7 +80,8 @@ impl GroupMachine {
             let (offset, metadata) =
                 current.map_or((-1, String::new()), |it| (it.offset, it.metadata));
             let revoked = late_commits.revoked(id).filter(|late| *late > offset).collect();
-            (id, LocalPosition { position: Position { offset, metadata }, floor, revoked })
+            let lost = self.lost_offsets(group_id, id, &place);
+            (id, LocalPosition { position: Position { offset, metadata }, floor, revoked, lost })
         });
         positions.collect()
     }

@@ -92,7 +92,7 @@ impl Versions {
 }
 
 impl GroupMachine {
-    /// Stores a mirror's copies, without those that a change has overtaken.
+    /// Stores a mirror's copies, without those that a change or a truncation has overtaken.
     pub(in crate::groups) fn on_copy(
         &mut self,
         now: TimestampMs,
@@ -122,7 +122,10 @@ impl GroupMachine {
             }
             let is_revoked = late_commits
                 .is_some_and(|it| it.revoked(id).any(|at| at == copy.committed_offset));
-            if is_revoked || versions.of(&group_id, id) > copy.local_version {
+            let is_lost = self
+                .lost_offsets(&group_id, id, &place)
+                .is_some_and(|lost| lost.contains(&copy.committed_offset));
+            if is_revoked || is_lost || versions.of(&group_id, id) > copy.local_version {
                 outdated.insert(place);
             }
         }
