@@ -22,6 +22,7 @@ use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use net::route::{RouteSlot, RoutedStream};
 use net::{BoxFuture, Frame, FrameReader};
 use protocol::Reader;
@@ -37,6 +38,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::api;
 use crate::api::cluster::api_versions;
+use crate::api::groups::offsets;
 use crate::host::peers::PeerService;
 use crate::limits::admission::with_grant;
 use crate::limits::log_limit::Shortened;
@@ -161,17 +163,19 @@ struct InFlight<T = StartedRequest> {
     since: Instant,
     started: T,
     charge: Charge,
+    /// Whether it runs together with its neighbours in the queue that have this set too.
+    may_overlap: bool,
 }
 
 impl InFlight {
     async fn finish(self: Box<Self>, broker: &Broker) -> InFlight<Reply> {
-        let InFlight { key, version, correlation_id, since, started, charge } = *self;
+        let InFlight { key, version, correlation_id, since, started, charge, may_overlap } = *self;
         let started = if charge.is_large {
             cost::run_large(broker, charge.owner.clone(), started.finish()).await
         } else {
             started.finish().await
         };
-        InFlight { key, version, correlation_id, since, started, charge }
+        InFlight { key, version, correlation_id, since, started, charge, may_overlap }
     }
 }
 
@@ -275,7 +279,18 @@ async fn write_responses<W: AsyncWrite + Unpin>(
     mut requests: mpsc::Receiver<Box<InFlight>>,
     pacing: &Pacing,
 ) -> Result<(), Error> {
-    while let Some(request) = next_request(&mut requests).await {
+    while let Some(mut request) = next_request(&mut requests).await {
+        if request.may_overlap {
+            let (finished, next) = Box::pin(overlap(request, &mut requests, writer.broker)).await;
+            for finished in finished {
+                if writer.respond(finished).await?.is_break() {
+                    return Ok(());
+                }
+            }
+            pacing.yield_if_due().await;
+            let Some(next) = next else { continue };
+            request = next;
+        }
         let key = request.key;
         let finished = request.finish(writer.broker).await;
         let is_refused_link = matches!(
@@ -291,6 +306,21 @@ async fn write_responses<W: AsyncWrite + Unpin>(
         pacing.yield_if_due().await;
     }
     Ok(())
+}
+
+/// Runs a request together with the queued ones behind it that may overlap, beginning them in
+/// order. Also returns the first request that may not.
+async fn overlap(
+    first: Box<InFlight>,
+    requests: &mut mpsc::Receiver<Box<InFlight>>,
+    broker: &Broker,
+) -> (Vec<InFlight<Reply>>, Option<Box<InFlight>>) {
+    let (mut running, mut next) = (Vec::new(), Some(first));
+    while let Some(request) = next.take_if(|request| request.may_overlap) {
+        running.push(request.finish(broker));
+        next = requests.try_recv().ok();
+    }
+    (join_all(running).await, next)
 }
 
 /// Like `recv`, but registers no waker. Only the reading loop fills the queue, and the same task
@@ -435,13 +465,13 @@ async fn begin(
         ApiKey::from_i16(key).filter(|api| api::serves(context, *api)).ok_or_else(not_served)?;
     let in_flight = |version, started, is_large, held| {
         let charge = Charge { owner: context.session.owner(), is_large, _held: held };
-        Ok(InFlight { key: api, version, correlation_id, since, started, charge })
+        InFlight { key: api, version, correlation_id, since, started, charge, may_overlap: false }
     };
     if api == ApiKey::ApiVersions && !context.has_version(api, version) {
         // A future version: respond in version 0, so that the client can downgrade.
         let response = api_versions::unsupported_version(context.kafka_release());
         let started = StartedRequest::Done(response.into());
-        return in_flight(0, started, false, None);
+        return Ok(in_flight(0, started, false, None));
     }
     if !context.has_version(api, version) {
         return Err(not_served());
@@ -457,12 +487,14 @@ async fn begin(
             Ok(decoded) => decoded,
             Err(protocol::Error::UnregisterController) => {
                 let started = StartedRequest::Done(unregister_controller());
-                return in_flight(version, started, false, None);
+                return Ok(in_flight(version, started, false, None));
             }
             Err(error) => return Err(Error::Malformed { key, version, error }),
         };
     moves::check_request(&context, &request)?;
     let is_large = cost::is_large(&context, price);
+    let may_overlap = !is_large
+        && matches!(&request, Request::OffsetCommit(it) if offsets::may_overlap(&context, it));
     let started = if is_large {
         cost::run_large(broker, context.session.owner(), injection::begin(context, request)).await
     } else {
@@ -474,7 +506,8 @@ async fn begin(
     let is_frame_in_use =
         api != ApiKey::Produce && frame_users.is_some_and(|users| Arc::strong_count(&users) > 1);
     let held = holding.hold(&grant, price + if is_frame_in_use { frame_bytes } else { 0 });
-    in_flight(version, started, is_large, held.map(|held| (grant, held)))
+    let held = held.map(|held| (grant, held));
+    Ok(InFlight { may_overlap, ..in_flight(version, started, is_large, held) })
 }
 
 /// Warns once for each API and client id, because the client sees only a closed connection.

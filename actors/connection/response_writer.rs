@@ -45,7 +45,8 @@ impl<W: AsyncWrite + Unpin> ResponseWriter<'_, W> {
         &mut self,
         finished: InFlight<Reply>,
     ) -> Result<ControlFlow<()>, Error> {
-        let InFlight { key, version, correlation_id, since, started: reply, charge } = finished;
+        let InFlight { key, version, correlation_id, since, started: reply, charge, .. } =
+            finished;
         let response = match reply {
             Reply::Response(response) => response,
             Reply::Nothing => return Ok(ControlFlow::Continue(())),

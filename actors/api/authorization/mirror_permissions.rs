@@ -376,11 +376,11 @@ impl Change<'_> {
                 "'{key}' decides whether brokers stop all topics by themselves."
             ));
         }
-        if is_set(self.after, TRANSACTIONAL_IDS)
+        if config::forwards_writes(self.after)
             && self.may_include_more(GROUPS_INCLUDE, GROUPS_EXCLUDE)
         {
             return Some(format!(
-                "With '{TRANSACTIONAL_IDS}', clients commit for added groups at the source."
+                "With '{MIRROR_WRITES}', clients commit for added groups at the source."
             ));
         }
         if self.named.contains(CHECK_EXCLUDE) && is_set(self.after, CHECK_EXCLUDE) {

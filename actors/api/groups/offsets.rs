@@ -32,6 +32,7 @@ use super::{CALL_TIMEOUT, call_coordinator, is_from_mirror};
 use crate::api::batching;
 use crate::api::merging;
 use crate::api::records::list_offsets::EARLIEST;
+use crate::coordinators::shard_machine::is_small_commit;
 use crate::host::leader_offsets;
 use crate::request::context::RequestContext;
 
@@ -53,6 +54,15 @@ pub async fn commit(
     };
     let topics = commit_existing(context, by_id, request, command).await;
     OffsetCommitResponse { topics, ..OffsetCommitResponse::default() }
+}
+
+/// Whether a commit may begin before the previous one on its connection has its response. If each
+/// took its own round trip to a mirror's source, asynchronous commits would pile up in front of
+/// their consumer's heartbeats. Such a commit reaches its coordinator when it is first polled.
+pub(crate) fn may_overlap(context: &RequestContext, request: &OffsetCommitRequest) -> bool {
+    let host = &context.broker.host;
+    is_small_commit(request)
+        && !host.offset_owners.mirrors_of(&host.image(), &request.group_id).is_empty()
 }
 
 /// A member that was sent to another cluster keeps its coordinator here until it is disconnected.

@@ -242,9 +242,14 @@ async fn begin_partition(
     let Some(handle) = running.filter(|it| it.shared().is_current(image)) else {
         return refused(id.partition, &Error::from_code(ErrorCode::NotLeaderOrFollower));
     };
+    let is_forwarded = image.forwards_writes(id.topic_id);
+    if is_forwarded && !validation.admit_forwarded(id) {
+        let why = "the request names this partition more than once";
+        return refused(id.partition, &Error::with_message(ErrorCode::InvalidRequest, why));
+    }
     let records = data.records.unwrap_or_default();
     let mut checked = validation.check(records.clone(), rules).await;
-    let is_only_for_source = matches!(checked, Some(Err(_))) && image.forwards_writes(id.topic_id);
+    let is_only_for_source = matches!(checked, Some(Err(_))) && is_forwarded;
     if is_only_for_source {
         checked = Box::pin(validation.check(records.clone(), without_topic_rules(rules))).await;
     }
@@ -254,7 +259,7 @@ async fn begin_partition(
         None => return refused(id.partition, &Error::from_code(ErrorCode::UnknownServerError)),
     };
     if produced.batch.header.is_transactional() {
-        let original = image.forwards_writes(id.topic_id).then_some(records);
+        let original = is_forwarded.then_some(records);
         let batch = TransactionalBatch { partition: handle, batch: produced.batch, original };
         return Pending::Unverified(Box::new(batch));
     }

@@ -1,5 +1,6 @@
 //! Carries out a group coordinator's steps at the source that owns the group's offsets.
 
+pub(crate) mod changelogs;
 mod changes;
 pub(in crate::mirrors) mod lanes;
 mod reads;
@@ -20,6 +21,7 @@ use uuid::Uuid;
 
 use super::coordinators::{self, GROUP};
 use crate::host::Host;
+use crate::limits::log_limit::Shortened;
 use crate::mirrors::RunningMirrors;
 use crate::mirrors::source::check_cluster;
 use crate::mirrors::sync::SyncContext;
@@ -51,12 +53,23 @@ pub(super) async fn run(
     let result = tokio::select! {
         biased;
         () = stopping => None,
-        result = timeout(TIMEOUT, running) => result.ok(),
+        result = timeout(TIMEOUT, running) => {
+            result.inspect_err(|_| report_timeout(host, &call.group_id)).ok()
+        }
     };
     result.unwrap_or(Err(match is_unanswered.load(Ordering::Relaxed) {
         true => OffsetFailure::Unanswered,
         false => OffsetFailure::Unreachable,
     }))
+}
+
+/// The client sees only a retriable code, and the rest of the source may be working.
+fn report_timeout(host: &Host, group_id: &str) {
+    let message = "a group cannot commit or read its offsets, because its coordinator at the \
+                   source is unavailable or slow";
+    host.log_limits.forwarded_transactions.admit((group_id, message), host.clock.now(), || {
+        tracing::warn!(group = ?Shortened(group_id), "{message}");
+    });
 }
 
 /// A group can read the topics of several mirrors. Each source then gets its own part of a step.
@@ -207,8 +220,7 @@ impl SourceGroup<'_> {
                 }
             })?,
         };
-        let mut lane =
-            shared.offset_lanes.take(client, broker).ok_or(OffsetFailure::Unreachable)?;
+        let mut lane = shared.offset_lanes.take(client, broker).await;
         let connection = lane.connect(TIMEOUT).await.ok_or(OffsetFailure::Unreachable)?;
         // Another cluster may have taken over the address, and old versions have no topic ids.
         check_cluster(host, &shared.name, lane.cluster_id())

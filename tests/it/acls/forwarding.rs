@@ -93,3 +93,27 @@ async fn topic_whose_denials_may_be_missing_cannot_be_changed_at_the_source() {
     }
     assert_eq!(changes_received(&source), before);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_an_administrator_opens_further_groups_of_the_source_to_clients() {
+    let key = "mirror.groups.include";
+    let (_source, standby) = clusters("acl-groups", &[(key, "readers-1,readers-2")]).await;
+    let include = async |groups: &str| {
+        let request = build(|it: &mut IncrementalAlterConfigsRequest| {
+            each(&mut it.resources, [MIRROR], |it, name| {
+                (it.resource_type, it.resource_name) = (MIRROR_CONFIG, name.into());
+                each(&mut it.configs, [groups], |it, value| {
+                    (it.name, it.value) = (key.into(), Some(value.into()));
+                });
+            });
+        });
+        let response = call(&caller(standby.any(), "alice", false), 1, request.into()).await;
+        let response = IncrementalAlterConfigsResponse::try_from(response.unwrap()).unwrap();
+        response.responses[0].error_code == 0
+    };
+    grant(&standby, "alice", &[(ClusterMirror, All), (Group, Read)]).await;
+    assert!(include("readers-1").await);
+    assert!(!include("readers.*").await);
+    grant(&standby, "alice", &[(Cluster, Alter)]).await;
+    assert!(include("readers.*").await);
+}

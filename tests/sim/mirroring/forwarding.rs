@@ -3,6 +3,7 @@
 
 mod administration;
 mod automatic_failover;
+mod bursts;
 mod cases;
 mod producers;
 mod read_ahead;
