@@ -13,6 +13,7 @@ mod contact;
 mod epoch_check;
 mod gap;
 mod history_check;
+mod idle_watch;
 mod lost_request;
 mod obstacles;
 mod offset_topics;
@@ -238,6 +239,7 @@ pub struct MirrorFetcherState {
     parallel: Parallel,
     backlogs: Backlogs,
     read_aheads: ReadAheads,
+    idle_watch: Option<AbortOnDrop>,
     staging: StagingTopics,
     session: FetchSession,
     /// The next request opens a new session. The source reports a change, such as a new log start,
@@ -356,6 +358,7 @@ impl Worker for MirrorFetcherState {
             parallel: Parallel::default(),
             backlogs: Backlogs::default(),
             read_aheads: ReadAheads::new(),
+            idle_watch: None,
             staging: StagingTopics::default(),
             failing: false,
             was_interrupted: false,
@@ -390,6 +393,7 @@ impl Worker for MirrorFetcherState {
             MirrorFetcherMsg::ReaderProgressed => {}
         }
         self.continue_read_aheads();
+        self.update_idle_watch();
         Ok(())
     }
 }

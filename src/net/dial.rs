@@ -6,6 +6,7 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -17,10 +18,16 @@ const HEAD_START: Duration = Duration::from_millis(250);
 /// another address by now, and TCP itself retries less and less often.
 const REDIAL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Connects to `host:port`, with `TCP_NODELAY` set. The caller limits the time.
+/// Firewalls forget a connection after a few idle minutes, often without closing it. Its next
+/// request would then wait for a timeout. The system's default of two hours does not prevent that.
+const KEEPALIVE: TcpKeepalive =
+    TcpKeepalive::new().with_time(Duration::from_secs(30)).with_interval(Duration::from_secs(5));
+
+/// Connects to `host:port`, with `TCP_NODELAY` and keepalives. The caller limits the time.
 pub(crate) async fn dial(address: &str) -> io::Result<TcpStream> {
     let stream = dial_with(|| resolve(address), TcpStream::connect).await?;
     stream.set_nodelay(true)?;
+    SockRef::from(&stream).set_tcp_keepalive(&KEEPALIVE)?;
     Ok(stream)
 }
 
@@ -123,6 +130,15 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn host_is_resolved_again_while_its_old_address_is_unresponsive() {
         assert_eq!(dial_ports(&[SILENT], &[OPEN]).await.unwrap(), OPEN);
+    }
+
+    #[tokio::test]
+    async fn idle_connection_sends_keepalives_before_a_firewall_forgets_it() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let stream = dial(&listener.local_addr().unwrap().to_string()).await.unwrap();
+        let socket = SockRef::from(&stream);
+        assert!(socket.keepalive().unwrap());
+        assert!(socket.tcp_keepalive_time().unwrap() < Duration::from_secs(60));
     }
 
     #[tokio::test]

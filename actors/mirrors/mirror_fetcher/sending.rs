@@ -66,7 +66,7 @@ impl MirrorFetcherState {
         let fetch = request::Fetch {
             client: self.client.clone(),
             broker: self.id.broker,
-            lane: self.lane(),
+            lane: self.lane(self.second_lane),
             client_id: self.client_id.clone(),
             request,
             parts,
@@ -88,8 +88,8 @@ impl MirrorFetcherState {
     }
 
     /// The connection to use; other requests have lane 0. Four belong to each index.
-    pub(super) fn lane(&self) -> u16 {
-        let within = 2 * u16::from(self.id.throttled) + u16::from(self.second_lane);
+    pub(super) fn lane(&self, is_second: bool) -> u16 {
+        let within = 2 * u16::from(self.id.throttled) + u16::from(is_second);
         1 + 4 * u16::from(self.id.index) + within
     }
 }

@@ -79,7 +79,7 @@ impl MirrorFetcherState {
         // successor uses too.
         self.renew |= partition.id().topic_id != partition.source_id;
         let Some(staging_id) = partition.staging_id else { return };
-        let link = self.client.reconnecting(self.id.broker, self.lane());
+        let link = self.client.reconnecting(self.id.broker, self.lane(self.second_lane));
         if *history == HistoryCheck::Done
             && !parked
             && !self.was_interrupted

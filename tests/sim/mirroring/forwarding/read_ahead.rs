@@ -1,11 +1,12 @@
 //! A producer with five large requests in flight, whose batches are fetched back in advance.
 
 use std::ops::Range;
+use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use protocol::ids::NodeId;
 use tokio::join;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::producers::plain;
 use super::stop;
@@ -67,6 +68,19 @@ fn source_that_is_restored_under_a_reader_is_detected() {
         standby.cluster.to_source.heal();
         standby.wait_for("FAILED", |row| row.state == "FAILED").await;
         assert_eq!(values(standby).await, Vec::from_iter(0..u64::from(WARM_UP) + 5));
+    });
+}
+
+#[test]
+fn silent_connections_are_replaced_while_logs_are_compared() {
+    run(0, async |Pair { standby, .. }, link| {
+        let writer = Writer::new(standby).await;
+        produce(standby, 0..WARM_UP).await;
+        link.silence_connections();
+        // Another producer ends the reader, so no fetch is left that could notice the silence.
+        let write = writer.send(writer.numbered(8, 0, 0));
+        let shortest_usual_timeout = Duration::from_secs(10);
+        assert_eq!(timeout(shortest_usual_timeout, write).await, Ok(Ok(WARM_UP.into())));
     });
 }
 
