@@ -1,10 +1,19 @@
 #!/usr/bin/env bash
 # Measures a release build, with Apache Kafka beside it in the same run. Marks figures below 80 %
-# of their target as SHORT, and exits with 1 if one is below half of it. Takes an hour; the
-# arguments choose parts: start, latencies, chaos, produce, mirroring, compaction, processes,
-# replication, mirrormaker, distance, security, attacks, transactions, share, groups, scale,
-# spring, round-trips, forwarding, commits, failback, restore. The part soak takes two more hours,
-# and runs only if it is named; tests/bench/bench_soak.py has its options.
+# of their target as SHORT, and exits with 1 if one is below half of it. Takes over an hour.
+#
+# Usage: scripts/bench.sh [--runs N] [--save] [PART...]
+#   --runs N  runs each part N times, and prints the medians and ranges
+#   --save    updates tests/bench/results.json and the README's chart
+#
+# The parts:
+#   Brokers: start, chaos, spring, produce, compaction, processes, replication, security, attacks,
+#     transactions, share, groups, scale.
+#   Mirroring: latencies, mirroring, mirrormaker, distance, forwarding, commits, failback,
+#     round-trips, restore.
+#   A large, distant Kafka: break, first-copy, idle, failover, drill, large-failback. For a quick
+#     trial of these, set BENCH_SCALE=0.02.
+#   soak takes two more hours, and runs only if it is named. See tests/bench/bench_soak.py.
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)

@@ -1,11 +1,8 @@
 """Measures a release build, with Apache Kafka beside it in the same run.
 
-The measurements of the broker run first, and those of mirroring after them. Client and broker
-share the machine, so only MB per CPU second of the broker is comparable between machines. The
-arguments choose parts: start, latencies, chaos, produce, mirroring, compaction, processes,
-replication, mirrormaker, distance, security, attacks, transactions, share, groups, scale, spring,
-round-trips, forwarding, commits, failback, restore. The part soak takes two hours, and runs only
-if it is named. scripts/bench.sh runs it, with tests/interop on the module path.
+Client and broker share the machine, so only MB per CPU second of the broker is comparable between
+machines. scripts/bench.sh runs this file, with tests/interop on the module path. That script's
+header lists the parts and the options.
 """
 
 import argparse
