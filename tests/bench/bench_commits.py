@@ -14,6 +14,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 import harness
+from harness.protocol.group_offsets import stored_offsets
 from harness.clients import confluent
 from harness.hosts.distance import DistantKafka
 from harness.protocol.wire import TAGS, Connection, compact_array, compact_string
@@ -65,7 +66,7 @@ def percentiles(kafka, address, name, at_once):
     # In this process, the clients would compete with the relay for Python's lock.
     with multiprocessing.get_context("spawn").Pool(1) as pool:
         times = pool.apply(commit_times_ms, (address, prefix, at_once))
-    assert confluent.stored_offsets(kafka, f"{prefix}-0", TOPIC) == {0: 2 * SECONDS}
+    assert stored_offsets(kafka, f"{prefix}-0", TOPIC) == {0: 2 * SECONDS}
     return dict(enumerate(statistics.quantiles(times, n=100), 1))
 
 

@@ -20,7 +20,7 @@ from harness.hosts.link import Link
 from harness.hosts.relay import OFFSET_COMMIT
 from harness.mirroring import many_topics
 from harness.mirroring.many_topics import string
-from harness.protocol import share_offsets, wire
+from harness.protocol import group_offsets, wire
 
 SCALE = float(os.environ.get("BENCH_SCALE", 1))
 GROUPS = max(1, round(500 * SCALE))
@@ -96,7 +96,7 @@ class StandardCase:
         """Leaves every group with `lag` records in each partition, in a cluster of one node."""
         ends = self.ends(cluster)
         with wire.Connection(cluster.bootstrap, TIMEOUT) as connection:
-            connection.call(share_offsets.FIND_COORDINATOR, 0, string("any"), flexible=False)
+            connection.call(group_offsets.FIND_COORDINATOR, 0, string("any"), flexible=False)
             for group, topics in self.groups.items():
                 body = string(group) + struct.pack(">ihqi", -1, 0, -1, len(topics))
                 for topic in topics:

@@ -10,6 +10,7 @@ import signal
 import harness
 import pytest
 from confluent_kafka import KafkaException
+from harness.protocol.group_offsets import stored_offsets
 from harness.clients import confluent, load, transactions
 from harness.clients.connect import Connect
 from harness.clients.products import java_program
@@ -138,7 +139,7 @@ def test_one_reset_on_the_standby_rewinds_a_transactional_group(kafka, standby, 
     harness.eventually(lambda: "Empty" in tools("consumer-groups", "--list --state"), 60,
                        "the end of the member's session", interval=0.5)
     tools("consumer-groups", "--group copy --all-topics --reset-offsets --to-earliest --execute")
-    assert confluent.stored_offsets(kafka, "copy", "copy-in") == {0: 0, 1: 0}
+    assert stored_offsets(kafka, "copy", "copy-in") == {0: 0, 1: 0}
     with running(copy_loop(standby)):
         wait_output(kafka, [*map(str, range(10))] * 2)
 

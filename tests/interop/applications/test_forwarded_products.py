@@ -11,6 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import harness
 import pytest
+from harness.protocol.group_offsets import stored_offsets
 from harness.clients import confluent, load, queues
 from harness.clients.connect import Connect
 from harness.clients.postgresql import PostgreSQL
@@ -178,7 +179,7 @@ def test_source_and_sink_connectors_skip_nothing(standby, lost, exactly_once, lo
             "connector.class": "FileStreamSink", "file": str(sink), "topics": "orders"})
         lines.wait_progress(read_sink)
         wait(lambda: connect.call("GET", "/connectors/in/offsets")["offsets"], "a stored position")
-        wait(lambda: confluent.stored_offsets(standby, "connect-out", "orders")[0], "a commit")
+        wait(lambda: stored_offsets(standby, "connect-out", "orders")[0], "a commit")
         with lose_cluster(connect, start) as (survivor, _):
             lines.wait_progress(read_sink)
     by_source, by_both = count_repeats(read_numbers(survivor)), count_repeats(read_sink())

@@ -11,6 +11,7 @@ import time
 import harness
 import pytest
 from confluent_kafka import KafkaError, KafkaException, TopicPartition
+from harness.protocol.group_offsets import stored_offsets
 from harness.clients import confluent, load
 from harness.commands.tools import Tools
 from harness.mirroring.forwarding_standby import KAFKA_SETTINGS, TIMEOUT_S, ForwardingStandby
@@ -163,7 +164,7 @@ class Group:
         confluent.commit(cluster, self.name, self.topic, [offset])
 
     def offset(self, cluster):
-        return confluent.stored_offsets(cluster, self.name, self.topic).get(0)
+        return stored_offsets(cluster, self.name, self.topic).get(0)
 
     def wait(self, cluster, offset):
         harness.eventually(lambda: self.offset(cluster) == offset, TIMEOUT_S,
@@ -224,7 +225,7 @@ def test_acknowledged_commit_is_on_kafka_except_for_unmirrored_topics(source, st
         with contextlib.closing(confluent.consumer(cluster, group.name)) as client:
             [found] = client.committed([TopicPartition(group.topic, 0)], 30)
         assert (found.offset, found.metadata) == (7, "a note")
-        assert confluent.stored_offsets(cluster, group.name, local).get(0) == local_offset
+        assert stored_offsets(cluster, group.name, local).get(0) == local_offset
 
 
 @pytest.mark.parametrize("java", [False, pytest.param(True, marks=pytest.mark.long)])

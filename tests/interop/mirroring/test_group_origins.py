@@ -6,6 +6,7 @@ import json
 
 import harness
 import pytest
+from harness.protocol.group_offsets import stored_offsets
 from harness.clients import confluent
 from harness.clusters.topics import delete_records
 from harness.mirroring.backfill import READ_ONLY, RoundTrip, notes
@@ -47,7 +48,7 @@ class Group:
     def offset(self, cluster):
         if self.is_share:
             return ShareGroup(cluster, self.name, self.trip.topic).start()
-        return confluent.stored_offsets(cluster, self.name, self.trip.topic).get(0)
+        return stored_offsets(cluster, self.name, self.trip.topic).get(0)
 
     def wait(self, cluster, offset):
         harness.eventually(lambda: self.offset(cluster) == offset, what=f"{self.name} at {offset}")

@@ -13,6 +13,7 @@ import harness
 import pytest
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import ConfigResource, ConfigSource, ResourceType
+from harness.protocol.group_offsets import stored_offsets
 from harness.clients import confluent, load
 from harness.clusters.topics import alter, delete_records
 from harness.commands.guides import Shell, blocks, page
@@ -109,7 +110,7 @@ class Protected(RoundTrip):
         self.groups[group] = offset
         confluent.commit(self.kafka, group, self.topic, [offset])
         harness.eventually(
-            lambda: confluent.stored_offsets(self.standby, group, self.topic)[0] == offset, 90)
+            lambda: stored_offsets(self.standby, group, self.topic)[0] == offset, 90)
 
     def look_up(self, cluster, records):
         """The offsets that a cluster gives for the timestamps of these records."""

@@ -2,13 +2,7 @@
 
 import contextlib
 
-from confluent_kafka import (
-    Consumer,
-    ConsumerGroupTopicPartitions,
-    KafkaException,
-    Producer,
-    TopicPartition,
-)
+from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 
 import harness
 
@@ -70,17 +64,6 @@ def commit(cluster, group, topic, offsets):
             offsets=wanted, asynchronous=False)), what="a commit")
     finally:
         consumer.close()
-
-
-def stored_offsets(cluster, group, topic):
-    """{partition: offset}. Requests all offsets of the group, because a forwarding standby then
-    returns its own copy instead of Kafka's."""
-    admin = harness.admin(cluster.bootstrap)
-
-    def request():
-        return admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions(group)])[group]
-    found = harness.eventually(lambda: request().result(30), 60, f"the offsets of {group}")
-    return {it.partition: it.offset for it in found.topic_partitions if it.topic == topic}
 
 
 def write_read_and_commit(cluster, topic):

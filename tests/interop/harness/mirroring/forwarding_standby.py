@@ -12,6 +12,10 @@ FEW_PARTITIONS = {"offsets.topic.num.partitions": 2, "transaction.state.log.num.
 # For a Kafka that is killed. It can register again only once its session has expired.
 KAFKA_SETTINGS = {**FEW_PARTITIONS, "broker.session.timeout.ms": 6000,
                   "broker.heartbeat.interval.ms": 500}
+# The heartbeats have a server's default interval, not that of `dev`. librdkafka reconnects if one
+# waits behind a forwarded commit for longer than that.
+STANDBY_SETTINGS = {**FEW_PARTITIONS, "mirror.topic.num.partitions": 2,
+                    "group.consumer.heartbeat.interval.ms": 5000}
 
 
 class ForwardingStandby(harness.Heliograph):
@@ -21,8 +25,7 @@ class ForwardingStandby(harness.Heliograph):
     requests_to_stop = ("Stop your applications",)
 
     def __init__(self, nodes, arguments=()):
-        super().__init__(nodes, {**FEW_PARTITIONS, "mirror.topic.num.partitions": 2},
-                         arguments=arguments)
+        super().__init__(nodes, STANDBY_SETTINGS, arguments=arguments)
 
     def _start_command(self, *arguments):
         log = self.directory / "command.log"

@@ -9,7 +9,7 @@ from confluent_kafka.admin import NewTopic
 import harness
 from harness.hosts.relay import OFFSET_COMMIT
 from harness.mirroring.backfill import DRAIN, READ_ONLY, write_properties
-from harness.protocol import share_offsets, wire
+from harness.protocol import group_offsets, wire
 
 TIMEOUT = 900
 RECORDS = 3
@@ -44,7 +44,7 @@ def ends(cluster, topics):
 def commit(cluster, topics, lag):
     """Each topic's group, which has the same name, is left with `lag` records to read."""
     with wire.Connection(cluster.bootstrap) as connection:
-        connection.call(share_offsets.FIND_COORDINATOR, 0, string("any"), flexible=False)
+        connection.call(group_offsets.FIND_COORDINATOR, 0, string("any"), flexible=False)
         for topic, end in zip(topics, ends(cluster, topics), strict=True):
             body = (string(topic) + struct.pack(">ihq", -1, 0, -1) + partition_zero(topic)
                     + struct.pack(">qh", end - lag, 0))

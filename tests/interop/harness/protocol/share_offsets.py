@@ -6,9 +6,10 @@ import uuid
 
 import harness
 from harness.protocol import wire
+from harness.protocol.group_offsets import coordinator
 from harness.protocol.wire import TAGS, compact_array, compact_string
 
-FIND_COORDINATOR, HEARTBEAT, FETCH, DESCRIBE_OFFSETS, ALTER_OFFSETS = 10, 76, 78, 90, 91
+HEARTBEAT, FETCH, DESCRIBE_OFFSETS, ALTER_OFFSETS = 76, 78, 90, 91
 DELETE_GROUPS, ACKNOWLEDGE, DELETE_OFFSETS = 42, 79, 92
 ACCEPT, RELEASE, REJECT = 1, 2, 3
 NON_EMPTY_GROUP = 68
@@ -24,13 +25,7 @@ class ShareGroup:
 
     def _call(self, key, version, body):
         """Returns the coordinator's response, after its throttle time."""
-        def coordinator():
-            with wire.Connection(self.cluster.bootstrap.split(",")[0]) as connection:
-                found, _ = connection.call(FIND_COORDINATOR, 3,
-                                           compact_string(self.name) + b"\0" + TAGS)
-            _, code, _, _ = found.int32(), found.int16(), found.compact_string(), found.int32()
-            return not code and f"{found.compact_string()}:{found.int32()}"
-        with wire.Connection(harness.eventually(coordinator)) as connection:
+        with wire.Connection(coordinator(self.cluster, self.name)) as connection:
             reader, _ = connection.call(key, version, body + TAGS)
         reader.int32()
         return reader
