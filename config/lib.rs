@@ -58,16 +58,16 @@ pub use group::{check_group_setting, describe_group};
 pub use mirror::client_files::{ignored_keys_note, is_ignored_client_key};
 pub use mirror::keys::{
     BOOTSTRAP_PORT, CHECK_EXCLUDE, FAILOVER_AFTER, FAILOVER_DISARMED, MIRROR_WRITES,
-    OFFSET_TOPICS, QUOTAS_INCLUDE, SETTINGS_SPREAD, TRANSACTIONAL_IDS, is_connection_setting,
-    is_kip_setting, mirror_key_name,
+    OFFSET_TOPICS, QUOTAS_INCLUDE, TRANSACTIONAL_IDS, is_connection_setting, is_kip_setting,
+    mirror_key_name,
 };
 pub use mirror::start_position::{StartPosition, StartPositionError};
 pub use mirror::{
     MirrorConfig, bootstrap_port, check_mirror_setting, client_security, defers_pid_reset,
     deletion_delay_ms, describe_mirror, failover_after_ms, follows_truncation, forwards_writes,
     groups_sync_interval, has_local_retention, is_failover_disarmed, keeps_tombstones, loggable,
-    mirror_keys, offset_topics, settings_spread, source_protocol, source_servers,
-    standby_settings, throttled_by_mirror, transactional_ids,
+    mirror_keys, offset_topics, source_protocol, source_servers, standby_settings,
+    throttled_by_mirror, transactional_ids,
 };
 pub use security::aws::{AwsAccessKey, AwsConfig, AwsMechanism, AwsRole, is_aws_region};
 pub use security::connection::{

@@ -175,11 +175,6 @@ pub fn groups_sync_interval(settings: &BTreeMap<String, String>) -> Option<Durat
     raw.trim().parse().ok().map(Duration::from_millis)
 }
 
-/// `mirror.topic.properties.spread` in a mirror's validated settings.
-pub fn settings_spread(settings: &BTreeMap<String, String>) -> u8 {
-    settings.get(keys::SETTINGS_SPREAD).and_then(|raw| raw.trim().parse().ok()).unwrap_or(1)
-}
-
 /// `mirror.offset.topics` in a mirror's validated settings.
 pub fn offset_topics(settings: &BTreeMap<String, String>) -> Vec<String> {
     settings.get(keys::OFFSET_TOPICS).map(|raw| split_list(raw)).unwrap_or_default()

@@ -32,7 +32,6 @@ use raft::ResourceKind;
 pub use self::context::SyncContext;
 pub(super) use self::context::{CALL_TIMEOUT, SOURCE_TIMEOUT, expect, join_errors};
 use self::group_settings::Report;
-use self::settings_cache::Freshness;
 use super::error::Error;
 use super::offsets::copy::copy_offsets;
 use super::offsets::{expiry, locate};
@@ -72,7 +71,7 @@ pub async fn run(context: SyncContext) {
         SyncStep::Partitions,
         partitions::sync(&context, &scan, &copied.all).await.map(|()| None),
     );
-    let result = settings::sync(&context, &config, &copied, Freshness::Recent).await;
+    let result = settings::sync(&context, &config, &copied).await;
     let result = Box::pin(group_settings::sync(&context, result, Report::Failures)).await;
     // A drain's last sync reports more than this one, and the stop's summary has yet to show that.
     if !(context.is_draining() && context.shared.syncs.is_failing(SyncStep::Settings)) {
@@ -98,7 +97,7 @@ pub async fn before_stop(
     Box::pin(acls::sync(context, Ok(()))).await;
     Box::pin(quotas::sync(context, Ok(()))).await;
     let copied = locate::copied_topics(context).await;
-    let result = settings::sync(context, &config, &copied, Freshness::Current).await;
+    let result = settings::sync(context, &config, &copied).await;
     drop(permit);
     // This also finds the share groups that are new.
     let uncopied = copy_offsets(context, purpose).await;

@@ -148,17 +148,13 @@ impl SyncStatus {
     /// Forgets the topics that have left the mirror.
     pub(super) fn retain_topics(&self, is_member: impl Fn(TopicId) -> bool) {
         self.topics.lock().retain(|id, _| is_member(*id));
-        self.settings_cache.lock().retain_topics(&is_member);
         self.offset_changes.lock().retain_topics(is_member);
     }
 
     /// The pause after a copy of offsets that keeps copying busy for a tenth of the time at most.
     /// One slow copy, as during an election, does not count: the offsets would go stale.
     pub(super) fn pause_after_offset_copy(&self, took: Duration) -> Duration {
-        // A repeated round takes three round trips instead of five. That is meant to relieve the
-        // source, and not to make copies more frequent.
-        let is_repeat = self.released_round.lock().as_ref().is_some_and(|round| round.is_repeat);
-        let took = if is_repeat { took * 5 / 3 } else { took };
+        let took = self.released_round.lock().as_ref().map_or(took, |it| it.full_duration(took));
         std::mem::replace(&mut *self.last_offset_copy.lock(), took).min(took) * 9
     }
 

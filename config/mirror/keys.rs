@@ -70,9 +70,6 @@ leader.replication.throttled.replicas,message.timestamp.difference.max.ms,\
 log.message.timestamp.before.max.ms,log.message.timestamp.after.max.ms,message.timestamp.type,\
 unclean.leader.election.enable,min.insync.replicas,mirror.name";
 
-/// The number of syncs that together read the settings of all topics.
-pub const SETTINGS_SPREAD: &str = "mirror.topic.properties.spread";
-
 const OVERRIDE: &str = "Replaces the brokers' setting of this name for this mirror.";
 
 /// Every mirror setting: first the general ones, then those of the connections' security.
@@ -253,15 +250,6 @@ pub(crate) const MIRROR: &[Key] = &[
         "Topic settings that are not copied from the source, as regular expressions.",
     )
     .valid(Valid::Regex),
-    Key::new(
-        SETTINGS_SPREAD,
-        Int,
-        Some("1"),
-        "Over how many syncs the reading of topic settings is spread, to reduce the load on the \
-         source. Each sync still reads at least 250 topics, and all compacted ones. \
-         heliograph standby create sets it to 4.",
-    )
-    .valid(Valid::Between(1, 10)),
     Key::new(
         "mirror.topics.exclude",
         List,

@@ -36,9 +36,6 @@ const PAUSE_MIN: Duration = Duration::from_secs(2);
 const PAUSE_PER_PARTITION: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_secs(20);
 
-/// The longest time between two probes of a source that shows no sign of trouble.
-const HEALTHY_PAUSE_MAX: Duration = Duration::from_secs(30);
-
 /// A leader that has answered a fetch this recently needs no query.
 const CONTACT_VALID_MS: i64 = 2_000;
 
@@ -55,36 +52,16 @@ struct Prober<'a> {
     host: &'a Host,
     shared: &'a MirrorShared,
     client: Client,
-    /// The last probe, if it found every replica in sync.
-    healthy: Option<HealthyProbe>,
-}
-
-struct HealthyProbe {
-    at: Instant,
-    brokers: BTreeSet<i32>,
-    /// The number of partitions in the response, including those that other brokers copy.
-    partitions: usize,
-}
-
-/// The pause that a probe of this many partitions deserves.
-fn pause_for(partitions: usize) -> Duration {
-    let count = u32::try_from(partitions).unwrap_or(u32::MAX);
-    (PAUSE_PER_PARTITION * count).clamp(PAUSE_MIN, PAUSE_MAX)
 }
 
 /// Runs on every broker, until the mirror gets another `client`.
 pub(in crate::mirrors) async fn run(host: Arc<Host>, shared: Arc<MirrorShared>, client: Client) {
-    let prober = || Prober {
-        host: &host,
-        shared: &shared,
-        client: client.with_own_connections(),
-        healthy: None,
-    };
+    let prober = || Prober { host: &host, shared: &shared, client: client.with_own_connections() };
     tokio::join!(Box::pin(prober().watch_partitions()), Box::pin(prober().watch_controllers()));
 }
 
 impl Prober<'_> {
-    async fn watch_partitions(mut self) {
+    async fn watch_partitions(self) {
         let mut pause = PAUSE_MIN;
         loop {
             sleep(pause).await;
@@ -94,31 +71,13 @@ impl Prober<'_> {
                 Faults::new()
             } else if self.shared.refusal.load().is_some() {
                 self.probe_without_login(&partitions).await
-            } else if self.seems_healthy(&partitions).await {
-                Faults::new()
             } else {
                 self.probe(&partitions).await
             };
-            self.healthy.take_if(|_| !faults.is_empty());
             self.shared.availability.lock().on_probe(&faults, self.host.clock.now());
-            pause = pause_for(partitions.len());
+            let count = u32::try_from(partitions.len()).unwrap_or(u32::MAX);
+            pause = (PAUSE_PER_PARTITION * count).clamp(PAUSE_MIN, PAUSE_MAX);
         }
-    }
-
-    /// Metadata describes whole topics, so each of our brokers gets the partitions of the others
-    /// too. Until a probe of that size is due, it is enough that all fetches work and that the
-    /// source still has the same brokers.
-    async fn seems_healthy(&self, led: &[SourcePartition]) -> bool {
-        let Some(last) = &self.healthy else { return false };
-        let age = last.at.elapsed();
-        age < pause_for(last.partitions)
-            && age + pause_for(led.len()) <= HEALTHY_PAUSE_MAX
-            && led.iter().all(|partition| self.is_fetched(partition))
-            && self
-                .client
-                .refresh(TIMEOUT)
-                .await
-                .is_ok_and(|it| it.brokers.keys().eq(&last.brokers))
     }
 
     fn led_here(&self) -> Vec<SourcePartition> {
@@ -132,8 +91,7 @@ impl Prober<'_> {
     }
 
     /// A healthy source gets only one Metadata request.
-    async fn probe(&mut self, partitions: &[SourcePartition]) -> Faults {
-        self.healthy = None;
+    async fn probe(&self, partitions: &[SourcePartition]) -> Faults {
         let metadata = match self.metadata(partitions).await {
             Ok(metadata) => metadata,
             Err(CallError::Link(_)) => return self.unless_fetched(partitions, Fault::NoBroker),
@@ -144,11 +102,6 @@ impl Prober<'_> {
         };
         let shortfalls = self.shortfalls(&metadata).await;
         let mut out_of_sync = replicas_out_of_sync(&metadata);
-        self.healthy = out_of_sync.is_empty().then(|| HealthyProbe {
-            at: Instant::now(),
-            brokers: metadata.brokers.iter().map(|broker| broker.node_id).collect(),
-            partitions: metadata.topics.iter().map(|topic| topic.partitions.len()).sum(),
-        });
         let scan = MetadataScan::new(metadata).with_local_ids(&self.host.image());
         let mut faults = Faults::new();
         let mut suspects = BTreeMap::new();

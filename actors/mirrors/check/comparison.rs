@@ -29,7 +29,7 @@ use crate::mirrors::offsets::groups;
 use crate::mirrors::source::scan::TopicListing;
 use crate::mirrors::source::{self, SourceSettings};
 use crate::mirrors::sync::group_settings::SourceGroupSettings;
-use crate::mirrors::sync::settings_cache::{ALWAYS_READ_TOPICS, Freshness};
+use crate::mirrors::sync::settings_cache::Freshness;
 use crate::mirrors::sync::write_rules::{OLD_TIMESTAMP_LIMIT, refuses_more};
 use crate::mirrors::sync::{
     SOURCE_TIMEOUT, SyncContext, group_settings, join_errors, list_source, settings,
@@ -240,28 +240,27 @@ impl Comparer<'_> {
         let names = topics.map(|topic| topic.name.clone());
         let names = Vec::from_iter(names.filter(|name| !self.ignored.matches(name)));
         if freshness == Freshness::Recent
-            && names.len() > ALWAYS_READ_TOPICS
             && let Some(differences) = self.unchanged_settings(&names)
         {
             return Ok(differences);
         }
-        let found = settings::read(self.context, names).await?;
+        let found =
+            source::topic_configs(self.context.client.clone(), names, SOURCE_TIMEOUT).await?;
         let errors = found.values().filter_map(|result| result.as_ref().err());
         join_errors(errors.map(|error| error.clone().into()).collect())?;
         let topics = found.iter().filter_map(|(name, result)| Some((name, result.as_ref().ok()?)));
         Ok(self.compare_topics(topics))
     }
 
-    /// Compares the settings that the syncs have read. Returns the result only if it confirms the
-    /// stored comparison, which may be newer.
+    /// Compares the settings that the last sync has read. Returns the result only if it confirms
+    /// the stored comparison, which may be newer.
     fn unchanged_settings(&self, names: &[TopicName]) -> Option<Differences> {
         let (host, mirror) = (&self.context.host, self.context.mirror());
-        let spread =
-            config::settings_spread(self.image.configs.settings(ResourceKind::Mirror, mirror));
+        // The interval of syncs has some jitter.
+        let age_max = check_interval(host).saturating_mul(3) / 2;
         let cached: Vec<_> = {
-            let mut cache = self.context.shared.syncs.settings_cache.lock();
-            cache.expire(check_interval(host).saturating_mul(u32::from(spread) + 1));
-            let found = names.iter().map(|name| cache.get(self.image.topics.id_of(name)?));
+            let cache = self.context.shared.syncs.settings_cache.lock();
+            let found = names.iter().map(|it| cache.get(self.image.topics.id_of(it)?, age_max));
             found.collect::<Option<_>>()?
         };
         let differences = self.compare_topics(names.iter().zip(cached.iter().map(AsRef::as_ref)));

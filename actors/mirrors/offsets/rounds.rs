@@ -61,7 +61,9 @@ pub(in crate::mirrors) struct Round {
     truncations: BTreeMap<TopicIdPartition, i32>,
     repeatable_until: Instant,
     /// Whether its watermarks are those of an earlier round with the same offsets.
-    pub(in crate::mirrors) is_repeat: bool,
+    is_repeat: bool,
+    /// How long it took to read the watermarks.
+    query_time: Duration,
 }
 
 /// What one copy of offsets may commit.
@@ -210,6 +212,7 @@ impl Round {
             return Ok(Round { began_at, offsets, is_complete, is_repeat: true, ..last });
         }
 
+        let queried_at = Instant::now();
         let discovers_topics = !config.topics_include.is_empty();
         let scanned_topics = if discovers_topics { None } else { Some(names(&with_output)) };
         let scan = scan(context, scanned_topics).await?;
@@ -236,7 +239,15 @@ impl Round {
             truncations: partitions.collect(),
             repeatable_until: Instant::now() + (REPEAT_PER_PARTITION * count).min(REPEAT_MAX),
             is_repeat: false,
+            query_time: queried_at.elapsed(),
         })
+    }
+
+    /// How long a copy of offsets that `took` this long would have taken with new watermarks. A
+    /// repeat is meant to relieve the source, and not to change how often offsets are copied.
+    pub(in crate::mirrors) fn full_duration(&self, took: Duration) -> Duration {
+        // One slow query must not delay all later copies.
+        if self.is_repeat { took + self.query_time.min(took) } else { took }
     }
 
     /// Lowers each offset that is above its `newer` value. A group that was reset at the source
@@ -389,5 +400,31 @@ impl Located {
     fn log_starts(&self) -> BTreeMap<TopicIdPartition, Offset> {
         let starts = self.offsets.iter().filter(|((_, offset), _)| *offset == locate::START);
         starts.map(|((id, _), start)| (*id, Offset(start.offset))).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn repeat_counts_as_no_longer_than_a_full_round() {
+        let duration_ms = |is_repeat, query_ms| {
+            let round = Round {
+                began_at: TimestampMs::NONE,
+                offsets: GroupOffsets::default(),
+                is_complete: true,
+                offset_topic_ends: Watermarks::default(),
+                watermarks: Watermarks::default(),
+                truncations: BTreeMap::new(),
+                repeatable_until: Instant::now(),
+                is_repeat,
+                query_time: Duration::from_millis(query_ms),
+            };
+            round.full_duration(Duration::from_millis(300)).as_millis()
+        };
+        assert_eq!(duration_ms(false, 10), 300);
+        assert_eq!(duration_ms(true, 10), 310);
+        assert_eq!(duration_ms(true, 9_000), 600);
     }
 }

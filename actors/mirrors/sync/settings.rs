@@ -12,15 +12,14 @@ use protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
 use protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
-use raft::{ExplicitSettings, MetadataImage, ResourceKind, TopicImage};
+use raft::{ExplicitSettings, ResourceKind};
 
 use super::delayed_settings::{Delay, DelayedSettings};
-use super::settings_cache::{ALWAYS_READ_TOPICS, Freshness};
 use super::write_rules::refuses_more;
 use super::{SOURCE_TIMEOUT, SyncContext, join_errors, loss, refusal, send_to_controller};
 use crate::mirrors::error::Error;
 use crate::mirrors::offsets::locate::CopiedTopics;
-use crate::mirrors::source::{self, CallError, SourceSettings, TopicSettings};
+use crate::mirrors::source::{self, SourceSettings};
 
 /// `ConfigOperation`: set.
 pub(super) const SET: i8 = 0;
@@ -37,17 +36,18 @@ pub(super) async fn sync(
     context: &SyncContext,
     config: &MirrorConfig,
     copied: &CopiedTopics,
-    freshness: Freshness,
 ) -> Result<(), Error> {
     let excluded = PatternSet::new(&config.topic_properties_exclude)?;
     let image = context.host.image();
-    let names = due_topics(context, &image, &excluded, freshness);
+    let topics = image.followed_topics(context.mirror());
+    let names: Vec<TopicName> = topics.map(|topic| topic.name.clone()).collect();
     if names.is_empty() {
         return Ok(());
     }
-    let found = read(context, names).await;
+    let found = source::topic_configs(context.client.clone(), names, SOURCE_TIMEOUT).await;
     let (mut resources, mut errors) = (Vec::new(), Vec::new());
     let found = found.map_err(Error::from).inspect_err(|error| note_unread(context, error))?;
+    let has_changed = context.shared.syncs.settings_cache.lock().replace(&image, &found);
     let defaults = effective(&ExplicitSettings::new(), context.host.settings().broker());
     let delay_ms =
         config::deletion_delay_ms(image.configs.settings(ResourceKind::Mirror, context.mirror()));
@@ -94,54 +94,11 @@ pub(super) async fn sync(
         tracing::info!(mirror = context.mirror(), topics = part.len(), "copying topic settings");
         errors.extend(alter(context, part.to_vec()).await?);
     }
+    if has_changed {
+        // The last comparison may have relied on the old settings.
+        context.shared.changed.notify_one();
+    }
     join_errors(errors)
-}
-
-/// Reads the settings of topics from the source, and remembers them.
-pub(in crate::mirrors) async fn read(
-    context: &SyncContext,
-    names: Vec<TopicName>,
-) -> Result<TopicSettings, CallError> {
-    let image = context.host.image();
-    let result = source::topic_configs(context.client.clone(), names, SOURCE_TIMEOUT).await;
-    let mut cache = context.shared.syncs.settings_cache.lock();
-    match &result {
-        Ok(found) => cache.update(&image, found),
-        Err(_) => cache.clear(),
-    }
-    result
-}
-
-/// The topics whose settings this sync reads: those that were read longest ago, and all that
-/// cannot wait for their turn.
-fn due_topics(
-    context: &SyncContext,
-    image: &MetadataImage,
-    excluded: &PatternSet,
-    freshness: Freshness,
-) -> Vec<TopicName> {
-    let syncs = &context.shared.syncs;
-    let defaults = effective(&ExplicitSettings::new(), context.host.settings().broker());
-    let can_wait = |topic: &TopicImage| {
-        let Some(theirs) = syncs.settings_cache.lock().get(topic.id) else { return false };
-        let ours = image.configs.topic_settings(&topic.name);
-        let status = syncs.topic(topic.id);
-        // With outdated settings, compaction here could remove records that the source keeps.
-        !theirs.effective.get("cleanup.policy").is_some_and(|policy| policy.contains("compact"))
-            && changes(ours, &to_copy(&theirs, &defaults), excluded).is_empty()
-            && status.delayed_settings.is_empty()
-            && status.uncopied_settings == Some(Ok(not_copied(&theirs, excluded)))
-    };
-    let mut topics = Vec::from_iter(image.followed_topics(context.mirror()));
-    let spread =
-        config::settings_spread(image.configs.settings(ResourceKind::Mirror, context.mirror()));
-    let in_turn = topics.len().div_ceil(spread.into()).max(ALWAYS_READ_TOPICS);
-    if freshness == Freshness::Recent && in_turn < topics.len() {
-        topics.sort_by_cached_key(|topic| syncs.settings_cache.lock().read_at(topic.id));
-        let others = topics.split_off(in_turn);
-        topics.extend(others.into_iter().filter(|topic| !can_wait(topic)));
-    }
-    topics.into_iter().map(|topic| topic.name.clone()).collect()
 }
 
 /// The changes that make a topic's settings equal the source's. Leaves out what this cluster

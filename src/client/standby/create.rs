@@ -224,7 +224,6 @@ fn add_defaults(
     let mut defaults: Properties =
         config::standby_settings().map(|(key, value)| (key.into(), value.into())).collect();
     defaults.insert(config::QUOTAS_INCLUDE.to_owned(), ".*".to_owned());
-    defaults.insert(config::SETTINGS_SPREAD.to_owned(), "4".to_owned());
     // The KIP also excludes `message.timestamp.type`, without which timestamps would change their
     // meaning after a failover or a restore.
     let uncopied = "message.timestamp.difference.max.ms,min.insync.replicas,\

@@ -24,7 +24,7 @@ use crate::harness::mirroring::site::{Site, TOPIC, retry};
 use crate::harness::simulation::{self, Simulation};
 use crate::harness::trace::Trace;
 
-/// Twice as many as each sync reads.
+/// Enough for comparisons to reuse the settings that the syncs have read.
 const TOPICS: usize = 500;
 
 /// The interval of syncs and of comparisons.
@@ -80,7 +80,6 @@ impl Story {
         retry("the offsets topic", async || self.standby.coordinator().await).await;
         self.standby.create_mirror(&self.source).await;
         for (key, value) in config::standby_settings().chain([
-            (config::SETTINGS_SPREAD, "4"),
             ("mirror.writes", "forward"),
             ("mirror.replication.factor", "1"),
             ("mirror.topic.properties.exclude", "max.message.bytes"),
@@ -142,7 +141,7 @@ fn idle_mirror_reads_little_but_still_holds_back_a_new_offset() {
         let requests = |key| sizes.get(&key).map_or(0, Vec::len);
         // Each interval has a sync, a comparison, a scan for leaders and four probes.
         assert!((24..=32).contains(&metadata), "{metadata} reads of all metadata");
-        assert!(settings <= 2, "{settings} reads of all settings");
+        assert!((3..=5).contains(&settings), "{settings} reads of all settings");
         assert!(requests(ApiKey::OffsetFetch) >= 40, "{sizes:?}");
         assert!(requests(ApiKey::ListOffsets) <= 2, "{sizes:?}");
 
@@ -160,32 +159,32 @@ fn idle_mirror_reads_little_but_still_holds_back_a_new_offset() {
 
 #[test]
 #[ignore = "slow: mirrors 500 topics"]
-fn settings_that_are_read_in_turns_are_all_copied_and_compared() {
+fn changed_settings_of_many_topics_are_copied_and_compared_within_one_sync() {
     run(TOPICS, 1, 1, async |story| {
         story
             .standby
             .set(MIRROR_RESOURCE, MIRROR, "mirror.groups.sync.interval.ms", "60000")
             .await;
-        story.assert_copied_within(2 * ONE_SYNC, "segment.ms", "7200000").await;
+        story.assert_copied_within(ONE_SYNC, "retention.ms", "-1").await;
         story.standby.set(MIRROR_RESOURCE, MIRROR, "mirror.deletion.delay.ms", "0").await;
-        story.assert_copied_within(2 * ONE_SYNC, "cleanup.policy", "compact").await;
+        story.assert_copied_within(ONE_SYNC, "cleanup.policy", "compact").await;
         story.assert_copied_within(ONE_SYNC, "cleanup.policy", "delete").await;
 
         // An operator's check reads everything at once. Periodic ones follow the syncs.
         story.source.set(TOPIC_RESOURCE, TOPIC, "max.message.bytes", "9000000").await;
         assert!(story.has_stricter_settings(INTERVAL).await);
         story.source.set(TOPIC_RESOURCE, TOPIC, "max.message.bytes", "9000").await;
-        sleep(3 * ONE_SYNC).await;
+        sleep(ONE_SYNC + Duration::from_secs(1)).await;
         assert!(!story.has_stricter_settings(Duration::ZERO).await);
     });
 }
 
 #[test]
 #[ignore = "long: mirrors 1,200 partitions to three nodes"]
-fn brokers_probe_a_healthy_source_less_often_if_they_share_its_topics() {
+fn brokers_probe_a_healthy_source_as_often_as_their_own_partitions_allow() {
     run(10, 120, 3, async |story| {
         let (metadata, ..) = story.reads_during(3 * INTERVAL).await;
-        // Each broker probes every six seconds, although its own partitions would allow two.
-        assert!((20..=27).contains(&metadata), "{metadata} reads of all metadata");
+        // Only a probe shows that an ISR has shrunk. Each broker sends one every two seconds.
+        assert!((45..=60).contains(&metadata), "{metadata} reads of all metadata");
     });
 }
