@@ -102,6 +102,7 @@ impl Client {
 }
 
 impl Query {
+    #[expect(clippy::wildcard_enum_match_arm, reason = "no other API is merged")]
     fn of(request: &Request) -> Option<Query> {
         let (kind, partition) = match request {
             Request::ListOffsets(body) => {
@@ -158,6 +159,7 @@ fn append(mut merged: Request, next: Request) -> Request {
 }
 
 /// The response that each partition would have got alone.
+#[expect(clippy::wildcard_enum_match_arm, reason = "no other API is merged")]
 fn split(response: Response) -> BTreeMap<(String, i32), Response> {
     let mut responses = BTreeMap::new();
     match response {
