@@ -190,8 +190,9 @@ impl Verifier<'_> {
             done.update(|done| done + 1);
             (position, findings)
         });
-        let results: BTreeMap<_, _> =
-            stream::iter(tasks).buffer_unordered(self.concurrency()).collect().await;
+        let running = stream::iter(tasks).buffer_unordered(self.concurrency()).collect();
+        // With Tokio's budget, each shared request would get only a few of the waiting partitions.
+        let results: BTreeMap<_, _> = tokio::task::unconstrained(running).await;
         results.into_values().collect()
     }
 
