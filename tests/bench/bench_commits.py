@@ -4,12 +4,12 @@ The clients are beside the standby, so both kinds of commit cross the link. Each
 connection, and commits once a second, which is five times as often as a consumer does by default.
 """
 
+import contextlib
 import multiprocessing
 import os
 import resource
 import statistics
 import struct
-import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -29,7 +29,6 @@ OFFSET_COMMIT = 8
 
 
 def commit(connection, group, offset):
-    """Returns the error code."""
     no_member = struct.pack(">i", -1) + compact_string("") + compact_string(None)
     partition = struct.pack(">iqi", 0, offset, -1) + compact_string("") + TAGS
     topics = compact_array([compact_string(TOPIC) + compact_array([partition]) + TAGS])
@@ -37,27 +36,33 @@ def commit(connection, group, offset):
     response, _ = connection.call(OFFSET_COMMIT, 8, body)
     response.int32(), response.varint(), response.compact_string()
     response.varint(), response.int32()
-    return response.int16()
+    code = response.int16()
+    assert code == 0, f"{group} got the error {code}"
+    return True
 
 
 def commit_times_ms(address, prefix, at_once):
     """The groups commit at the same moment, or else spread evenly over each second."""
-    connected = threading.Barrier(GROUPS, timeout=120)
+    def timed_commit(index, offset):
+        """Retries count towards the time."""
+        began = time.monotonic()
+        harness.eventually(lambda: commit(connections[index], f"{prefix}-{index}", offset),
+                           what="a commit", interval=0.1)
+        return (time.monotonic() - began) * 1000
 
     def run_group(index):
-        group, times = f"{prefix}-{index}", []
-        phase = 0 if at_once else index / GROUPS
-        time.sleep(index / 100)  # So that the connections do not overflow a listener's queue.
-        with Connection(address) as connection:
-            harness.eventually(lambda: commit(connection, group, 0) == 0, what="a first commit")
-            connected.wait()
-            for offset in range(1, 2 * SECONDS + 1):
-                time.sleep((phase - time.monotonic()) % 1)
-                began = time.monotonic()
-                assert commit(connection, group, offset) == 0
-                times.append((time.monotonic() - began) * 1000)
+        phase, times = 0 if at_once else index / GROUPS, []
+        for offset in range(1, 2 * SECONDS + 1):
+            time.sleep((phase - time.monotonic()) % 1)
+            times.append(timed_commit(index, offset))
         return times[SECONDS:]
-    with ThreadPoolExecutor(GROUPS) as pool:
+
+    connections = []
+    with contextlib.ExitStack() as stack, ThreadPoolExecutor(GROUPS) as pool:
+        # One after the other, so that the connections do not overflow a listener's queue.
+        for index in range(GROUPS):
+            connections.append(stack.enter_context(Connection(address)))
+            timed_commit(index, 0)
         return [it for times in pool.map(run_group, range(GROUPS)) for it in times]
 
 
