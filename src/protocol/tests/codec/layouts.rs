@@ -136,7 +136,7 @@ pub const OUR_VERSIONS: [(&str, i16); 6] = [
 ];
 
 /// Fields that only we have: in those versions, or under a tag that Kafka skips.
-const OUR_FIELDS: [(&str, &str); 34] = [
+const OUR_FIELDS: [(&str, &str); 40] = [
     ("BrokerHeartbeatRequest", "ReplicaReports"),
     ("BrokerHeartbeatRequest", "IncompleteLeaders"),
     ("BrokerRegistrationRequest", "CompleteReplicas"),
@@ -154,12 +154,18 @@ const OUR_FIELDS: [(&str, &str); 34] = [
     ("InitializeShareGroupStateRequest", "IsCopy"),
     ("InitializeShareGroupStateRequest", "IsRaised"),
     ("AlterShareGroupOffsetsRequest", "IsRaised"),
+    ("ListGroupsRequest", "IncludeForwarding"),
+    ("ListGroupsResponse", "LocalVersion"),
+    ("ListGroupsResponse", "ConflictingGroups"),
+    ("ListGroupsResponse", "DeniedGroups"),
     ("OffsetCommitValue", "origin"),
     ("OffsetCommitValue", "truncation"),
     ("OffsetCommitRequest", "IsRaised"),
+    ("OffsetCommitRequest", "LocalVersion"),
     ("OffsetCommitRequest", "MissingMs"),
     ("OffsetFetchRequest", "IncludeOrigins"),
     ("OffsetFetchResponse", "Origin"),
+    ("OffsetFetchResponse", "LocalVersion"),
     ("ReadShareGroupStateRequest", "EpochStarts"),
     ("ReadShareGroupStateSummaryResponse", "Origin"),
     ("ShareSnapshotValue", "Origin"),
