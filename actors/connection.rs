@@ -10,6 +10,7 @@ mod cost;
 mod holding;
 mod link;
 mod moves;
+mod overlap;
 mod pacing;
 mod response_writer;
 pub(crate) mod traffic;
@@ -22,7 +23,6 @@ use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use net::route::{RouteSlot, RoutedStream};
 use net::{BoxFuture, Frame, FrameReader};
 use protocol::Reader;
@@ -163,19 +163,19 @@ struct InFlight<T = StartedRequest> {
     since: Instant,
     started: T,
     charge: Charge,
-    /// Whether it runs together with its neighbours in the queue that have this set too.
-    may_overlap: bool,
+    /// The token of its context, if it may overlap with its neighbours in the queue.
+    delivered: Option<CancellationToken>,
 }
 
 impl InFlight {
     async fn finish(self: Box<Self>, broker: &Broker) -> InFlight<Reply> {
-        let InFlight { key, version, correlation_id, since, started, charge, may_overlap } = *self;
+        let InFlight { key, version, correlation_id, since, started, charge, delivered } = *self;
         let started = if charge.is_large {
             cost::run_large(broker, charge.owner.clone(), started.finish()).await
         } else {
             started.finish().await
         };
-        InFlight { key, version, correlation_id, since, started, charge, may_overlap }
+        InFlight { key, version, correlation_id, since, started, charge, delivered }
     }
 }
 
@@ -280,8 +280,9 @@ async fn write_responses<W: AsyncWrite + Unpin>(
     pacing: &Pacing,
 ) -> Result<(), Error> {
     while let Some(mut request) = next_request(&mut requests).await {
-        if request.may_overlap {
-            let (finished, next) = Box::pin(overlap(request, &mut requests, writer.broker)).await;
+        if request.delivered.is_some() {
+            let (finished, next) =
+                Box::pin(overlap::run(request, &mut requests, writer.broker)).await;
             for finished in finished {
                 if writer.respond(finished).await?.is_break() {
                     return Ok(());
@@ -306,21 +307,6 @@ async fn write_responses<W: AsyncWrite + Unpin>(
         pacing.yield_if_due().await;
     }
     Ok(())
-}
-
-/// Runs a request together with the queued ones behind it that may overlap, beginning them in
-/// order. Also returns the first request that may not.
-async fn overlap(
-    first: Box<InFlight>,
-    requests: &mut mpsc::Receiver<Box<InFlight>>,
-    broker: &Broker,
-) -> (Vec<InFlight<Reply>>, Option<Box<InFlight>>) {
-    let (mut running, mut next) = (Vec::new(), Some(first));
-    while let Some(request) = next.take_if(|request| request.may_overlap) {
-        running.push(request.finish(broker));
-        next = requests.try_recv().ok();
-    }
-    (join_all(running).await, next)
 }
 
 /// Like `recv`, but registers no waker. Only the reading loop fills the queue, and the same task
@@ -465,7 +451,7 @@ async fn begin(
         ApiKey::from_i16(key).filter(|api| api::serves(context, *api)).ok_or_else(not_served)?;
     let in_flight = |version, started, is_large, held| {
         let charge = Charge { owner: context.session.owner(), is_large, _held: held };
-        InFlight { key: api, version, correlation_id, since, started, charge, may_overlap: false }
+        InFlight { key: api, version, correlation_id, since, started, charge, delivered: None }
     };
     if api == ApiKey::ApiVersions && !context.has_version(api, version) {
         // A future version: respond in version 0, so that the client can downgrade.
@@ -478,7 +464,7 @@ async fn begin(
     }
     let broker = &context.broker;
     broker.request_totals.on_request(api, frame_bytes);
-    let context = context.with_request(version, client_id);
+    let mut context = context.with_request(version, client_id);
     let metered = throttle.meter(&context, api, frame_bytes, &reader).await?;
     let is_charged = api == ApiKey::Produce || frame_users.is_some();
     let queued_bytes = is_queued.then_some(if is_charged { 0 } else { frame_bytes });
@@ -493,8 +479,8 @@ async fn begin(
         };
     moves::check_request(&context, &request)?;
     let is_large = cost::is_large(&context, price);
-    let may_overlap = !is_large
-        && matches!(&request, Request::OffsetCommit(it) if offsets::may_overlap(&context, it));
+    let delivered = (!is_large && offsets::may_overlap(&context, &request))
+        .then(|| context.delivered.get_or_insert_default().clone());
     let started = if is_large {
         cost::run_large(broker, context.session.owner(), injection::begin(context, request)).await
     } else {
@@ -507,7 +493,7 @@ async fn begin(
         api != ApiKey::Produce && frame_users.is_some_and(|users| Arc::strong_count(&users) > 1);
     let held = holding.hold(&grant, price + if is_frame_in_use { frame_bytes } else { 0 });
     let held = held.map(|held| (grant, held));
-    Ok(InFlight { may_overlap, ..in_flight(version, started, is_large, held) })
+    Ok(InFlight { delivered, ..in_flight(version, started, is_large, held) })
 }
 
 /// Warns once for each API and client id, because the client sees only a closed connection.

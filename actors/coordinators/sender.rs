@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use net::{OnlyPermit, Owner};
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 use crate::limits::slow_accounts::{SLOW, SlowAccounts};
 use crate::runtime::runtimes::run_slow;
@@ -48,6 +49,7 @@ pub struct Sender {
     meter: Option<TimeMeter>,
     effort: Effort,
     turn: Option<OnlyPermit>,
+    delivered: Option<CancellationToken>,
 }
 
 impl Sender {
@@ -56,7 +58,12 @@ impl Sender {
         owner: Owner,
         meter: Option<TimeMeter>,
     ) -> Self {
-        Sender { accounts, owner, meter, effort: Effort::Unknown, turn: None }
+        Sender { accounts, owner, meter, effort: Effort::Unknown, turn: None, delivered: None }
+    }
+
+    /// Sets a token that is cancelled once no later command can overtake this one.
+    pub(crate) fn with_delivered(self, delivered: Option<CancellationToken>) -> Sender {
+        Sender { delivered, ..self }
     }
 
     pub(super) fn with_effort(self, effort: Effort) -> Sender {
@@ -93,6 +100,9 @@ impl Sender {
         }
         if let Some(meter) = self.meter {
             meter(elapsed);
+        }
+        if let Some(delivered) = self.delivered {
+            delivered.cancel();
         }
     }
 }

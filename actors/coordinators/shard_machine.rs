@@ -13,7 +13,6 @@ use coordinator::{
 };
 use protocol::error_code::ErrorCode;
 use protocol::inspect::{Inspect, Value};
-use protocol::messages::OffsetCommitRequest;
 use ractor::Message;
 
 use super::ShardKind;
@@ -52,13 +51,6 @@ pub trait ShardMachine:
 
     /// Whether this is the response to such a command, and stale data is left.
     fn is_stale_left(response: &Self::Response) -> bool;
-}
-
-/// Whether a commit never waits for its account's turn. Only such commits are certain to be
-/// handled in the order in which they were sent to the shard.
-pub(crate) fn is_small_commit(request: &OffsetCommitRequest) -> bool {
-    const PARTITIONS_MAX: usize = 200;
-    request.topics.iter().map(|topic| topic.partitions.len()).sum::<usize>() <= PARTITIONS_MAX
 }
 
 /// The entries of all lists in a message, at any depth.
@@ -115,9 +107,6 @@ impl ShardMachine for GroupMachine {
             GroupCommand::StreamsHeartbeat(heartbeat) => entries_in(&heartbeat.request),
             GroupCommand::Share(_, ShareCommand::Heartbeat(request, _)) => entries_in(request),
             GroupCommand::DeleteOffsets(request) => entries_in(request),
-            GroupCommand::CommitOffsets { request, .. } if is_small_commit(request) => {
-                return Effort::Small;
-            }
             GroupCommand::CommitOffsets { request, .. }
             | GroupCommand::CommitInTransaction { request, .. } => {
                 request.topics.iter().map(|topic| topic.partitions.len()).sum()

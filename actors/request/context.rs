@@ -57,6 +57,9 @@ pub struct RequestContext {
     pub superseded: CancellationToken,
     /// Cancelled when the client has closed or lost its connection; `None` without one.
     pub(crate) disconnected: Option<Arc<CancellationToken>>,
+    /// Cancelled when a coordinator handles the request, so that the connection's next request
+    /// can begin. `None` if that one waits for the response.
+    pub(crate) delivered: Option<CancellationToken>,
 }
 
 /// When one of these topics was last demoted. Clients can stay with a topic that forwards their
@@ -100,6 +103,7 @@ impl RequestContext {
             session: Arc::new(Session::anonymous(client)),
             superseded: CancellationToken::new(),
             disconnected: None,
+            delivered: None,
         }
     }
 
@@ -124,6 +128,7 @@ impl RequestContext {
             session: Arc::new(Session::internal()),
             superseded: CancellationToken::new(),
             disconnected: None,
+            delivered: None,
         }
     }
 

@@ -269,11 +269,9 @@ impl RequestContext {
                 spend_time(&context, time);
             }) as TimeMeter
         });
-        Some(Sender::new(
-            Arc::clone(&self.broker.budgets.slow_accounts),
-            self.session.owner(),
-            meter,
-        ))
+        let accounts = Arc::clone(&self.broker.budgets.slow_accounts);
+        let sender = Sender::new(accounts, self.session.owner(), meter);
+        Some(sender.with_delivered(self.delivered.clone()))
     }
 }
 

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use coordinator::groups::offset_fetch::{groups_of, refused, response_of};
 use coordinator::{GroupCommand, GroupResponse};
 use futures_util::future::ready;
+use protocol::api::Request;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{LeaderEpoch, PartitionIndex, TopicId, TopicIdPartition};
 use protocol::messages::offset_commit_request::OffsetCommitRequestTopic;
@@ -32,7 +33,6 @@ use super::{CALL_TIMEOUT, call_coordinator, is_from_mirror};
 use crate::api::batching;
 use crate::api::merging;
 use crate::api::records::list_offsets::EARLIEST;
-use crate::coordinators::shard_machine::is_small_commit;
 use crate::host::leader_offsets;
 use crate::request::context::RequestContext;
 
@@ -58,11 +58,11 @@ pub async fn commit(
 
 /// Whether a commit may begin before the previous one on its connection has its response. If each
 /// took its own round trip to a mirror's source, asynchronous commits would pile up in front of
-/// their consumer's heartbeats. Such a commit reaches its coordinator when it is first polled.
-pub(crate) fn may_overlap(context: &RequestContext, request: &OffsetCommitRequest) -> bool {
+/// their consumer's heartbeats.
+pub(crate) fn may_overlap(context: &RequestContext, request: &Request) -> bool {
     let host = &context.broker.host;
-    is_small_commit(request)
-        && !host.offset_owners.mirrors_of(&host.image(), &request.group_id).is_empty()
+    matches!(request, Request::OffsetCommit(commit)
+        if !host.offset_owners.mirrors_of(&host.image(), &commit.group_id).is_empty())
 }
 
 /// A member that was sent to another cluster keeps its coordinator here until it is disconnected.

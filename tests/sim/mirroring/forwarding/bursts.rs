@@ -52,6 +52,31 @@ fn asynchronous_commits_share_round_trips_and_keep_their_order() {
     });
 }
 
+/// Each burst opens only some more connections to Kafka, so the first few take longer.
+fn commit_in_one_round_trip(groups: u16) {
+    run(0, async |Pair { source, standby, .. }, _| {
+        create_groups(standby).await;
+        let standby = &*standby;
+        let burst = |offset| join_all((0..groups).map(move |it| commit(standby, it, offset)));
+        for _ in 0..=groups.div_ceil(50) {
+            burst(0).await;
+        }
+        timeout(ROUND_TRIP * 3 / 2, burst(1)).await.expect("no group waits for another");
+        assert_eq!(source.committed_by(&(groups - 1).to_string(), 0).await, Some(1));
+    });
+}
+
+#[test]
+fn groups_commit_together_in_one_round_trip() {
+    commit_in_one_round_trip(GROUPS);
+}
+
+#[test]
+#[ignore = "long: thousands of commits"]
+fn five_hundred_groups_commit_together_in_one_round_trip() {
+    commit_in_one_round_trip(500);
+}
+
 #[test]
 fn connections_for_a_burst_of_commits_are_closed_afterwards() {
     run(0, async |Pair { standby, .. }, link| {
