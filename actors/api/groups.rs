@@ -22,6 +22,7 @@ use coordinator::groups::{ClientIdentity, GroupFilter};
 use coordinator::{GroupCommand, GroupMachine, GroupResponse};
 use protocol::error_code::ErrorCode;
 use protocol::messages::describe_groups_response::DescribedGroup;
+use protocol::messages::list_groups_response::ListedGroup;
 use protocol::messages::{
     DescribeGroupsRequest, DescribeGroupsResponse, HeartbeatRequest, HeartbeatResponse,
     JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, LeaveGroupResponse, ListGroupsRequest,
@@ -33,6 +34,8 @@ use super::{batching, merging};
 use crate::coordinators::locate;
 use crate::error::{ActorRefusal, Error};
 use crate::host::Host;
+use crate::host::offset_owners::STALLED_STATE;
+use crate::mirrors::forwarding::offsets::changelogs;
 use crate::request::context::RequestContext;
 
 /// Timeout for requests that do not wait for other members.
@@ -143,7 +146,14 @@ pub async fn join(context: &RequestContext, request: JoinGroupRequest) -> JoinGr
     let api_version = context.version;
     let command = GroupCommand::JoinGroup { request, api_version, client, fresh_id };
     let timeout = rebalance_timeout + delay + REBALANCE_SLACK;
-    let code = match call_for_member(context, &group_id, command, timeout).await {
+    let joining = async {
+        if member_id.is_empty() {
+            let broker = &context.broker;
+            changelogs::await_copies(&broker.host, &broker.mirrors, &group_id).await?;
+        }
+        call_for_member(context, &group_id, command, timeout).await
+    };
+    let code = match joining.await {
         Ok(GroupResponse::JoinGroup(response)) => return response,
         Ok(_) => ErrorCode::UnknownServerError,
         Err(code) => code,
@@ -235,6 +245,11 @@ pub async fn list(context: &RequestContext, request: ListGroupsRequest) -> ListG
         response.local_version = owners.next_version();
         response.conflicting_groups = owners.conflicting.list();
         response.denied_groups = owners.denied.list();
+        response.groups.extend(owners.stalled_groups().into_iter().map(|group_id| ListedGroup {
+            group_id,
+            group_state: STALLED_STATE.to_owned(),
+            ..Default::default()
+        }));
     }
     response
 }

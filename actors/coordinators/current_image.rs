@@ -32,13 +32,13 @@ impl MirroredPartitions for CurrentImage {
         self.0.image().topics.partition(id)?.history.change_after(number, group_id, offset)
     }
 
-    fn swap_after_epoch(
+    fn truncation_of_epoch(
         &self,
         id: TopicIdPartition,
         epoch: LeaderEpoch,
         now: TimestampMs,
     ) -> Option<i32> {
-        self.0.image().swap_after_epoch(id, epoch, now)
+        self.0.image().truncation_of_epoch(id, epoch, now)
     }
 
     fn recent_swap(&self, id: TopicIdPartition, now: TimestampMs) -> Option<i32> {

@@ -3,6 +3,6 @@
 
 mod coordinators;
 pub(super) mod forwarder;
-pub(super) mod offsets;
+pub(crate) mod offsets;
 pub(crate) mod source_admin;
 pub(crate) mod transactions;

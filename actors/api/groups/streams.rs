@@ -26,6 +26,7 @@ use raft::is_internal;
 use super::modern::{self, check_enabled, check_topics, check_visible};
 use super::{CALL_TIMEOUT, GroupError, call_coordinator, client_identity};
 use crate::api::admin::creation::create_topics;
+use crate::mirrors::forwarding::offsets::changelogs;
 use crate::request::context::RequestContext;
 
 /// How long a heartbeat waits for the creation of topics. After a timeout, the next
@@ -64,6 +65,9 @@ async fn try_heartbeat(
         check_topology(context, topology)?;
     }
     let group_id = request.group_id.clone();
+    if request.member_epoch == 0 {
+        changelogs::await_copies(&context.broker.host, &context.broker.mirrors, &group_id).await?;
+    }
     let client = client_identity(context);
     let heartbeat = StreamsHeartbeat { request, api_version: context.version, client };
     let command = GroupCommand::StreamsHeartbeat(Box::new(heartbeat));

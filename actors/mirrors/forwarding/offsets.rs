@@ -54,6 +54,9 @@ pub(super) async fn run(
         biased;
         () = stopping => None,
         result = timeout(TIMEOUT, running) => {
+            if result.is_err() && matches!(call.step, OffsetStep::Commit(_)) {
+                host.offset_owners.unserved.add(&call.group_id);
+            }
             result.inspect_err(|_| report_timeout(host, &call.group_id)).ok()
         }
     };

@@ -38,8 +38,12 @@ pub(super) async fn commit(
     }
     let names: Vec<_> =
         groups.keys().map(|name| GroupQuery { name, is_share: shares.contains(name) }).collect();
-    let StoredOffsets { offsets: known, origins, versions } =
+    let StoredOffsets { offsets: known, origins, mut versions } =
         load_stored(context, &names, &mut committed.errors).await;
+    // Once forwarding is off, copies have no versions, and would all look older than any commit.
+    if !context.host.image().is_forwarding(context.mirror()) {
+        versions.clear();
+    }
     let groups = &without_overtaken(groups.clone(), &versions);
     Box::pin(expiry::reset_returned(context, groups, &origins)).await;
     let mut due = due_offsets(context, groups, shares, &known, &origins);

@@ -239,9 +239,9 @@ impl MirrorHistory {
 }
 
 impl MetadataImage {
-    /// The number of a recent swap, if only the log before it had records of this leader epoch.
+    /// The number of a recent truncation or swap, if only the log before it had this leader epoch.
     /// The epochs of an outage lie far above the source's.
-    pub fn swap_after_epoch(
+    pub fn truncation_of_epoch(
         &self,
         id: TopicIdPartition,
         epoch: LeaderEpoch,
@@ -250,8 +250,10 @@ impl MetadataImage {
         let partition = self.topics.partition(id)?;
         let stop = partition.stop.last().filter(|stop| stop.was_mirrored())?;
         let first_writable = LeaderEpoch(stop.leader_epoch.0.saturating_add(STOP_INCREMENT));
-        let swap = partition.history.recent_swap(now)?;
-        (first_writable..=swap.last_discarded_epoch).contains(&epoch).then_some(swap.number)
+        let recent = partition.history.truncations_since(TimestampMs(now.0 - RECENT_SWAP_MS));
+        let discards =
+            |it: &&Truncation| (first_writable..=it.last_discarded_epoch).contains(&epoch);
+        recent.iter().find(discards).map(|truncation| truncation.number)
     }
 
     /// Where the copy of a partition begins, if it was started late; otherwise 0.

@@ -34,8 +34,8 @@ pub trait MirroredPartitions: Debug + Send {
         None
     }
 
-    /// The number of a recent swap, if only the log before it had records of this leader epoch.
-    fn swap_after_epoch(
+    /// The number of a recent truncation or swap, if only the log before it had this leader epoch.
+    fn truncation_of_epoch(
         &self,
         _partition: TopicIdPartition,
         _epoch: LeaderEpoch,

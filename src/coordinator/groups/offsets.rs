@@ -243,9 +243,9 @@ fn take(cx: &Context<'_>, request: OffsetCommitRequest, sender: Sender) -> Commi
                 let epoch = LeaderEpoch(partition.committed_leader_epoch);
                 if matches!(sender, Sender::Mirror) {
                     origin.may_be_raised = partition.is_raised;
-                } else if let Some(swap) = cx.mirrored.swap_after_epoch(id, epoch, cx.now) {
-                    // The consumer has stayed connected, and its offset needs the translation.
-                    truncation = swap - 1;
+                } else if let Some(number) = cx.mirrored.truncation_of_epoch(id, epoch, cx.now) {
+                    // The consumer has stayed connected, and its offset refers to the old log.
+                    truncation = number - 1;
                 } else if let Some(old) = as_stored.filter(|_| is_outsider)
                     && (old.offset, old.leader_epoch) == (offset, epoch.0)
                     && cx.mirrored.recent_swap(id, cx.now) > Some(old.truncation)
@@ -294,12 +294,18 @@ fn next_origin(
     offset: i64,
     previous: Option<&CommittedOffset>,
 ) -> Option<OffsetOrigin> {
-    let floor = previous.and_then(|stored| stored.transaction_offset(id.partition.0, cx.mirrored));
+    let mut floor = previous
+        .and_then(|stored| stored.transaction_offset(id.partition.0, cx.mirrored))
+        .filter(|_| cx.mirrored.is_forwarded(id));
     let previous_origin = previous.map(|stored| stored.origin).unwrap_or_default();
     let origin = if matches!(sender, Sender::Mirror) {
         let is_unchanged = previous.is_some_and(|stored| stored.offset == offset);
         if floor.is_some_and(|floor| offset < floor || (offset == floor && is_unchanged)) {
             return None;
+        }
+        if previous.is_some_and(|stored| stored.offset < offset) {
+            // The group has continued at the source, so that is where its operator will reset it.
+            floor = None;
         }
         cx.mirrored.origin_of_copy(id, offset, cx.now, previous_origin)
     } else if cx.mirrored.is_forwarded(id) && !cx.mirrored.excludes_group(group_id, id.topic_id) {

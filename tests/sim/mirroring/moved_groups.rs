@@ -9,7 +9,7 @@ use protocol::messages::update_backfill_request::{BackfillTopic, BackfillUpdate}
 use protocol::messages::{UpdateBackfillRequest, UpdateBackfillResponse};
 use tokio::time::{sleep, timeout};
 
-use crate::harness::mirroring::clients::{GROUP, Producer};
+use crate::harness::mirroring::clients::{Consumer, GROUP, Producer};
 use crate::harness::mirroring::connection::Connection;
 use crate::harness::mirroring::operator::{MIRROR, MIRROR_RESOURCE, Start};
 use crate::harness::mirroring::pair::{self, Pair, restart};
@@ -157,6 +157,24 @@ fn offset_in_records_that_only_the_standby_has_does_not_reach_the_source() {
 }
 
 #[test]
+fn position_in_discarded_records_is_lowered_before_it_reaches_the_source() {
+    run(1, async |pair| {
+        fail_over(pair).await;
+        Producer::default().write(&pair.standby, 0, &[100, 101]).await;
+        let mut consumer = Consumer::default();
+        consumer.poll(&pair.standby, 0).await;
+        pair.write(10).await;
+        assert_eq!(offset_after_start(pair).await, Some(10));
+        for expected in [20, 30] {
+            pair.standby.commit_position(GROUP, 0, consumer.position.unwrap()).await;
+            assert_eq!(pair.source.committed(0).await, Some(expected));
+            assert_eq!(position(&pair.standby).await, expected);
+            consumer.poll(&pair.standby, 0).await;
+        }
+    });
+}
+
+#[test]
 fn paused_mirror_still_forwards_commits() {
     run(1, async |pair| {
         pair.standby.pause().await;
@@ -185,24 +203,37 @@ fn group_that_ran_here_while_it_was_excluded_is_not_rewound_when_it_is_included(
     });
 }
 
+/// The source replaces the records from 20 on, but keeps the forwarded offset 25.
+async fn lose_read_records(pair: &mut Pair) {
+    let node = NodeId(1);
+    let earlier = pair.source.cluster.snapshot(node).without_topics(raft::CONSUMER_OFFSETS);
+    pair.write(5).await;
+    pair.converge().await;
+    pair.standby.commit(0, 25).await;
+
+    let source = &mut pair.source.cluster;
+    let remains = earlier.completed_from(source.snapshot(node));
+    source.crash(&[node], Crash::PowerCut).await;
+    source.restore(&remains);
+    source.heal().await;
+    pair.write(10).await;
+    pair.standby.wait_for("FAILED", |row| row.state == "FAILED").await;
+    assert_eq!(pair.source.committed(0).await, Some(25));
+}
+
+#[test]
+fn forwarded_offset_in_lost_records_is_not_copied_after_forwarding_is_turned_off() {
+    run(1, async |pair| {
+        Box::pin(lose_read_records(pair)).await;
+        pair.standby.set(MIRROR_RESOURCE, MIRROR, "mirror.writes", "refuse").await;
+        assert_eq!(offset_after_start(pair).await, Some(20));
+    });
+}
+
 #[test]
 fn group_reads_the_records_that_replace_those_which_the_source_has_lost() {
     run(1, async |pair| {
-        let node = NodeId(1);
-        let earlier = pair.source.cluster.snapshot(node).without_topics(raft::CONSUMER_OFFSETS);
-        pair.write(5).await;
-        pair.converge().await;
-        pair.standby.commit(0, 25).await;
-
-        let source = &mut pair.source.cluster;
-        let remains = earlier.completed_from(source.snapshot(node));
-        source.crash(&[node], Crash::PowerCut).await;
-        source.restore(&remains);
-        source.heal().await;
-        pair.write(10).await;
-        pair.standby.wait_for("FAILED", |row| row.state == "FAILED").await;
-        assert_eq!(pair.source.committed(0).await, Some(25));
-
+        Box::pin(lose_read_records(pair)).await;
         let copy = offset_after_start(pair).await;
         assert_eq!((copy, position(&pair.standby).await), (Some(20), 20));
         pair.standby.commit(0, 23).await;

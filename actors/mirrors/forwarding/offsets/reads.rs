@@ -16,19 +16,19 @@ use protocol::messages::offset_fetch_request::{
 };
 use protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
 use protocol::queries::LATEST;
-use raft::TopicImage;
+use raft::{MetadataImage, TopicImage};
 use tokio::time::{Instant, sleep};
 
 use super::{SourceGroup, TIMEOUT};
-use crate::host::leader_offsets;
+use crate::host::{Host, leader_offsets};
 use crate::limits::log_limit::Shortened;
 use crate::mirrors::offsets::rounds::query_ends;
 use crate::mirrors::source::{self, ScanPlan, check_cluster};
-use crate::mirrors::sync::loss;
+use crate::mirrors::sync::{SyncContext, loss};
 
 /// How long a read waits for the logs here to reach its offsets. After that, its client retries.
 const LOG_WAIT_MAX: Duration = Duration::from_millis(500);
-const LOG_WAIT_PAUSE: Duration = Duration::from_millis(50);
+pub(super) const LOG_WAIT_PAUSE: Duration = Duration::from_millis(50);
 
 /// The offsets of the partitions for which the source has answered without an error.
 #[derive(Default)]
@@ -72,7 +72,8 @@ impl SourceGroup<'_> {
         let Compared { at_source: mut found, mut overriding } = self.compare(local, true).await?;
         found.extend(overriding.clone());
         if !overriding.is_empty() {
-            let ends = Box::pin(self.source_ends(&overriding.keys().copied().collect())).await;
+            let ids = overriding.keys().copied().collect();
+            let ends = Box::pin(source_ends(&self.context, self.image, &ids)).await;
             overriding.retain(|id, copy| ends.get(id).is_some_and(|end| copy.offset <= *end));
         }
         let mirror = self.context.mirror();
@@ -151,49 +152,48 @@ impl SourceGroup<'_> {
     async fn await_logs(&self, positions: &Positions) -> BTreeSet<TopicIdPartition> {
         let mut targets = BTreeMap::from_iter(positions.iter().map(|(id, it)| (*id, it.offset)));
         targets.retain(|_, offset| *offset > 0);
-        self.remove_reached(&mut targets).await;
+        remove_reached(&self.context.host, &mut targets).await;
         if !targets.is_empty() {
-            for (id, end) in self.source_ends(&targets.keys().copied().collect()).await {
+            let ids = targets.keys().copied().collect();
+            for (id, end) in source_ends(&self.context, self.image, &ids).await {
                 targets.entry(id).and_modify(|offset| *offset = end.min(*offset));
             }
         }
         let until = Instant::now() + LOG_WAIT_MAX;
         while !targets.is_empty() && Instant::now() < until {
             sleep(LOG_WAIT_PAUSE).await;
-            self.remove_reached(&mut targets).await;
+            remove_reached(&self.context.host, &mut targets).await;
         }
         targets.into_keys().collect()
     }
+}
 
-    async fn remove_reached(&self, targets: &mut BTreeMap<TopicIdPartition, i64>) {
-        let (host, ids) = (&self.context.host, targets.keys().copied().collect());
-        let ends = leader_offsets::query(host, &host.image(), &ids, LATEST).await;
-        targets.retain(|id, offset| ends.get(id).is_none_or(|end| *end < *offset));
-    }
+/// Removes the targets that the logs here have reached.
+pub(super) async fn remove_reached(host: &Host, targets: &mut BTreeMap<TopicIdPartition, i64>) {
+    let ids = targets.keys().copied().collect();
+    let ends = leader_offsets::query(host, &host.image(), &ids, LATEST).await;
+    targets.retain(|id, offset| ends.get(id).is_none_or(|end| *end < *offset));
+}
 
-    /// The source's high watermarks, if its cluster id and the topics' ids are unchanged.
-    async fn source_ends(
-        &self,
-        ids: &BTreeSet<TopicIdPartition>,
-    ) -> BTreeMap<TopicIdPartition, i64> {
-        let topics = BTreeSet::from_iter(ids.iter().map(|id| id.topic_id));
-        let topics: Vec<&TopicImage> =
-            topics.into_iter().filter_map(|id| Some(&**self.image.topics.by_id(id)?)).collect();
-        let names = topics.iter().map(|topic| topic.name.clone()).collect();
-        let plan = ScanPlan { topics: Some(names), mirrors_of: None };
-        let context = &self.context;
-        let scan = source::scan(context.client.clone(), plan, TIMEOUT).await.ok().filter(|scan| {
-            check_cluster(&context.host, context.mirror(), scan.cluster_id.as_deref()).is_ok()
-        });
-        let Some(scan) = scan else { return BTreeMap::new() };
-        let ends = query_ends(context, &scan.with_local_ids(self.image), &topics).await;
-        let known = ends.0.into_iter().filter_map(|((name, partition), end)| {
-            let Watermark::At(end) = end else { return None };
-            Some((
-                TopicIdPartition { topic_id: self.image.topics.id_of(&name)?, partition },
-                end.0,
-            ))
-        });
-        known.collect()
-    }
+/// The source's high watermarks, if its cluster id and the topics' ids are unchanged.
+pub(super) async fn source_ends(
+    context: &SyncContext,
+    image: &MetadataImage,
+    ids: &BTreeSet<TopicIdPartition>,
+) -> BTreeMap<TopicIdPartition, i64> {
+    let topics = BTreeSet::from_iter(ids.iter().map(|id| id.topic_id));
+    let topics: Vec<&TopicImage> =
+        topics.into_iter().filter_map(|id| Some(&**image.topics.by_id(id)?)).collect();
+    let names = topics.iter().map(|topic| topic.name.clone()).collect();
+    let plan = ScanPlan { topics: Some(names), mirrors_of: None };
+    let scan = source::scan(context.client.clone(), plan, TIMEOUT).await.ok().filter(|scan| {
+        check_cluster(&context.host, context.mirror(), scan.cluster_id.as_deref()).is_ok()
+    });
+    let Some(scan) = scan else { return BTreeMap::new() };
+    let ends = query_ends(context, &scan.with_local_ids(image), &topics).await;
+    let known = ends.0.into_iter().filter_map(|((name, partition), end)| {
+        let Watermark::At(end) = end else { return None };
+        Some((TopicIdPartition { topic_id: image.topics.id_of(&name)?, partition }, end.0))
+    });
+    known.collect()
 }

@@ -34,7 +34,7 @@ impl GroupMachine {
         for ((_, index), committed) in &mut commit.offsets {
             let id = partition_id(committed.topic_id, *index);
             if owned.contains_key(&id) {
-                // An offset from before a swap means another record at the source.
+                // An offset from before a swap or truncation means another record at the source.
                 *committed = committed.current(&call.group_id, *index, cx.mirrored);
                 let (offset, previous) = (committed.offset, committed.origin);
                 committed.origin = OffsetOrigin {
@@ -141,7 +141,7 @@ impl GroupMachine {
         out
     }
 
-    fn sync_appends(&mut self, effects: &Effects<Self>) {
+    pub(super) fn sync_appends(&mut self, effects: &Effects<Self>) {
         for effect in effects {
             if let Effect::Append { token, .. } = effect {
                 self.forwarding.synced_appends.insert(*token);

@@ -10,7 +10,7 @@ use protocol::ids::{ProducerId, TimestampMs, TopicId, TopicIdPartition};
 use protocol::messages::OffsetCommitRequest;
 
 use crate::groups::mirrored::partition_id;
-use crate::groups::offsets::{self, Sender};
+use crate::groups::offsets::{self, Commit, Sender};
 use crate::groups::{GroupMachine, GroupResponse};
 use crate::machine::{Effect, Effects, RequestId};
 use crate::offset_call::OffsetStep;
@@ -122,18 +122,50 @@ impl GroupMachine {
             }
             let is_revoked = late_commits
                 .is_some_and(|it| it.revoked(id).any(|at| at == copy.committed_offset));
-            let is_lost = self
-                .lost_offsets(&group_id, id, &place)
-                .is_some_and(|lost| lost.contains(&copy.committed_offset));
-            if is_revoked || is_lost || versions.of(&group_id, id) > copy.local_version {
+            if is_revoked || versions.of(&group_id, id) > copy.local_version {
                 outdated.insert(place);
             }
         }
         let (groups, mut cx) = self.split(now);
         let mut commit = offsets::check(groups, &mut cx, request, i16::MAX, Sender::Mirror);
         commit.offsets.retain(|(place, _)| !outdated.contains(place));
-        offsets::store(&mut cx, &group_id, to, commit, None);
-        cx.out
+        let mut out = cx.out;
+        out.extend(self.store_copies(now, to, &group_id, commit));
+        out
+    }
+
+    /// Leaves out the offsets in lost records, even if the source does not own them at present.
+    fn store_copies(
+        &mut self,
+        now: TimestampMs,
+        to: RequestId,
+        group_id: &str,
+        mut commit: Commit,
+    ) -> Effects<Self> {
+        commit.offsets.retain(|(place, copy)| {
+            let lost = self.lost_offsets(group_id, partition_id(copy.topic_id, place.1), place);
+            lost.is_none_or(|lost| !lost.contains(&copy.offset))
+        });
+        let mut removes_floor = false;
+        for (place, copy) in &commit.offsets {
+            let id = partition_id(copy.topic_id, place.1);
+            let Some(old) = self.current_offset(group_id, id, place) else { continue };
+            removes_floor |= copy.origin.transaction_offset < old.origin.transaction_offset;
+            // A group that moves at the source may already have passed this copy.
+            if copy.offset != old.offset
+                && let Some(group) = self.forwarding.groups.get_mut(group_id)
+            {
+                group.confirmed.remove(&id);
+            }
+        }
+        let (_, mut cx) = self.split(now);
+        offsets::store(&mut cx, group_id, to, commit, None);
+        let out = cx.out;
+        // If a power cut brought the floor back, it would undo a later reset.
+        if removes_floor {
+            self.sync_appends(&out);
+        }
+        out
     }
 
     /// Notes that a transaction's offsets are about to take effect.

@@ -92,12 +92,12 @@ fn copy_is_ignored_while_a_transaction_has_an_offset_pending() {
 }
 
 #[test]
-fn copy_below_a_committed_transaction_is_ignored_even_after_other_copies_and_a_reload() {
+fn copy_below_a_committed_transaction_is_ignored_until_the_group_continues_at_the_source() {
     let mut shard = after_commit(FORWARDING);
-    assert_eq!([9, 10, 9, 12].map(|offset| copy(&mut shard, offset)), [10, 10, 10, 12]);
+    assert_eq!([9, 10, 9].map(|offset| copy(&mut shard, offset)), [10, 10, 10]);
     shard.reload();
     shard.machine.mirrored = Box::new(FORWARDING);
-    assert_eq!([9, 10].map(|offset| copy(&mut shard, offset)), [12, 10]);
+    assert_eq!([9, 12, 9].map(|offset| copy(&mut shard, offset)), [10, 12, 9]);
 }
 
 #[test]

@@ -360,6 +360,19 @@ fn only_a_reset_below_the_offset_of_a_transaction_is_synced_to_disk() {
 }
 
 #[test]
+fn copy_that_passes_the_offset_of_a_transaction_is_synced_to_disk_and_needs_confirmation() {
+    let mut standby = Standby::new();
+    standby.commit_in_transaction(10);
+    standby.machine.replay_marker(PRODUCER, TransactionEnd::Commit);
+    assert_eq!(standby.fetch_with(found(10)), Ok(10));
+    for offset in [12, 13] {
+        assert_eq!(standby.copy(offset, standby.mirror.next_version()), Some(offset));
+        assert_eq!(standby.syncs, 1);
+    }
+    assert_eq!(standby.fetch_with(Err(OffsetFailure::Unreachable)), Err(RETRY));
+}
+
+#[test]
 fn deletion_takes_effect_here_unless_the_source_refuses_it() {
     let partitions = vec![OffsetDeleteRequestPartition { partition_index: 0 }];
     let topics = vec![OffsetDeleteRequestTopic { name: "t".into(), partitions }];

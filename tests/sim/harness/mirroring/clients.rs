@@ -160,10 +160,17 @@ impl Site {
 
     /// Commits an offset of any group.
     pub async fn commit_for(&self, group: &str, partition_index: i32, committed_offset: i64) {
+        self.commit_position(group, partition_index, (committed_offset, -1)).await;
+    }
+
+    /// Commits an offset with the leader epoch of the record before it, as a consumer does.
+    pub async fn commit_position(&self, group: &str, partition_index: i32, position: (i64, i32)) {
+        let (committed_offset, committed_leader_epoch) = position;
         retry("a commit", async || {
             let partitions = vec![OffsetCommitRequestPartition {
                 partition_index,
                 committed_offset,
+                committed_leader_epoch,
                 ..Default::default()
             }];
             let topic_id = self.topic_id()?.0;

@@ -3,6 +3,7 @@
 //! skip a record, and no transactional group may repeat one.
 
 mod cases;
+mod changelogs;
 mod consumer;
 mod group;
 mod power_cuts;

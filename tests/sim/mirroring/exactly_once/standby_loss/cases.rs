@@ -214,6 +214,33 @@ fn reset_at_the_source_applies_even_to_the_offset_that_the_sync_saw_last() {
 }
 
 #[test]
+fn reset_at_the_source_applies_to_a_transactional_group_that_has_continued_there() {
+    run(async |clusters, _| {
+        commit_in_transaction(&mut clusters.producer(ID).await, 9).await;
+        let direct = Connection::new(&clusters.pair.source, ID, None);
+        commit_in_transaction(&mut Producer::start(direct).await, 12).await;
+        wait_for_both(clusters, 12).await;
+        clusters.pair.source.commit(0, 2).await;
+        wait_for_both(clusters, 2).await;
+        clusters.fail_over().await;
+        assert_eq!(position(&clusters.pair.standby).await, 2);
+    });
+}
+
+#[test]
+fn reset_at_the_source_applies_to_a_transactional_group_once_forwarding_is_off() {
+    run(async |clusters, _| {
+        commit_in_transaction(&mut clusters.producer(ID).await, 9).await;
+        let standby = &clusters.pair.standby;
+        standby.set(MIRROR_RESOURCE, MIRROR, "mirror.transactional.ids", "").await;
+        standby.set(MIRROR_RESOURCE, MIRROR, "mirror.writes", "refuse").await;
+        sleep(SOME_SYNCS).await;
+        clusters.pair.source.commit(0, 2).await;
+        wait_for_both(clusters, 2).await;
+    });
+}
+
+#[test]
 fn offset_that_the_source_expires_is_written_again_only_while_the_group_has_members() {
     run(async |clusters, client| {
         let source = reader(&clusters.pair.source);
@@ -274,6 +301,36 @@ fn members_at_the_source_are_reported_and_cost_no_member_here_its_partitions() {
         direct.abort();
         sleep(SETTLING * 4).await;
         assert_eq!(commit().await, ErrorCode::None);
+    });
+}
+
+#[test]
+#[ignore = "slow: a minute of virtual time"]
+fn commits_that_the_source_does_not_answer_are_reported_unless_that_is_brief() {
+    run(async |clusters, client| {
+        let is_reported = async || {
+            let readiness = clusters.admin().check(MIRROR, WAIT_TIMEOUT).await.unwrap();
+            let is_stalled = |problem: &Problem| match problem {
+                Problem::CommitsStalled { groups } => groups.items == [GROUP],
+                _ => false,
+            };
+            readiness.verdict == Verdict::NotReady
+                && readiness.findings.iter().any(|finding| is_stalled(&finding.problem))
+        };
+        let hold = clusters.hold(Window::PlainCommitRequest);
+        let committing = tokio::spawn(async move {
+            while client.try_commit(None, &input(), 3).await != ErrorCode::None {
+                sleep(SETTLING).await;
+            }
+        });
+        sleep(Duration::from_secs(25)).await;
+        assert!(!is_reported().await);
+        sleep(Duration::from_secs(25)).await;
+        assert!(is_reported().await);
+        drop(hold);
+        committing.await.unwrap();
+        sleep(SOME_SYNCS).await;
+        assert!(!is_reported().await);
     });
 }
 
