@@ -21,7 +21,7 @@ use storage::LogId;
 
 use crate::host::Host;
 use crate::partition::isr_change::IsrChanges;
-use crate::partition::mirror::lost_tail::LostTail;
+use crate::partition::mirror::lost_tail::{self, LostTail};
 use crate::partition::mirror::services::MirrorServices;
 use crate::partition::waiters::Waiters;
 use crate::partition::{Partition, PartitionArgs, PartitionHandle, PartitionShared};
@@ -108,6 +108,7 @@ pub(crate) struct ReplicasState {
     _isr_sender: AbortOnDrop,
     /// Runs once caught up: an older image may lack replicas that were added since.
     _replica_warning: Option<AbortOnDrop>,
+    _lost_tail_queries: Option<AbortOnDrop>,
 }
 
 impl Supervisor for ReplicasState {
@@ -139,6 +140,7 @@ impl Supervisor for ReplicasState {
             myself,
             _isr_sender: sender,
             _replica_warning: None,
+            _lost_tail_queries: None,
         };
         state.start_if_caught_up();
         Ok(state)
@@ -215,6 +217,9 @@ impl ReplicasState {
         self.watch_disk_space();
         self.set_strays_aside(&image);
         self.start_everything();
+        let replicas = self.shared.values().cloned().collect();
+        let queries = lost_tail::learn_ends(Arc::clone(&self.host), replicas);
+        self._lost_tail_queries = Some(AbortOnDrop::new(self.host.runtimes.spawn_data(queries)));
     }
 
     fn watch_disk_space(&self) {

@@ -83,7 +83,13 @@ impl ForwardedIds {
 #[derive(Debug)]
 pub(crate) struct RecentNames {
     kept_for: Duration,
-    added_at: Mutex<BTreeMap<String, Instant>>,
+    added_at: Mutex<BTreeMap<String, AddedAt>>,
+}
+
+#[derive(Debug)]
+struct AddedAt {
+    first: Instant,
+    last: Instant,
 }
 
 impl RecentNames {
@@ -94,15 +100,15 @@ impl RecentNames {
     /// Adds a name, unless there is no room for it.
     pub(crate) fn add(&self, name: &str) {
         let (mut names, now) = (self.added_at.lock(), Instant::now());
-        if let Some(added_at) = names.get_mut(name) {
-            *added_at = now;
+        if let Some(added_at) = names.get_mut(name).filter(|it| now - it.last < self.kept_for) {
+            added_at.last = now;
             return;
         }
-        names.retain(|_, added_at| now - *added_at < self.kept_for);
+        names.retain(|_, added_at| now - added_at.last < self.kept_for);
         if names.keys().map(|name| size_of::<String>() + name.len()).sum::<usize>()
             < NAME_BYTES_MAX
         {
-            names.insert(name.to_owned(), now);
+            names.insert(name.to_owned(), AddedAt { first: now, last: now });
         }
     }
 
@@ -111,8 +117,14 @@ impl RecentNames {
     }
 
     pub(crate) fn list(&self) -> Vec<String> {
+        self.added_throughout(Duration::ZERO)
+    }
+
+    /// The names that were added again and again for at least this long.
+    pub(super) fn added_throughout(&self, period: Duration) -> Vec<String> {
         let names = self.added_at.lock();
-        let recent = names.iter().filter(|(_, added_at)| added_at.elapsed() < self.kept_for);
-        recent.map(|(name, _)| name.clone()).collect()
+        let recent = names.iter().filter(|(_, added_at)| added_at.last.elapsed() < self.kept_for);
+        let lasting = recent.filter(|(_, added_at)| added_at.last - added_at.first >= period);
+        lasting.map(|(name, _)| name.clone()).collect()
     }
 }

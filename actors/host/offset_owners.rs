@@ -16,6 +16,12 @@ use super::forwarded_ids::RecentNames;
 /// For how long a refused commit is reported, unless a later one succeeds.
 const REFUSAL_REPORTED_FOR: Duration = Duration::from_secs(30);
 
+/// Commits that fail for this long are stalled. Kafka replaces a dead coordinator sooner.
+const STALLED_AFTER: Duration = Duration::from_secs(30);
+
+/// The state in which ListGroups shows a group with stalled commits, and only to a mirror.
+pub(crate) const STALLED_STATE: &str = "CommitsStalled";
+
 /// The mirrors whose sources own any offsets.
 type Owners = BTreeMap<MirrorName, Owner>;
 
@@ -35,6 +41,8 @@ pub(crate) struct OffsetOwners {
     pub(crate) conflicting: RecentNames,
     /// The groups on which a mirror's user lacks a permission.
     pub(crate) denied: RecentNames,
+    /// The groups whose last commit found no working coordinator at a source.
+    pub(crate) unserved: RecentNames,
 }
 
 impl OffsetOwners {
@@ -45,7 +53,12 @@ impl OffsetOwners {
             version: AtomicI64::new((random >> 2).cast_signed() + 1),
             conflicting: RecentNames::new(REFUSAL_REPORTED_FOR),
             denied: RecentNames::new(REFUSAL_REPORTED_FOR),
+            unserved: RecentNames::new(REFUSAL_REPORTED_FOR),
         }
+    }
+
+    pub(crate) fn stalled_groups(&self) -> Vec<String> {
+        self.unserved.added_throughout(STALLED_AFTER)
     }
 
     /// Orders this node's forwarded changes of offsets and the reads of the mirrors' syncs.

@@ -141,14 +141,16 @@ pub(crate) const MIRROR: &[Key] = &[
         "mirror.groups.exclude",
         List,
         Some(""),
-        "Groups whose offsets are not copied, as regular expressions.",
+        "Groups whose offsets are not copied, as regular expressions. Their commits on the \
+         standby are never forwarded to the source.",
     )
     .valid(Valid::Regex),
     Key::new(
         "mirror.groups.include",
         List,
         Some(".*"),
-        "Groups whose offsets are copied, as regular expressions.",
+        "Groups whose offsets are copied, as regular expressions. With mirror.writes=forward, \
+         their commits on the standby are forwarded to the source.",
     )
     .valid(Valid::Regex),
     Key::new(
@@ -233,7 +235,8 @@ pub(crate) const MIRROR: &[Key] = &[
         String,
         Some("refuse"),
         "Whether the standby refuses writes to a mirrored topic, or forwards them to the source. \
-         A forwarded write with acks=all is acknowledged once both clusters have it.",
+         A forwarded write with acks=all is acknowledged once both clusters have it. The offset \
+         commits of the mirror's groups are forwarded whenever writes are.",
     )
     .valid(Valid::OneOf(&["refuse", "forward"])),
     Key::new(

@@ -3,6 +3,7 @@
 //! repeated on any machine. The changes themselves are the operations of [`crate::mirrors`].
 
 pub mod applications;
+mod consumers;
 pub mod create;
 pub mod drop;
 pub mod failback;

@@ -92,7 +92,14 @@ impl SourceTransactions {
         let answering = async {
             let mut retries = RETRIES;
             loop {
-                match Box::pin(self.attempt(&call)).await {
+                let answer = Box::pin(self.attempt(&call)).await;
+                if let (GROUP, group) = &call.key {
+                    match answer {
+                        Err(code) if is_temporary(code) => host.offset_owners.unserved.add(group),
+                        _ => host.offset_owners.unserved.remove(group),
+                    }
+                }
+                match answer {
                     Err(code) if is_temporary(code) => retries.wait().await,
                     answer => return answer.inspect_err(|code| self.explain(&call, *code)),
                 }

@@ -1,6 +1,6 @@
 //! Queries this cluster's group coordinators before the sync of a forwarding mirror reads the
 //! source. Their versions let them drop a copy that a later commit or reset has overtaken. They
-//! also report the groups whose commits the source refuses.
+//! also report the groups whose commits the source refuses or does not answer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep};
 
 use super::stored::{GroupOffsets, coordinator};
 use crate::host::leader_client;
+use crate::host::offset_owners::STALLED_STATE;
 use crate::mirrors::sync::{SyncContext, expect};
 
 /// How long a node may take to respond and to load its coordinators, and how often it is polled.
@@ -53,8 +54,7 @@ async fn query_node(context: &SyncContext, node: NodeId) -> ListGroupsResponse {
     let is_live = |image: &MetadataImage| image.cluster.unfenced().any(|it| it.id == node);
     let until = Instant::now() + TIMEOUT;
     loop {
-        // The groups themselves are not needed, and no listed group is in this state.
-        let states_filter = vec!["Dead".to_owned()];
+        let states_filter = vec![STALLED_STATE.to_owned()];
         let request =
             ListGroupsRequest { states_filter, include_forwarding: true, ..Default::default() };
         let call = leader_client::call(&context.host, node, request.into(), TIMEOUT, is_live);
@@ -69,14 +69,16 @@ async fn query_node(context: &SyncContext, node: NodeId) -> ListGroupsResponse {
 
 fn note_refusals(context: &SyncContext, responses: &[ListGroupsResponse]) {
     let (owners, image) = (&context.host.offset_owners, context.host.image());
-    let own = |names: fn(&ListGroupsResponse) -> &Vec<String>| {
-        let mut groups = BTreeSet::from_iter(responses.iter().flat_map(names).cloned());
+    let own = |names: fn(&ListGroupsResponse) -> Vec<String>| {
+        let mut groups = BTreeSet::from_iter(responses.iter().flat_map(names));
         groups.retain(|group| owners.mirrors_of(&image, group).contains(&context.shared.name));
         List::abbreviated(groups).non_empty()
     };
     let problems = [
-        own(|it| &it.conflicting_groups).map(|groups| Problem::CommitsConflict { groups }),
-        own(|it| &it.denied_groups).map(|groups| Problem::CommitsDenied { groups }),
+        own(|it| it.conflicting_groups.clone()).map(|groups| Problem::CommitsConflict { groups }),
+        own(|it| it.denied_groups.clone()).map(|groups| Problem::CommitsDenied { groups }),
+        own(|it| it.groups.iter().map(|group| group.group_id.clone()).collect())
+            .map(|groups| Problem::CommitsStalled { groups }),
     ];
     *context.shared.syncs.refused_commits.lock() = problems.into_iter().flatten().collect();
 }

@@ -5,21 +5,33 @@
 //! shorter log would reset its position, and so skip or repeat records. Kafka Streams would
 //! restore an old state from its changelog, and combine it with the source's current offsets.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use mirror::DesiredState;
-use protocol::ids::Offset;
+use protocol::api::Response;
+use protocol::ids::{NodeId, Offset};
+use protocol::messages::ListOffsetsRequest;
+use protocol::queries::LATEST;
 use raft::MetadataImage;
 use storage::ReadView;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::MirrorRunner;
+use crate::host::Host;
+use crate::host::peers::Plane;
 use crate::partition::PartitionShared;
 
 /// How long after a restart a whole log waits for the source's end. It may still lack what an
 /// earlier power cut took, but that is too rare to block consumers while the source is down.
 const WHOLE_LOG_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How often a follower queries its leader for the end, and how long the leader may take.
+const QUERY_INTERVAL: Duration = Duration::from_secs(1);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 const UNKNOWN: i64 = i64::MAX;
 
@@ -64,6 +76,45 @@ impl MirrorRunner {
     pub(super) fn give_up_lost_tail(&self) {
         if self.desired != DesiredState::Active || self.failure.is_some() {
             self.shared.lost_tail.limit_to(Offset::ZERO);
+        }
+    }
+}
+
+/// Runs after a restart, until each of these replicas knows where its lost tail ends.
+///
+/// A follower never hears from the source, so it takes the end that its leader shows to consumers.
+/// Being in sync would prove nothing, because the leader may have lost the same records.
+pub(crate) async fn learn_ends(host: Arc<Host>, mut replicas: Vec<Arc<PartitionShared>>) {
+    while !replicas.is_empty() {
+        let image = host.image();
+        let mut by_leader: BTreeMap<NodeId, Vec<Arc<PartitionShared>>> = BTreeMap::new();
+        for replica in &replicas {
+            let leader = image.topics.partition(replica.id()).and_then(|it| it.leader);
+            if !image.forwards_writes(replica.topic_id) {
+                replica.lost_tail.limit_to(Offset::ZERO);
+            } else if let Some(leader) = leader.filter(|leader| *leader != host.node_id()) {
+                by_leader.entry(leader).or_default().push(Arc::clone(replica));
+            }
+        }
+        let queries = by_leader.into_iter().map(|(node, led)| query_leader(&host, node, led));
+        join_all(Vec::from_iter(queries)).await;
+        sleep(QUERY_INTERVAL).await;
+        replicas.retain(|replica| replica.lost_tail.end() == Offset(UNKNOWN));
+    }
+}
+
+async fn query_leader(host: &Host, leader: NodeId, replicas: Vec<Arc<PartitionShared>>) {
+    let tails = BTreeMap::from_iter(
+        replicas.iter().map(|it| ((it.topic.as_str(), it.id().partition.0), &it.lost_tail)),
+    );
+    let request = ListOffsetsRequest::for_partitions(tails.keys().copied(), LATEST);
+    let response = host.peers.link(leader, Plane::Data).call(request.into(), QUERY_TIMEOUT).await;
+    let Ok(Response::ListOffsets(response)) = response else { return };
+    for topic in &response.topics {
+        for found in topic.partitions.iter().filter(|found| found.error_code == 0) {
+            if let Some(tail) = tails.get(&(topic.name.as_str(), found.partition_index)) {
+                tail.limit_to(Offset(found.offset));
+            }
         }
     }
 }

@@ -128,12 +128,11 @@ impl Plan {
             [Surplus::LostAtSource, Surplus::Unknown].map(|it| self.topics(it)).concat();
         topics.retain(|topic| self.expiring.contains(topic));
         let reasons = [
-            self.writers.refusal(),
             self.bootstrap_port.map(|port| Notice::RemovalClosesPort { port: port.into() }),
             self.is_failing_back.then_some(Notice::RemovalEndsFailback),
             (!topics.is_empty()).then_some(Notice::RemovalExpiresLastCopy { topics }),
         ];
-        reasons.into_iter().flatten().collect()
+        self.writers.refusals().into_iter().chain(reasons.into_iter().flatten()).collect()
     }
 
     /// Removes the mirror, unless it returns reasons why some topics have not stopped.

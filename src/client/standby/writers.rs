@@ -1,11 +1,12 @@
-//! Finds the topics to which applications write through the standby. A command that ends the
-//! forwarding of those topics would break these applications.
+//! Finds the topics to which applications write through the standby, and the groups that commit
+//! through it. A command that ends the forwarding of those topics would break these applications.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use mirror::problem::Notice;
 
+use super::consumers::committing_groups;
 use crate::Result;
 use crate::mirrors::admin::MirrorAdmin;
 
@@ -15,9 +16,13 @@ const IN_USE_FOR_MS: i64 = 60_000;
 /// A new leader knows nothing of earlier writes, so it gets this long to see one.
 const OBSERVATION_MIN: Duration = Duration::from_secs(3);
 
-/// For each topic that its leaders have forwarded a write to, the age of the last one in ms.
+/// The applications whose records or commits the standby forwards.
 #[derive(Debug)]
-pub struct Writers(BTreeMap<String, i64>);
+pub struct Writers {
+    /// For each topic that its leaders have forwarded a write to, the age of the last one in ms.
+    ages: BTreeMap<String, i64>,
+    groups: Vec<String>,
+}
 
 impl Writers {
     /// Queries the leaders of those topics of a mirror that a change affects.
@@ -38,18 +43,26 @@ impl Writers {
             tokio::time::sleep(remaining).await;
             partitions.extend(describe().await?);
         }
+        let topics = partitions.iter().map(|(topic, _)| topic.clone()).collect();
+        let groups = Box::pin(committing_groups(admin, mirror, &topics)).await?;
         let mut ages = BTreeMap::new();
         for (topic, status) in partitions.into_iter().filter(|(_, it)| it.last_write_age_ms >= 0) {
             let age_ms = ages.entry(topic).or_insert(i64::MAX);
             *age_ms = status.last_write_age_ms.min(*age_ms);
         }
-        Ok(Writers(ages))
+        Ok(Writers { ages, groups })
     }
 
-    /// The reason to refuse the change, if some topics are in use.
-    pub fn refusal(&self) -> Option<Notice> {
-        let (topics, age_ms) = self.select(|age_ms| age_ms < IN_USE_FOR_MS)?;
-        Some(Notice::ApplicationsStillWrite { topics, seconds: age_ms / 1_000 })
+    /// The reasons to refuse the change, if some topics are in use.
+    pub fn refusals(&self) -> Vec<Notice> {
+        let mut refusals = Vec::new();
+        if let Some((topics, age_ms)) = self.select(|age_ms| age_ms < IN_USE_FOR_MS) {
+            refusals.push(Notice::ApplicationsStillWrite { topics, seconds: age_ms / 1_000 });
+        }
+        if !self.groups.is_empty() {
+            refusals.push(Notice::GroupsStillCommit { groups: self.groups.clone() });
+        }
+        refusals
     }
 
     /// A warning about the other topics, whose producers may merely be idle.
@@ -60,7 +73,7 @@ impl Writers {
 
     /// Some of the topics, with the age of the latest write to them.
     fn select(&self, has_age: fn(i64) -> bool) -> Option<(Vec<String>, i64)> {
-        let selected = || self.0.iter().filter(|(_, age_ms)| has_age(**age_ms));
+        let selected = || self.ages.iter().filter(|(_, age_ms)| has_age(**age_ms));
         let latest = selected().map(|(_, age_ms)| *age_ms).min()?;
         Some((selected().map(|(topic, _)| topic.clone()).collect(), latest))
     }

@@ -149,6 +149,7 @@ codes! {
         AwaitedBehind = "awaited-behind",
         CommitsConflict { groups: List<String> } = "commits-conflict",
         CommitsDenied { groups: List<String> } = "commits-denied",
+        CommitsStalled { groups: List<String> } = "commits-stalled",
         GroupsInUse { groups: List<String> } = "groups-in-use",
         GroupsAhead { groups: List<String> } = "groups-ahead",
         GroupsVanished { groups: List<String> } = "groups-vanished",

@@ -221,6 +221,7 @@ codes! {
         ApplicationsStillWrite { topics: Vec<String>, seconds: i64 } = "applications-still-write",
         ApplicationsWroteEarlier { topics: Vec<String>, minutes: i64 }
             = "applications-wrote-earlier",
+        GroupsStillCommit { groups: Vec<String> } = "groups-still-commit",
         RemovalClosesPort { port: i32 } = "removal-closes-port",
         RemovalEndsFailback = "removal-ends-failback",
         RemovalExpiresLastCopy { topics: Vec<String> } = "removal-expires-last-copy",

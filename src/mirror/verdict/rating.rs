@@ -99,7 +99,7 @@ pub(super) fn row(problem: &Problem) -> Option<(Subject, Severity, Option<Remedy
         P::GroupsComplete => (Groups, Ok, None),
         P::GroupsHidden => (Groups, Blocker, Some(Remedy::AllowAllGroups)),
         P::CommitsDenied { .. } => (Groups, Blocker, Some(Remedy::AllowCommitting)),
-        P::CommitsConflict { .. } => (Groups, Blocker, None),
+        P::CommitsConflict { .. } | P::CommitsStalled { .. } => (Groups, Blocker, None),
         P::GroupsDenied => (Groups, Blocker, Some(Remedy::AllowGroups)),
         P::OffsetSyncFailing | P::OffsetsNeverCopied { .. } => (Groups, Blocker, None),
         P::OffsetsOld { seconds: BEHIND_MAX_SECONDS.., .. } => (Groups, Blocker, None),

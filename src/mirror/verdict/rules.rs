@@ -269,8 +269,12 @@ fn sync_problems(facts: &Facts<'_>, compared: &[Finding]) -> Vec<Finding> {
 /// The forwarded commits that the source has just refused, unless the comparison has foreseen it.
 fn refused_commits(facts: &Facts<'_>, compared: &[Finding]) -> Vec<Finding> {
     let refusals = facts.mirror_problems.iter().filter(|problem| {
-        matches!(problem, Problem::CommitsConflict { .. } | Problem::CommitsDenied { .. })
-            && compared.iter().all(|finding| finding.problem.code() != problem.code())
+        matches!(
+            problem,
+            Problem::CommitsConflict { .. }
+                | Problem::CommitsDenied { .. }
+                | Problem::CommitsStalled { .. }
+        ) && compared.iter().all(|finding| finding.problem.code() != problem.code())
     });
     refusals.cloned().map(Finding::from).collect()
 }

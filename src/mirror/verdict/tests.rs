@@ -124,6 +124,11 @@ const CASES: &[Case] = &[
         &["commits-conflict"],
     ),
     (
+        |m| m.with(|f| f.mirror_problems.push(Problem::CommitsStalled { groups: one_group() })),
+        NotReady,
+        &["commits-stalled"],
+    ),
+    (
         |m| m.compared(Problem::CommitsDenied { groups: one_group() }),
         NotReady,
         &["commits-denied"],

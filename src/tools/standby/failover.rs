@@ -41,8 +41,9 @@ works without Kafka, and even if the status is NOT READY. It refuses to run
 while Kafka is healthy and can take writes. In that case, use
 `heliograph standby switchover`, which loses nothing.
 
-Afterwards, restart your applications with the standby's address. Do not let
-them use Kafka again until `heliograph standby failback` tells you to.
+Applications that already use a forwarding standby stay where they are. Restart
+the others with the standby's address. Do not let any of them use Kafka again
+until `heliograph standby failback` tells you to.
 
 For all the steps, see `heliograph guide kafka-is-down`.
 

@@ -58,6 +58,7 @@ how to delete them.
 
 Unless you add --force, the command refuses to run in these cases:
 - Applications have written through the standby within the last minute.
+- Consumer groups are running on the standby, and commit through it.
 - The standby has a bootstrap port, which clients may still use.
 - A failback or a restore has begun.
 - Retention would at once delete records that Kafka may have lost.

@@ -36,6 +36,7 @@ impl SourceGroup<'_> {
         };
         let response = self.call(|_| request.clone().into(), first_error).await;
         let response = response.map_err(|failure| self.hide_denial(failure))?;
+        host.offset_owners.unserved.remove(self.group_id);
         let mut report = self.unanswered(positions.keys());
         for topic in &response.topics {
             for result in &topic.partitions {

@@ -1,4 +1,4 @@
-//! Refuses a change that would break the applications that write through the standby.
+//! Refuses a change that would break the applications that write or commit through the standby.
 
 use client::standby::create::Plan;
 use client::standby::writers::Writers;
@@ -22,20 +22,21 @@ pub(super) async fn check(
     }
     let is_affected = |topic: &str| ends_forwarding || plan.leaving_topics.contains(topic);
     let finding = Writers::find(&connection.admin, &plan.mirror, is_affected);
-    let writers = with_spinner("Looking for producers", Box::pin(finding)).await?;
+    let writers = with_spinner("Looking for applications", Box::pin(finding)).await?;
     // A deployment may pass --force every time, because its standby has no logins.
     let is_forced = arguments.force && !arguments.unattended;
     let by_hand = if arguments.unattended { " and leave out --unattended" } else { "" };
-    let Some(refusal) = writers.refusal().filter(|_| !is_forced) else {
-        return Ok(writers.refusal().into_iter().chain(writers.warning()).collect());
-    };
+    let refusals = writers.refusals();
+    if is_forced || refusals.is_empty() {
+        return Ok(refusals.into_iter().chain(writers.warning()).collect());
+    }
     let consequence = match ends_forwarding {
-        true => "Their producers then get the fatal error POLICY_VIOLATION.",
-        false => "Their writes then stay on the standby, and never reach Kafka.",
+        true => "Producers then get the fatal error POLICY_VIOLATION, and Kafka gets no commits.",
+        false => "Their writes and commits then stay on the standby, and never reach Kafka.",
     };
     Err(Halt::Refused(format!(
         "{} Nothing was changed.\nMove these applications to Kafka, wait a minute, and run this \
          command again. To go ahead now, add --force{by_hand}. {consequence}",
-        dialog.record_errors(&[refusal])
+        dialog.record_errors(&refusals)
     )))
 }

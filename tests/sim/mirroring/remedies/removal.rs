@@ -1,13 +1,18 @@
 //! `standby remove`, and the other commands that end the forwarding of a topic.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use mirror::MirroringState::{Failed, Paused};
 use serde_json::json;
+use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 use super::desk::{self, Desk, OTHER_TOPIC, Setup, commands_in, values, write};
 use super::findings::delete_on_kafka;
+use crate::harness::clients::transactional_producer::Member;
+use crate::harness::mirroring::clients::GROUP;
+use crate::harness::mirroring::connection::Connection;
 use crate::harness::mirroring::operator::TOPIC_RESOURCE;
 use crate::harness::mirroring::site::TOPIC;
 
@@ -84,6 +89,51 @@ fn forwarding_ends_only_after_the_applications_have_left_or_by_force() {
         sleep(Duration::from_secs(60)).await;
         assert!(desk.confirm("remove").await.says("most recently 1 minute ago: t."));
         assert_removed(desk).await;
+    });
+}
+
+/// Commits an offset through the standby, and adds a member to that group.
+async fn start_consumer(desk: &Desk) -> JoinHandle<()> {
+    desk.pair.standby.commit(0, 1).await;
+    let connection = Connection::new(&desk.pair.standby, "member", None);
+    let (mut member, mut assigned) =
+        (Member { id: "member".to_owned(), epoch: 0 }, BTreeSet::new());
+    connection.send_heartbeat(&mut member, &[TOPIC], &mut assigned).await;
+    tokio::spawn(async move {
+        loop {
+            connection.send_heartbeat(&mut member, &[TOPIC], &mut assigned).await;
+            sleep(Duration::from_millis(500)).await;
+        }
+    })
+}
+
+#[test]
+fn forwarding_of_commits_ends_under_a_running_group_only_by_force() {
+    desk::run(Setup::Plain, async |desk| {
+        desk.create("--forward").await;
+        desk.pair.standby.commit_for("stopped", 0, 1).await;
+        let consumer = start_consumer(desk).await;
+        for line in ["remove", "create --forward=false", "create --exclude t"] {
+            let refused = desk.standby(&format!("{line} --yes")).await;
+            assert_eq!(refused.json["result"], "refused", "{}", refused.text);
+            assert_eq!(refused.reason(), "groups-still-commit");
+            assert_eq!(refused.json["errors"][0]["fields"]["groups"], json!([GROUP]));
+        }
+        desk.confirm(&format!("create --exclude {OTHER_TOPIC}")).await;
+        assert!(desk.confirm("create --forward=false --force").await.says("still have consumers"));
+        consumer.abort();
+    });
+}
+
+#[test]
+fn running_group_does_not_prevent_a_removal_after_a_failover() {
+    desk::run(Setup::Plain, async |desk| {
+        desk.create("--forward").await;
+        let consumer = start_consumer(desk).await;
+        desk.confirm("failover --force").await;
+        desk.confirm("remove").await;
+        assert_removed(desk).await;
+        consumer.abort();
     });
 }
 

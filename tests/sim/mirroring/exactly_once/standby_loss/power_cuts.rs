@@ -11,11 +11,13 @@ use crate::harness::mirroring::connection::Producer;
 use crate::harness::mirroring::pair::restart;
 use crate::harness::mirroring::site::TOPIC;
 use crate::harness::simulation::{Crash, Snapshot};
-use crate::mirroring::exactly_once::clusters::{COPIES, Clusters, reader};
+use crate::mirroring::exactly_once::clusters::{self, COPIES, Clusters, reader};
 use crate::mirroring::exactly_once::instance::is_fencing;
 use crate::mirroring::exactly_once::window::Window;
 
 const NODE: NodeId = NodeId(1);
+
+const SEED_WITH_THREE_NODES: u64 = 4;
 
 fn snapshot(clusters: &Clusters) -> Snapshot {
     clusters.pair.standby.cluster.snapshot(NODE)
@@ -87,6 +89,39 @@ fn log_shows_its_end_after_a_mere_restart_although_the_source_is_down() {
         clusters.pair.standby.cluster.to_source.cut();
         restart(&mut clusters.pair.standby, Crash::Kill).await;
         assert_eq!(client.end_offset(&input()).await, end);
+    });
+}
+
+#[test]
+fn follower_that_has_caught_up_after_a_power_cut_shows_its_end_without_the_source() {
+    clusters::run(SEED_WITH_THREE_NODES, async |clusters| {
+        let standby = &mut clusters.pair.standby;
+        let end = reader(standby).end_offset(&input()).await;
+        let (leader, _) = standby.leader(0).await;
+        for follower in standby.cluster.nodes().into_iter().filter(|node| *node != leader) {
+            standby.cluster.crash(&[follower], Crash::PowerCut).await;
+            standby.cluster.heal().await;
+            sleep(SETTLING * 4).await;
+            standby.wait_for_full_isrs().await;
+        }
+        standby.cluster.to_source.cut();
+        standby.cluster.stop(leader).await;
+        assert_eq!(reader(standby).end_offset(&input()).await, end);
+    });
+}
+
+#[test]
+fn follower_hides_its_end_if_its_leader_has_lost_power_too() {
+    clusters::run(SEED_WITH_THREE_NODES, async |clusters| {
+        let standby = &mut clusters.pair.standby;
+        standby.cluster.to_source.cut();
+        restart(standby, Crash::PowerCut).await;
+        sleep(SETTLING * 4).await;
+        standby.wait_for_full_isrs().await;
+        let (leader, _) = standby.leader(0).await;
+        standby.cluster.stop(leader).await;
+        assert_ne!(standby.leader(0).await.0, leader);
+        assert!(is_blocked(reader(standby).end_offset(&input())).await);
     });
 }
 
