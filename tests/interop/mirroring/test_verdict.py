@@ -174,7 +174,10 @@ def test_topic_that_would_refuse_writes_on_the_standby(pair):
 
 
 @pytest.mark.long
-def test_forwarding_without_the_permission_to_write(pair):
+def test_forwarding_without_the_permissions_to_write_and_to_commit(pair):
+    at_source(pair.kafka, f"acls --add {MIRROR_MAY} Read --group *")
     pair.admin.set("m", "mirror.writes=forward")
     pair.repair("WRITE")
+    at_source(pair.kafka, f"acls --remove --force {MIRROR_MAY} Read --group *")
+    pair.repair("READ on groups")
     pair.admin.set("m", "mirror.writes=refuse")
