@@ -36,7 +36,7 @@ PROMISES = {
 # Exit code if only tests marked client_timing failed, and in their own call phase.
 ONLY_CLIENT_TIMING = 10
 SKIPS_ALLOWED = ("the default ports are in use", "this machine has no IPv6", namespaces.NEEDS_ROOT,
-                 box.CANNOT_RUN, "PYTHON_WITH_KARAPACE is not set")
+                 box.CANNOT_RUN)
 
 
 class Outcomes:

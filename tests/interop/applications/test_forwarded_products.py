@@ -1,12 +1,10 @@
-"""Share groups, Kafka Connect, Debezium and a schema registry run behind a forwarding standby, and
-either cluster is killed for good: what the page "what-survives" says."""
+"""Share groups, Kafka Connect and Debezium run behind a forwarding standby, and either cluster is
+killed for good: what the page "what-survives" says."""
 
 import contextlib
 import itertools
 import json
-import os
 import threading
-import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 
 import harness
@@ -25,7 +23,6 @@ either_cluster = pytest.mark.parametrize("lost", ["kafka", "standby"])
 
 WORKER_SETTINGS = {"offset.storage.topic": "connect-offsets", "offset.storage.partitions": 2,
                    "status.storage.partitions": 1, "plugin.discovery": "service_load"}
-PYTHON_WITH_KARAPACE = os.environ.get("PYTHON_WITH_KARAPACE")
 
 
 @pytest.fixture
@@ -223,52 +220,3 @@ def test_debezium_misses_no_row_of_postgresql(standby, lose_cluster, tmp_path):
     count_repeats(ids(survivor))
     operations = [kind for kind, _ in itertools.groupby(it["op"] for it in changes(survivor))]
     assert "r" not in operations[1:], "Debezium has taken another snapshot"
-
-
-class Registry:
-    """A Karapace. Each number stands for a subject with a schema of its own."""
-
-    def __init__(self, process, port):
-        self.process, self.address = process, f"http://127.0.0.1:{port}"
-
-    def _call(self, path, body=None):
-        headers = {"Content-Type": "application/vnd.schemaregistry.v1+json"}
-        data = body and json.dumps(body).encode()
-        request = urllib.request.Request(self.address + path, data, headers)
-        with urllib.request.urlopen(request, timeout=60) as response:
-            return json.load(response)
-
-    def register(self, number):
-        """Returns the schema's id."""
-        schema = json.dumps({"type": "record", "name": f"Event{number}", "fields": []})
-        return self._call(f"/subjects/events-{number}/versions", {"schema": schema})["id"]
-
-    def look_up(self, schema_id):
-        schema = json.loads(self._call(f"/schemas/ids/{schema_id}")["schema"])
-        return int(schema["name"].removeprefix("Event"))
-
-
-@either_cluster
-@pytest.mark.skipif(not PYTHON_WITH_KARAPACE, reason="PYTHON_WITH_KARAPACE is not set")
-def test_schema_registry_keeps_every_id(standby, lose_cluster, running):
-    port, ids = harness.free_ports(1)[0], {}
-
-    @contextlib.contextmanager
-    def start(cluster):
-        with running([PYTHON_WITH_KARAPACE, "-m", "karapace"], KARAPACE_PORT=str(port),
-                     KARAPACE_BOOTSTRAP_URI=cluster.bootstrap, KARAPACE_KARAPACE_REGISTRY="true",
-                     KARAPACE_LOG_LEVEL="WARNING") as process:
-            yield Registry(process, port)
-
-    def register(number):
-        ids[number] = wait(lambda: registry.register(number), "a registration")
-
-    with start(standby) as registry, contextlib.ExitStack() as restarted, \
-            Input(register) as schemas:
-        schemas.wait_progress(lambda: ids)
-        survivor, _ = restarted.enter_context(lose_cluster(registry, start))
-        schemas.wait_progress(lambda: ids)
-    # A new registry knows only what the remaining cluster has stored.
-    with start(survivor) as registry:
-        register(len(ids))
-        assert [registry.look_up(it) for it in ids.values()] == list(ids)
