@@ -70,6 +70,7 @@ const FORWARDING: &str = "\
 The standby will accept writes, and forward them to Kafka under its own login. Besides the \
 permissions for copying, that login needs these permissions on Kafka:
 - Write on the topics
+- Read on the groups, to commit their offsets, and Delete, to delete groups or offsets
 - Create, Alter and Delete on the topics, if applications create topics, add partitions or delete \
 records, as Kafka Streams does";
 
@@ -77,8 +78,7 @@ const FORWARDED_TRANSACTIONS: &str = "\
 Transactions are forwarded too, if Kafka and the client use Kafka 4's transaction protocol, which \
 librdkafka does not. Flink's prepared transactions are not protected: a failover aborts them, \
 which can lose Flink's output. The login also needs:
-- Write on the transactional ids
-- Read on the groups that commit offsets in transactions";
+- Write on the transactional ids";
 
 /// Copy a Kafka cluster to a standby, and keep the copy current
 #[derive(clap::Args)]
