@@ -54,8 +54,6 @@ struct ForwardedGroup {
     is_repair_due: bool,
     /// The intervals since the last request.
     idle_intervals: u32,
-    /// The partitions whose copy was right when the source last answered for them.
-    confirmed: BTreeSet<TopicIdPartition>,
     late_commits: LateCommits,
 }
 

@@ -71,7 +71,6 @@ impl GroupMachine {
         match result {
             Ok(report) => {
                 positions.retain(|id, _| !report.refused.contains_key(id));
-                group.confirmed.extend(positions.keys());
                 group.late_commits.on_accepted(&positions);
             }
             Err(OffsetFailure::Unanswered) => group.late_commits.on_unanswered(&positions),

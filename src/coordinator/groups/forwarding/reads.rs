@@ -3,7 +3,8 @@
 //!
 //! A consumer gets the source's offsets, since the copy is outdated after a power cut here, or if
 //! the group has just run at the source. They are not stored: only the sync knows whether the
-//! group's output has been copied too.
+//! group's output has been copied too. While the source is silent, the consumer waits: the group
+//! may just have been reset there, and would then skip records and undo that reset.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -105,33 +106,13 @@ impl GroupMachine {
         (!local.is_empty()).then(|| Call::new(group_id, OffsetStep::Repair(local)))
     }
 
-    pub(super) fn finish_read(&mut self, call: &Call, result: &OffsetResult) -> Effects<Self> {
-        let (OffsetStep::Read { local, .. } | OffsetStep::Repair(local)) = &call.step else {
-            unreachable!("the caller has matched the step");
-        };
+    pub(super) fn finish_read(&self, call: &Call, result: &OffsetResult) -> Effects<Self> {
         let found = result.as_ref().ok().map(|report| &report.found);
-        if let Some(found) = found {
-            let confirmed = &mut self.forwarded_group(&call.group_id).confirmed;
-            for (id, copy) in local {
-                match found.get(id).is_some_and(|it| it.offset == copy.position.offset) {
-                    true => confirmed.insert(*id),
-                    false => confirmed.remove(id),
-                };
-            }
-        }
         let replies = call.requests.iter().map(|(to, command)| Effect::Reply {
             to: *to,
             response: self.read_response(&call.group_id, command, found),
         });
         replies.collect()
-    }
-
-    /// Whether a consumer may continue from the copy while the source is silent, so that its group
-    /// can still rebalance. One that uses transactions could not commit, and must repeat nothing.
-    fn is_copy_usable(&self, group_id: &str, id: TopicIdPartition, place: &Place) -> bool {
-        let current = self.current_offset(group_id, id, place);
-        self.forwarding.groups[group_id].confirmed.contains(&id)
-            && current.and_then(|it| it.transaction_offset(place.1, &*self.mirrored)).is_none()
     }
 
     fn read_response(
@@ -158,9 +139,10 @@ impl GroupMachine {
         for topic in &mut response.topics {
             for result in topic.partitions.iter_mut().filter(|it| it.error_code == 0) {
                 let id = partition_id(topic.topic_id, result.partition_index);
-                let Some(place) = owned.get(&id) else { continue };
+                if !owned.contains_key(&id) {
+                    continue;
+                }
                 match found.map(|found| found.get(&id)) {
-                    None if self.is_copy_usable(group_id, id, place) => {}
                     Some(Some(position)) => {
                         if position.offset != result.committed_offset {
                             result.committed_offset = position.offset;

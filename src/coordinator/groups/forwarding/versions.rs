@@ -151,12 +151,6 @@ impl GroupMachine {
             let id = partition_id(copy.topic_id, place.1);
             let Some(old) = self.current_offset(group_id, id, place) else { continue };
             removes_floor |= copy.origin.transaction_offset < old.origin.transaction_offset;
-            // A group that moves at the source may already have passed this copy.
-            if copy.offset != old.offset
-                && let Some(group) = self.forwarding.groups.get_mut(group_id)
-            {
-                group.confirmed.remove(&id);
-            }
         }
         let (_, mut cx) = self.split(now);
         offsets::store(&mut cx, group_id, to, commit, None);

@@ -283,11 +283,11 @@ fn resigning_answers_the_requests_that_wait_for_the_source() {
 }
 
 #[test]
-fn consumer_gets_the_offset_of_the_source_or_a_copy_that_the_source_has_confirmed() {
+fn consumer_gets_the_offset_of_the_source_and_waits_while_the_source_is_silent() {
     let (mut standby, silence) = (Standby::new(), || Err(OffsetFailure::Unreachable));
     assert_eq!(standby.fetch_with(silence()), Err(RETRY));
     assert_eq!(standby.fetch_with(found(5)), Ok(5));
-    assert_eq!(standby.fetch_with(silence()), Ok(5));
+    assert_eq!(standby.fetch_with(silence()), Err(RETRY));
     assert_eq!((standby.fetch_with(found(9)), standby.stored()), (Ok(9), Some(5)));
     assert_eq!(standby.fetch_with(silence()), Err(RETRY));
 }

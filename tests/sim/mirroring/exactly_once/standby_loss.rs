@@ -23,7 +23,8 @@ fn run(seed: u64) -> (Trace, BTreeSet<Event>) {
 
 #[test]
 fn groups_continue_where_they_were_after_the_standby_fails() {
-    check_seeds(1..4, |seed| drop(run(seed)));
+    // In the last seed, the link breaks just after a reset at the source.
+    check_seeds([1, 2, 3, 10_873], |seed| drop(run(seed)));
 }
 
 #[test]
