@@ -11,7 +11,9 @@ use protocol::transaction::TransactionGuard;
 use super::shard::{Shard, topic_id};
 use crate::groups::mirrored::MirroredPartitions;
 use crate::groups::{GroupCommand, GroupResponse};
-use crate::machine::{Effect, Machine, RequestId, Token, TransactionalProducer};
+use crate::machine::{
+    Effect, Machine, RequestId, Token, TransactionalAppend, TransactionalProducer,
+};
 
 const PRODUCER: ProducerId = ProducerId(7);
 const NOW: TimestampMs = TimestampMs(1);
@@ -68,7 +70,10 @@ fn appending(mirror: RunningMirror) -> (Shard, Token) {
     let producer = TransactionalProducer { id: PRODUCER, epoch: ProducerEpoch(0), guard };
     let command = GroupCommand::CommitInTransaction { request: commit_of(10), producer };
     let effect = shard.machine.handle(NOW, RequestId(2), command).pop();
-    let Some(Effect::AppendTransactional { token, .. }) = effect else { panic!("no append") };
+    let Some(Effect::AppendTransactional { append, token }) = effect else { panic!("no append") };
+    let TransactionalAppend::Records(_, records) = append else { panic!("a marker") };
+    // A reload finds the offset as if its transaction had been committed.
+    shard.log.extend(records);
     (shard, token)
 }
 
