@@ -123,7 +123,7 @@ def test_only_an_admin_chooses_the_ids_and_groups_of_forwarded_transactions(user
     admin.create("m", [f"bootstrap.servers={single.bootstrap}", "mirror.writes=forward",
                        f"{ids}=app-.*", "mirror.groups.include=app"])
     operator.set("m", f"{ids}=.*", CLUSTER, ids)
-    operator.set("m", "mirror.groups.include=.*", CLUSTER, ids)
+    operator.set("m", "mirror.groups.include=.*", CLUSTER, "mirror.writes")
 
 
 def test_forwarded_write_needs_write_locally_and_counts_against_quotas_locally(users, single,
