@@ -1,5 +1,7 @@
 //! Says where each API takes effect while a mirror forwards writes. Clients then take this cluster
-//! for the source, so no request may succeed on a copy and leave the original as it was.
+//! for the source, so no request may succeed on a copy and leave the original as it was. An ACL
+//! or a quota that was set by hand on both clusters does not count as a copy: it can be deleted
+//! here, and the next sync then copies the source's.
 //!
 //! The handlers and the controller implement this table, and two tests hold them to it.
 //! `tests/it/acls/forwarding.rs` sends every API, and watches what reaches the source.

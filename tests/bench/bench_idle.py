@@ -28,6 +28,7 @@ def measure(report):
         time.sleep(SECONDS / 10)
         with case.link.recording() as traffic:
             mirrored = processor_share(case.kafka, SECONDS)
+    print(traffic)
     report.line("idle standby: traffic with Kafka", traffic.bytes / 1000 / SECONDS, "kB/s",
                 target=KB_PER_S_MAX, at_most=True)
     report.line("the same: requests", len(traffic) / SECONDS, "per second")

@@ -41,14 +41,15 @@ const BLOCKED_BYTES_MIN: usize = 64 << 10;
 const BATCHES_MAX: usize = 8;
 
 /// The start and the end of a reader each cost a few round trips, so they must be rare.
-const PAUSE_AFTER_END: Duration = Duration::from_secs(30);
+const ROUND_TRIPS_BETWEEN_STARTS: u32 = 200;
 
 /// The latest forwarded batches of a partition that continue one producer's sequence.
 #[derive(Debug, Default)]
 pub(super) struct Streak {
     latest: VecDeque<BatchHeader>,
     length: usize,
-    paused_until: Option<Instant>,
+    /// When the partition's latest reader started.
+    reader_started_at: Option<Instant>,
 }
 
 impl Streak {
@@ -71,8 +72,10 @@ impl Streak {
         is_predictable
     }
 
-    fn is_worth_a_reader(&self) -> bool {
-        self.length >= STREAK_MIN && self.paused_until.is_none_or(|until| until <= Instant::now())
+    fn is_worth_a_reader(&self, round_trip: Duration) -> bool {
+        let interval = round_trip * ROUND_TRIPS_BETWEEN_STARTS;
+        self.length >= STREAK_MIN
+            && self.reader_started_at.is_none_or(|at| at.elapsed() >= interval)
     }
 }
 
@@ -104,12 +107,14 @@ impl MirrorFetcherState {
     /// Starts a reader if that pays. `copied` are the partition's batches in the response that is
     /// being processed, so no request of the session is in flight.
     pub(super) fn consider_read_ahead(&mut self, id: TopicIdPartition, copied: &Bytes) {
-        let assigned = self.partitions.get(&id);
-        let Some(assigned) = assigned.filter(|it| it.streak.is_worth_a_reader()) else { return };
+        if !self.is_limited_by_round_trips(id) {
+            return;
+        }
+        let Some(assigned) = self.partitions.get_mut(&id) else { return };
         let first_lane = FIRST_LANE + READERS_MAX * u16::from(self.id.index);
         let is_free = |lane: &u16| self.read_aheads.values().all(|ahead| ahead.lane != *lane);
         let Some(lane) = (first_lane..first_lane + READERS_MAX).find(is_free) else { return };
-        if assigned.source_epoch == LeaderEpoch::NONE || !self.is_limited_by_round_trips(id) {
+        if assigned.source_epoch == LeaderEpoch::NONE {
             return;
         }
         let Some(Ok(last_copied)) = batch::split(copied.clone()).last() else { return };
@@ -121,6 +126,7 @@ impl MirrorFetcherState {
         for batch in latest {
             forwarded.try_send(*batch).expect("the channel has room for a streak's batches");
         }
+        assigned.streak.reader_started_at = Some(Instant::now());
         let (responses, fetched) = mpsc::channel(BATCHES_MAX);
         let reader = Reader {
             client: self.client.clone(),
@@ -146,9 +152,10 @@ impl MirrorFetcherState {
 
     /// Whether a partition of the session has a producer that only distance slows down.
     fn is_limited_by_round_trips(&self, id: TopicIdPartition) -> bool {
-        self.session.is_wanted(id)
+        let Some(round_trip) = self.sizing.distant_round_trip() else { return false };
+        self.partitions.get(&id).is_some_and(|it| it.streak.is_worth_a_reader(round_trip))
+            && self.session.is_wanted(id)
             && !self.id.throttled
-            && self.sizing.distant_round_trip().is_some()
             && self.copy_limit(id).is_none()
             && self.running.get(&id).is_some_and(|partition| {
                 partition.shared().blocked_bytes.load(Ordering::Relaxed) >= BLOCKED_BYTES_MIN
@@ -193,7 +200,6 @@ impl MirrorFetcherState {
         self.read_aheads.remove(&id);
         let Some(assigned) = self.partitions.get_mut(&id).filter(|it| !it.parked) else { return };
         tracing::debug!(mirror = %self.shared.name, partition = %id, "no longer reading ahead");
-        assigned.streak.paused_until = Some(Instant::now() + PAUSE_AFTER_END);
         assigned.history = HistoryCheck::Due;
         self.renew |= self.session.has_sent(id);
         self.restart_partition(id);

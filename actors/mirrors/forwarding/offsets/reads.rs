@@ -69,8 +69,7 @@ impl SourceGroup<'_> {
 
     /// Commits the copies that override the source's offsets, if it still has their records.
     pub(super) async fn repair(&self, local: &LocalPositions) -> OffsetResult {
-        let Compared { at_source: mut found, mut overriding } = self.compare(local, true).await?;
-        found.extend(overriding.clone());
+        let mut overriding = self.compare(local, true).await?.overriding;
         if !overriding.is_empty() {
             let ids = overriding.keys().copied().collect();
             let ends = Box::pin(source_ends(&self.context, self.image, &ids)).await;
@@ -84,7 +83,7 @@ impl SourceGroup<'_> {
                 "committed offsets again that were missing or outdated at the source"
             );
         }
-        Ok(OffsetReport { found, ..OffsetReport::default() })
+        Ok(OffsetReport::default())
     }
 
     async fn compare(

@@ -52,6 +52,20 @@ fn five_batches_take_one_round_trip_and_cross_the_link_once() {
 }
 
 #[test]
+fn producer_that_has_paused_is_soon_as_fast_as_before() {
+    run(0, async |Pair { standby, .. }, link| {
+        link.state().window = Some(u32::try_from(10 * BATCH_BYTES).unwrap());
+        produce(standby, 0..WARM_UP).await;
+        sleep(200 * ROUND_TRIP).await;
+        produce(standby, WARM_UP..2 * WARM_UP).await;
+        let began = Instant::now();
+        produce(standby, 2 * WARM_UP..2 * WARM_UP + 100).await;
+        let round_trips = began.elapsed().as_millis() / ROUND_TRIP.as_millis();
+        assert!(round_trips <= 24, "{round_trips} round trips");
+    });
+}
+
+#[test]
 fn source_that_is_restored_under_a_reader_is_detected() {
     run(0, async |Pair { source, standby, .. }, _| {
         produce(standby, 0..WARM_UP).await;
