@@ -240,6 +240,13 @@ impl BrokerConfig {
         self.layers.fixed.contains_key(name)
     }
 
+    /// Whether `mirror.num.replica.fetchers` is set. Otherwise, mirrors add fetchers and
+    /// connections as they need them.
+    #[must_use]
+    pub fn has_fixed_mirror_fetchers(&self) -> bool {
+        self.is_set("mirror.num.replica.fetchers")
+    }
+
     /// The raw settings this came from.
     pub(crate) fn layers(&self) -> &Layers {
         &self.layers

@@ -325,8 +325,9 @@ impl Worker for MirrorFetcherState {
     async fn start(myself: ActorRef<Self::Msg>, args: Self::Args) -> ActorResult<Self> {
         let MirrorFetcherArgs { host, running, node_bytes, rate, shared, mirror, client, id } =
             args;
-        // Quotas on the source are set for this client id (KIP-1279).
-        let index = id.index;
+        // Quotas on the source are set for this client id (KIP-1279). Fetchers that the mirror has
+        // added by itself must not escape them.
+        let index = if host.config.has_fixed_mirror_fetchers() { id.index } else { 0 };
         let client_id =
             format!("broker-{}-fetcher-{index}-mirror-{}", host.node_id(), shared.name);
         let config = shared.fetch_config(&host);

@@ -91,8 +91,9 @@ pub(super) const KEYS: &[Key] = &[
         "mirror.num.replica.fetchers",
         Int,
         Some("1"),
-        "The number of fetchers that a mirror runs for each source broker. If it is unset, the \
-         fetcher opens up to 16 more connections while one is too slow.",
+        "The number of fetchers that a mirror runs for each source broker. If it is unset, there \
+         is one for every 1,000 partitions, and each opens up to 16 more connections while one \
+         is too slow.",
     )
     .valid(Valid::Between(1, 64)),
     Key::new(

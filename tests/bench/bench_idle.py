@@ -23,11 +23,13 @@ def processor_share(kafka, seconds):
 
 def measure(report):
     case = standard_case.shared()
-    with case.standby("--forward"):
+    with case.standby("--forward") as standby:
         # A new mirror syncs more often at first.
         time.sleep(SECONDS / 10)
         with case.link.recording() as traffic:
             mirrored = processor_share(case.kafka, SECONDS)
+        # A standby that has lost Kafka would cause little traffic too.
+        standby.run("status")
     print(traffic)
     report.line("idle standby: traffic with Kafka", traffic.bytes / 1000 / SECONDS, "kB/s",
                 target=KB_PER_S_MAX, at_most=True)

@@ -29,6 +29,7 @@ PARTITIONS_PER_TOPIC = 5
 RECORDS_PER_PARTITION = 3
 ROUND_TRIP = 0.08
 CONNECTION_BYTES_PER_S = 2e6
+KAFKA_DEFAULT_HEAP = "1g"
 MIRROR = "standard"
 # Seconds for each step. Only a hang should exceed it.
 TIMEOUT = 1200
@@ -123,7 +124,9 @@ _running = contextlib.ExitStack()
 def shared():
     """The case, which is set up once for all rows. A row may add records and cut the link, but it
     must leave Kafka running, and delete any topics of its own."""
-    return StandardCase(_running.enter_context(DistantKafka(ROUND_TRIP, many_topics.KAFKA, Link)))
+    kafka = DistantKafka(ROUND_TRIP, many_topics.KAFKA, Link)
+    kafka.heap = KAFKA_DEFAULT_HEAP
+    return StandardCase(_running.enter_context(kafka))
 
 
 @atexit.register

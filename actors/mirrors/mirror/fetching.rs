@@ -1,6 +1,8 @@
 //! Manages a mirror's fetchers and assigns partitions to them. Scans and the fetchers' reports
 //! show which source broker leads each partition.
 
+mod slots;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +14,7 @@ use protocol::ids::{LeaderEpoch, TimestampMs, TopicId, TopicIdPartition, TopicNa
 use ractor::{ActorCell, RpcReplyPort};
 use tokio::sync::oneshot;
 
+use self::slots::{FETCHERS_MAX, Slots};
 use super::MirrorState;
 use crate::mirrors::mirror_fetcher::{
     Assignment, FetcherId, FetcherReport, MirrorFetcher, MirrorFetcherArgs, MirrorFetcherHandle,
@@ -36,6 +39,8 @@ pub(super) struct Fetching {
     down: BTreeMap<FetcherId, TimestampMs>,
     /// The staging topics that are fetched for, by the ids of their live topics.
     staging_ids: BTreeMap<TopicId, TopicId>,
+    /// A staging partition uses the slot of its live partition, so a swap keeps the fetcher.
+    slots: Slots,
 }
 
 #[derive(Debug)]
@@ -168,6 +173,8 @@ impl MirrorState {
         };
         self.shared.offsets.retain(is_led);
         self.fetching.staging_ids.retain(|_, id| image.topics.by_id(*id).is_some());
+        let Fetching { slots, staging_ids, .. } = &mut self.fetching;
+        slots.retain(|id| is_led(id) || staging_ids.contains_key(&id.topic_id));
         let ids = self.fetching.ids().into_iter();
         for id in ids.filter(|id| !is_led(*id)).collect::<Vec<_>>() {
             tracing::debug!(mirror = %self.shared.name, partition = %id, "led elsewhere or gone");
@@ -260,17 +267,26 @@ impl MirrorState {
     }
 
     /// The fetcher for a partition that this broker of the source leads.
-    fn fetcher_for(&self, partition: &SourcePartition, broker: i32) -> FetcherId {
+    fn fetcher_for(&mut self, id: TopicIdPartition, broker: i32) -> Option<FetcherId> {
+        let partition = &self.fetching.partitions.get(&id)?.partition;
         let throttled = is_throttled(&self.host, &self.shared.name, partition);
-        let count = self.host.config.mirror.num_replica_fetchers;
-        FetcherId { broker, index: fetcher_index(partition, count), throttled }
+        let index = if self.host.config.has_fixed_mirror_fetchers() {
+            fetcher_index(partition, self.host.config.mirror.num_replica_fetchers)
+        } else {
+            let live = TopicIdPartition { topic_id: partition.topic_id, ..id };
+            self.fetching.slots.take(live, broker)
+        };
+        Some(FetcherId { broker, index, throttled })
     }
 
     /// Moves partitions to the right fetchers after the throttles have changed.
     pub(super) fn reassign_misplaced(&mut self) {
         let partitions = self.fetching.partitions.iter();
         let misplaced = partitions.filter_map(|(id, fetched)| match fetched.placement {
-            Placement::At(at, epoch) if at != self.fetcher_for(&fetched.partition, at.broker) => {
+            Placement::At(at, epoch)
+                if at.throttled
+                    != is_throttled(&self.host, &self.shared.name, &fetched.partition) =>
+            {
                 Some((*id, SourceLeader { broker: Some(at.broker), epoch }))
             }
             Placement::At(..) | Placement::Unassigned => None,
@@ -286,8 +302,7 @@ impl MirrorState {
             let pause = self.shared.fetch_config(&self.host).fetch.backoff.max(BROKER_DOWN_PAUSE);
             return self.request_scan_in(pause);
         };
-        let fetched = self.fetching.partitions.get(&id);
-        let fetcher = fetched.map(|fetched| self.fetcher_for(&fetched.partition, broker));
+        let fetcher = self.fetcher_for(id, broker);
         let Some((fetcher, fetched)) = fetcher.zip(self.fetching.partitions.get_mut(&id)) else {
             return;
         };
@@ -510,7 +525,7 @@ impl MirrorState {
     }
 }
 
-/// Which of a broker's fetchers gets a partition.
+/// Which of a broker's fetchers gets a partition, if their number is fixed.
 fn fetcher_index(partition: &SourcePartition, count: usize) -> u8 {
     let hash = partition
         .topic
@@ -518,7 +533,7 @@ fn fetcher_index(partition: &SourcePartition, count: usize) -> u8 {
         .fold(0_u32, |hash, byte| hash.wrapping_mul(31).wrapping_add(u32::from(byte)))
         .wrapping_mul(31)
         .wrapping_add(partition.partition.0.unsigned_abs());
-    let count = u32::try_from(count).unwrap_or(1).clamp(1, 64);
+    let count = u32::try_from(count).unwrap_or(1).clamp(1, FETCHERS_MAX.into());
     u8::try_from(hash % count).unwrap_or(0)
 }
 

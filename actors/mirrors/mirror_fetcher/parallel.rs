@@ -129,7 +129,7 @@ impl Parallel {
     /// Opens the connections in the background.
     pub(super) fn open(&mut self, client: &Client, id: FetcherId, single: Transfer) {
         let count = CONNECTIONS_MAX + SPARE_CONNECTIONS;
-        let first = FIRST_LANE + count * u16::from(id.throttled);
+        let first = FIRST_LANE + count * (2 * u16::from(id.index) + u16::from(id.throttled));
         let links: Vec<_> =
             (first..first + count).map(|lane| client.reconnecting(id.broker, lane)).collect();
         self.pool = Some(Pool {

@@ -32,7 +32,7 @@ impl MirrorFetcherState {
         if is_split {
             self.parallel.on_split_response(transfer, is_throttled);
         } else if self.parallel.is_saturated_by(transfer, is_busy)
-            && !self.host.config.is_set("mirror.num.replica.fetchers")
+            && !self.host.config.has_fixed_mirror_fetchers()
         {
             let (mirror, broker) = (&self.shared.name, self.id.broker);
             tracing::info!(%mirror, broker, "fetching over more connections");

@@ -265,6 +265,7 @@ class Kafka:
 
     name = "kafka"
     libs = LIBS
+    heap = "512m"
 
     def __init__(self, nodes=1, overrides=None, directory=None, java_options=(), host="127.0.0.1"):
         self.host = host
@@ -345,7 +346,7 @@ class Kafka:
     def start_node(self, node, wait=True):
         directory = self.directory / f"node-{node}"
         command = java_command(*self.java_options, "kafka.Kafka", directory / "server.properties",
-                               heap="512m", level="INFO", libs=self.libs)
+                               heap=self.heap, level="INFO", libs=self.libs)
         self.processes[node] = Process(command, directory / "server.log")
         if wait:
             self.wait_ready()
