@@ -51,6 +51,12 @@ pub struct Seat {
 }
 
 impl Seat {
+    /// The bytes of one response that each fetcher is entitled to.
+    pub fn equal_share(&self) -> usize {
+        let totals = self.totals.lock();
+        totals.bytes / totals.seats
+    }
+
     /// Replaces the reservation, and returns how many of the `wanted` bytes the next response may
     /// have. `appending` is the size of the previous one, if that is still in memory.
     pub fn reserve(&mut self, wanted: usize, appending: usize) -> usize {

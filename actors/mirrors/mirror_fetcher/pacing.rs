@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use super::parallel::parts::record_bytes;
 use super::sizing::FetchWait;
 use super::{MirrorFetcherMsg, MirrorFetcherState, SourceResponse, Stage};
+use crate::mirrors::shared_budget::Seat;
 use crate::replicas::fetch_session::FetchLimits;
 use crate::runtime::clock::millis;
 use crate::runtime::retries::Retries;
@@ -67,7 +68,9 @@ impl MirrorFetcherState {
 
     /// The limits of the next request, for whose response it reserves memory.
     pub(super) fn limits(&mut self, allowance: usize) -> FetchLimits {
-        let response = self.reserve(self.sizing.response_bytes(&self.config).min(allowance));
+        let share = self.seats.iter().map(Seat::equal_share).fold(usize::MAX, usize::min);
+        let wanted = self.sizing.response_bytes(&self.config).min(self.sizing.needed_bytes(share));
+        let response = self.reserve(wanted.min(allowance));
         let partition = self.sizing.partition_bytes(&self.config, response);
         let FetchWait { min_bytes, wait_max_ms } = self.sizing.wait(&self.config);
         FetchLimits {

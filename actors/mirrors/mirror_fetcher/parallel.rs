@@ -191,12 +191,14 @@ impl Drop for Pool {
     }
 }
 
-/// Opens the links. If the source refuses some, only half of the others stay open.
+/// Opens the links. If the source refuses some, only half of the others stay open. However many
+/// fetchers do this, they leave the spare connections free.
 async fn connect(links: Vec<Arc<Reconnecting>>) {
     join_all(links.iter().map(|link| link.connection(CONNECT_TIMEOUT))).await;
     let (open, refused): (Vec<_>, Vec<_>) =
         links.iter().partition(|link| link.open_connection().is_some());
     let kept = if refused.is_empty() { CONNECTIONS_MAX.into() } else { open.len() / 2 };
+    let kept = kept.min(open.len().saturating_sub(SPARE_CONNECTIONS.into()));
     open.into_iter().skip(kept).chain(refused).for_each(|link| link.disconnect());
 }
 

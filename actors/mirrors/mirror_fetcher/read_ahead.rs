@@ -40,16 +40,18 @@ const BLOCKED_BYTES_MIN: usize = 64 << 10;
 /// The most batches between their forwarding and their append. A producer has only five.
 const BATCHES_MAX: usize = 8;
 
-/// The start and the end of a reader each cost a few round trips, so they must be rare.
-const ROUND_TRIPS_BETWEEN_STARTS: u32 = 200;
+/// The start and the end of a reader each cost a few round trips, which this many batches repay.
+const BATCHES_TO_BREAK_EVEN: usize = 250;
+
+/// How long a partition gets no reader after one that has ended sooner.
+const PAUSE_AFTER_EARLY_END: Duration = Duration::from_secs(30);
 
 /// The latest forwarded batches of a partition that continue one producer's sequence.
 #[derive(Debug, Default)]
 pub(super) struct Streak {
     latest: VecDeque<BatchHeader>,
     length: usize,
-    /// When the partition's latest reader started.
-    reader_started_at: Option<Instant>,
+    paused_until: Option<Instant>,
 }
 
 impl Streak {
@@ -72,10 +74,8 @@ impl Streak {
         is_predictable
     }
 
-    fn is_worth_a_reader(&self, round_trip: Duration) -> bool {
-        let interval = round_trip * ROUND_TRIPS_BETWEEN_STARTS;
-        self.length >= STREAK_MIN
-            && self.reader_started_at.is_none_or(|at| at.elapsed() >= interval)
+    fn is_worth_a_reader(&self) -> bool {
+        self.length >= STREAK_MIN && self.paused_until.is_none_or(|until| until <= Instant::now())
     }
 }
 
@@ -87,6 +87,8 @@ pub(super) struct ReadAhead {
     lane: u16,
     /// The number of the request after which it began.
     number: u64,
+    /// How many batches it has fetched.
+    batches: usize,
     forwarded: mpsc::Sender<BatchHeader>,
     /// Responses with one batch each. The channel closes when the reader ends.
     fetched: mpsc::Receiver<PartitionData>,
@@ -107,14 +109,12 @@ impl MirrorFetcherState {
     /// Starts a reader if that pays. `copied` are the partition's batches in the response that is
     /// being processed, so no request of the session is in flight.
     pub(super) fn consider_read_ahead(&mut self, id: TopicIdPartition, copied: &Bytes) {
-        if !self.is_limited_by_round_trips(id) {
-            return;
-        }
-        let Some(assigned) = self.partitions.get_mut(&id) else { return };
+        let assigned = self.partitions.get(&id);
+        let Some(assigned) = assigned.filter(|it| it.streak.is_worth_a_reader()) else { return };
         let first_lane = FIRST_LANE + READERS_MAX * u16::from(self.id.index);
         let is_free = |lane: &u16| self.read_aheads.values().all(|ahead| ahead.lane != *lane);
         let Some(lane) = (first_lane..first_lane + READERS_MAX).find(is_free) else { return };
-        if assigned.source_epoch == LeaderEpoch::NONE {
+        if assigned.source_epoch == LeaderEpoch::NONE || !self.is_limited_by_round_trips(id) {
             return;
         }
         let Some(Ok(last_copied)) = batch::split(copied.clone()).last() else { return };
@@ -126,7 +126,6 @@ impl MirrorFetcherState {
         for batch in latest {
             forwarded.try_send(*batch).expect("the channel has room for a streak's batches");
         }
-        assigned.streak.reader_started_at = Some(Instant::now());
         let (responses, fetched) = mpsc::channel(BATCHES_MAX);
         let reader = Reader {
             client: self.client.clone(),
@@ -146,16 +145,16 @@ impl MirrorFetcherState {
         });
         tracing::debug!(mirror = %self.shared.name, partition = %id, "reading ahead");
         let (number, task) = (self.number, AbortOnDrop::new(task));
-        self.read_aheads.insert(id, ReadAhead { lane, number, forwarded, fetched, _task: task });
+        let ahead = ReadAhead { lane, number, batches: 0, forwarded, fetched, _task: task };
+        self.read_aheads.insert(id, ahead);
         self.session.hold(id, true);
     }
 
     /// Whether a partition of the session has a producer that only distance slows down.
     fn is_limited_by_round_trips(&self, id: TopicIdPartition) -> bool {
-        let Some(round_trip) = self.sizing.distant_round_trip() else { return false };
-        self.partitions.get(&id).is_some_and(|it| it.streak.is_worth_a_reader(round_trip))
-            && self.session.is_wanted(id)
+        self.session.is_wanted(id)
             && !self.id.throttled
+            && self.sizing.distant_round_trip().is_some()
             && self.copy_limit(id).is_none()
             && self.running.get(&id).is_some_and(|partition| {
                 partition.shared().blocked_bytes.load(Ordering::Relaxed) >= BLOCKED_BYTES_MIN
@@ -176,7 +175,7 @@ impl MirrorFetcherState {
         for id in Vec::from_iter(self.read_aheads.keys().copied()) {
             let is_appending = self.outstanding.contains_key(&id);
             let ahead = self.read_aheads.get_mut(&id).filter(|_| !is_appending);
-            match ahead.map(|ahead| ahead.fetched.try_recv()) {
+            match ahead.map(|ahead| ahead.fetched.try_recv().inspect(|_| ahead.batches += 1)) {
                 Some(Ok(data)) if self.continues_position(id, &data) => {
                     self.take_records(id, data);
                     self.report_contacts();
@@ -197,9 +196,11 @@ impl MirrorFetcherState {
     }
 
     fn end_read_ahead(&mut self, id: TopicIdPartition) {
-        self.read_aheads.remove(&id);
+        let batches = self.read_aheads.remove(&id).map_or(0, |ahead| ahead.batches);
         let Some(assigned) = self.partitions.get_mut(&id).filter(|it| !it.parked) else { return };
         tracing::debug!(mirror = %self.shared.name, partition = %id, "no longer reading ahead");
+        assigned.streak.paused_until =
+            (batches < BATCHES_TO_BREAK_EVEN).then(|| Instant::now() + PAUSE_AFTER_EARLY_END);
         assigned.history = HistoryCheck::Due;
         self.renew |= self.session.has_sent(id);
         self.restart_partition(id);

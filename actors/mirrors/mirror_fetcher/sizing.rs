@@ -150,6 +150,12 @@ impl Sizing {
         self.capacity.max(minimum)
     }
 
+    /// The most that the next response may reserve. A fetcher with little to do takes a quarter of
+    /// its equal share of memory, so that many of them still leave most of it to a busy one.
+    pub(super) fn needed_bytes(&self, equal_share: usize) -> usize {
+        if self.is_behind() { usize::MAX } else { (equal_share / 4).max(4 * self.last_bytes) }
+    }
+
     /// The size limit for each partition in a response. Partitions that are behind share the
     /// response equally, but leave an eighth of it for new records of the other partitions.
     pub(super) fn partition_bytes(
@@ -283,6 +289,16 @@ mod tests {
         assert_eq!(limits(&failed, &defaults()), (2 * MIB, MIB));
         (0..6).for_each(|_| quiet.on_response(0, Duration::from_secs(1)));
         assert_eq!(limits(&quiet, &defaults()), (2 * MIB, MIB));
+    }
+
+    #[test]
+    fn fetcher_that_keeps_up_leaves_most_of_its_share_to_others() {
+        let needed = |partitions_behind, last_bytes| {
+            let mut sizing = catching_up(80, 100, partitions_behind);
+            sizing.on_response(last_bytes, Duration::from_millis(80));
+            sizing.needed_bytes(4 * MIB)
+        };
+        assert_eq!([needed(0, 100), needed(0, MIB), needed(1, 100)], [MIB, 4 * MIB, usize::MAX]);
     }
 
     #[test]

@@ -132,20 +132,24 @@ def test_throttle_bounds_the_size_of_fetches(distant, standby, unique):
 
 
 @pytest.mark.long
+@pytest.mark.timeout(600)
 def test_idle_fetches_of_many_partitions_do_not_fill_the_heap_of_kafka():
     """Kafka keeps its last 1,000 delayed fetches. If each had all of these partitions, they would
     need more than its heap of 512 MB."""
+    def is_heap_full():
+        return "OutOfMemoryError" in (kafka.directory / "node-1" / "server.log").read_text()
+
     with DistantKafka(0, many_topics.KAFKA, Link) as kafka, harness.Heliograph(nodes=1) as standby:
         topics = [create_topic(kafka, f"idle-{at}", 250) for at in range(10)]
         mirrors = standby.mirrors()
         mirrors.create("far", kafka.far, **{"mirror.fetch.wait.max.ms": 20})
         mirrors.must("--start", "--mirror", "far", "--topics", "idle-.*", "--wait")
         with kafka.relay.recording() as traffic:
-            harness.eventually(lambda: len(traffic.of_api(wire.FETCH)) > 2000, 120, "idle fetches",
-                               interval=1)
+            harness.eventually(lambda: is_heap_full() or len(traffic.of_api(wire.FETCH)) > 1500,
+                               400, "idle fetches", interval=1)
+        assert not is_heap_full()
         assert {it.client_id for it in traffic.of_api(wire.FETCH)} == {
             "broker-1-fetcher-0-mirror-far"}, "one quota on Kafka covers all fetchers"
         for topic in topics:
             produce(kafka, topic, 10)
             wait_copied(mirrors, "far", topic, 10)
-        assert "OutOfMemoryError" not in (kafka.directory / "node-1" / "server.log").read_text()

@@ -55,11 +55,11 @@ fn five_batches_take_one_round_trip_and_cross_the_link_once() {
 fn producer_that_has_paused_is_soon_as_fast_as_before() {
     run(0, async |Pair { standby, .. }, link| {
         link.state().window = Some(u32::try_from(10 * BATCH_BYTES).unwrap());
-        produce(standby, 0..WARM_UP).await;
-        sleep(200 * ROUND_TRIP).await;
-        produce(standby, WARM_UP..2 * WARM_UP).await;
+        produce(standby, 0..350).await;
+        sleep(Duration::from_secs(3)).await;
+        produce(standby, 350..400).await;
         let began = Instant::now();
-        produce(standby, 2 * WARM_UP..2 * WARM_UP + 100).await;
+        produce(standby, 400..500).await;
         let round_trips = began.elapsed().as_millis() / ROUND_TRIP.as_millis();
         assert!(round_trips <= 24, "{round_trips} round trips");
     });
