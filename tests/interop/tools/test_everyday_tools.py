@@ -345,12 +345,15 @@ def test_output_equals_that_of_kafkas_tools(request, cluster, unique, tmp_path):
           ours.consumer(f"{member} --group {modern} --command-property group.protocol=consumer",
                         tmp_path / "b")):
         eventually(lambda: all(sum(map(int, ours.offsets(it))) == 40 for it in (classic, modern)))
+        # A member that an earlier test has killed may expire between the two listings.
+        listing = ("consumer-groups", "--list --type --state Stable")
+        eventually(lambda: comparable(ours(*listing)) == comparable(java(*listing)), 90)
+        assert {classic, modern} <= set(ours(*listing).split())
         differences = []
         for tool, options in [
             ("topics", "--list"),
             ("topics", f"--describe --topic {topic}"),
             ("console-consumer", f"--topic {topic} --from-beginning --max-messages 40 {columns}"),
-            ("consumer-groups", "--list --type --state Stable"),
             ("consumer-groups", f"--describe {groups}"),
             ("consumer-groups", f"--describe {groups} --verbose"),
             ("consumer-groups", f"--describe {groups} --members --verbose"),
