@@ -31,6 +31,7 @@ mod padding;
 mod plan;
 mod records;
 mod report;
+mod rereading;
 mod settings;
 mod staging;
 mod topics;
@@ -239,7 +240,7 @@ impl<'a> Backfill<'a> {
         let mut groups = self.find_groups(PendingOffsets::Ignore).await?;
         self.compare_offsets(&mut groups).await?;
         if refusals.is_empty() {
-            Box::pin(self.preview_moves(&mut groups)).await?;
+            rereading::despite_deletions(async || self.preview_moves(&mut groups).await).await?;
         }
         self.groups = groups;
         if refusals.is_empty() { Ok(()) } else { Err(Error::Refused(refusals)) }

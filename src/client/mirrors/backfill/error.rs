@@ -236,6 +236,14 @@ impl Error {
         matches!(self, Error::SourceLostRecords)
     }
 
+    /// Whether a read has asked for an offset that its log does not have.
+    pub(crate) fn is_out_of_range(&self) -> bool {
+        if let Error::InPartition { cause, .. } | Error::AtSource(cause) = self {
+            return cause.is_out_of_range();
+        }
+        matches!(self, Error::Client(cause) if cause.code() == Some(ErrorCode::OffsetOutOfRange))
+    }
+
     /// Whether a partition's writer should read both logs again and retry.
     pub(crate) fn is_temporary(&self) -> bool {
         let (Error::Client(cause) | Error::WriteRecords(cause) | Error::WriteFillers(cause)) =

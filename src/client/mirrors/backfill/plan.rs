@@ -25,6 +25,7 @@ use super::concurrency::{COMPARISONS_MAX, concurrently_up_to};
 use super::error::{Error, Result};
 use super::event::Stage;
 use super::losses;
+use super::rereading::despite_deletions;
 use super::topics::partition::{Partition, RestorationObstacle};
 use super::topics::{self, frozen};
 use super::{Blocker, Permission};
@@ -115,7 +116,8 @@ impl Backfill<'_> {
         let stage = self.events.begin(Stage::ReadingSource);
         Box::pin(self.compare_logs(&ends.offsets, &hanging)).await?;
         let scans = self.partitions.iter_mut().map(async |partition| {
-            let scanned = Box::pin(scan_partition(partition, &ends, &hanging)).await;
+            let scan = async || scan_partition(partition, &ends, &hanging).await;
+            let scanned = despite_deletions(scan).await;
             scanned.map_err(|error| error.in_partition(&partition.id))
         });
         let scans = concurrently_up_to(COMPARISONS_MAX, scans).await?;
@@ -142,10 +144,13 @@ impl Backfill<'_> {
         let forwards_transactions = self.forwards_transactions;
         let searches = self.partitions.iter_mut().map(async |partition| {
             let (id, source_end) = (partition.id.clone(), source_ends[&partition.id]);
-            let found = Box::pin(find_divergence(partition, source_end, forwards_transactions));
-            found.await.map_err(|error| error.in_partition(&id))?;
-            let compared = Box::pin(compare_tails(partition, hanging)).await;
-            compared.map_err(|error| error.in_partition(&id))
+            let before = (partition.checkpoint.clone(), partition.totals);
+            let compare = async || {
+                (partition.checkpoint, partition.totals) = before.clone();
+                Box::pin(find_divergence(partition, source_end, forwards_transactions)).await?;
+                Box::pin(compare_tails(partition, hanging)).await
+            };
+            despite_deletions(compare).await.map_err(|error| error.in_partition(&id))
         });
         concurrently_up_to(COMPARISONS_MAX, searches).await?;
         Ok(())

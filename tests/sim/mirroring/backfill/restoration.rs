@@ -1,18 +1,20 @@
 //! Backfills of a whole log that does not begin at offset 0, to a source that has none of it.
 
+use std::cell::Cell;
 use std::ops::Range;
 use std::time::Duration;
 
 use client::mirrors::backfill::Shift;
 use client::mirrors::request::{LocalRecordsPolicy, TopicRequest};
 use client::standby::failback::phase::Goal;
-use protocol::api::ApiKey;
+use protocol::api::{ApiKey, Request};
 use protocol::batch::BatchBuilder;
 use protocol::ids::TopicPartition;
 use protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use tokio::time::sleep;
 
 use super::{Story, restore};
+use crate::harness::faults::holds::Message;
 use crate::harness::faults::kill_plan::{KillPlan, KillPoint, Kills, Moment};
 use crate::harness::mirroring::clients::GROUP;
 use crate::harness::mirroring::operator::{MIRROR, TOPIC_RESOURCE};
@@ -197,6 +199,47 @@ fn plan_of_a_large_log_is_extrapolated_from_its_first_records() {
         assert_eq!((plan.totals.records / 1_000, plan.totals.padding), (100, LOG_START));
         assert!(story.pair.source.topic_id().is_err(), "a plan creates no topic");
     });
+}
+
+/// Makes a plan, and deletes records on the standby just before its fetch with this number, from
+/// 0, as Kafka Streams does. Returns false if the plan needs no such fetch.
+async fn purge_during_plan(story: &Story<'_>, fetch: usize) -> bool {
+    let seen = Cell::new(0);
+    let hold = story.command.tool.faults.holds.add(move |message| {
+        matches!(message, Message::Request(Request::Fetch(_)))
+            && seen.replace(seen.get() + 1) >= fetch
+    });
+    let mut plan = Box::pin(story.command.dry_run());
+    tokio::select! {
+        biased;
+        _ = &mut plan => return false,
+        () = hold.reached() => {}
+    }
+    let standby = &story.pair.standby;
+    standby.delete_records(0, standby.leader(0).await.1.log_end().0 - 5).await;
+    drop(hold);
+    let plan = plan.await.partitions.remove(0);
+    assert!(plan.totals.records >= 5, "{plan:?}");
+    true
+}
+
+#[test]
+#[ignore = "slow: new clusters for each fetch"]
+fn plan_survives_a_purge_before_any_of_its_fetches() {
+    for is_deleted in [false, true] {
+        let was_purged = Cell::new(true);
+        for fetch in (0..).take_while(|_| was_purged.get()) {
+            pair::run_with_kafka(1, async |pair| {
+                let story = match is_deleted {
+                    true => Box::pin(after_deletion(pair)).await,
+                    false => Box::pin(after_failover(pair)).await,
+                };
+                write(&story.pair.standby, 1_000..1_010, 1).await;
+                was_purged.set(purge_during_plan(&story, fetch).await);
+            });
+            assert!(was_purged.get() || fetch > 0, "a plan reads records");
+        }
+    }
 }
 
 #[test]

@@ -11,6 +11,7 @@ use crate::mirrors::backfill::concurrency::concurrently;
 use crate::mirrors::backfill::error::{Error, Result};
 use crate::mirrors::backfill::event::Stage;
 use crate::mirrors::backfill::plan::scan::reconcile;
+use crate::mirrors::backfill::rereading::despite_deletions;
 use crate::mirrors::backfill::topics::log_offsets::log_offsets;
 use crate::mirrors::backfill::topics::partition::Partition;
 use crate::topic::Isolation;
@@ -72,7 +73,8 @@ impl Backfill<'_> {
         let due = partitions.filter(|partition| partition.is_due(ends[&partition.id]));
         let counts = due.map(async |partition| {
             let end = ends[&partition.id];
-            let counted = Box::pin(steps::count(partition, end, meter)).await;
+            let counted =
+                despite_deletions(async || steps::count(partition, end, meter).await).await;
             counted.map_err(|error| error.in_partition(&partition.id))
         });
         concurrently(counts).await?;

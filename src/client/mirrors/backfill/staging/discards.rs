@@ -15,6 +15,7 @@ use crate::mirrors::backfill::error::Result;
 use crate::mirrors::backfill::event::Stage;
 use crate::mirrors::backfill::groups::retries;
 use crate::mirrors::backfill::groups::search::PendingOffsets;
+use crate::mirrors::backfill::rereading::despite_deletions;
 use crate::mirrors::backfill::topics::partition::Partition;
 use crate::mirrors::export::sink::{Discard, Sink};
 use crate::mirrors::export::tail::save_batch;
@@ -49,18 +50,18 @@ impl Backfill<'_> {
     /// Returns the records that the source has deleted and this run has not saved, if any.
     pub async fn find_discards(&mut self) -> Result<Option<Discards>> {
         let source_starts = self.selected_offsets_at_source(OffsetSpec::Earliest).await?;
-        Box::pin(self.discards_below(source_starts)).await
+        despite_deletions(async || self.discards_below(&source_starts).await).await
     }
 
     /// Like [`Backfill::find_discards`], but only for records that the staging logs lack. The swap
     /// keeps the others, and the mirror then follows their deletion like any other.
     pub async fn find_late_discards(&mut self) -> Result<Option<Discards>> {
         let agreed = self.selected().map(|it| (it.id.clone(), self.consent(&it.id).source_start));
-        let agreed = agreed.collect();
-        Box::pin(self.discards_below(agreed)).await
+        let agreed: Offsets = agreed.collect();
+        despite_deletions(async || self.discards_below(&agreed).await).await
     }
 
-    async fn discards_below(&mut self, source_starts: Offsets) -> Result<Option<Discards>> {
+    async fn discards_below(&mut self, source_starts: &Offsets) -> Result<Option<Discards>> {
         let logs =
             self.staging().describe(&self.topic_names, true).await.map_err(staging_error)?;
         let starts = self.selected_offsets_here(OffsetSpec::Earliest).await?;
