@@ -240,7 +240,7 @@ impl<'a> Backfill<'a> {
         let mut groups = self.find_groups(PendingOffsets::Ignore).await?;
         self.compare_offsets(&mut groups).await?;
         if refusals.is_empty() {
-            rereading::despite_deletions(async || self.preview_moves(&mut groups).await).await?;
+            Box::pin(self.preview_moves(&mut groups)).await?;
         }
         self.groups = groups;
         if refusals.is_empty() { Ok(()) } else { Err(Error::Refused(refusals)) }

@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::ops::Range;
+use std::pin::pin;
 use std::time::Duration;
 
 use client::mirrors::backfill::Shift;
@@ -201,26 +202,28 @@ fn plan_of_a_large_log_is_extrapolated_from_its_first_records() {
     });
 }
 
-/// Makes a plan, and deletes records on the standby just before its fetch with this number, from
-/// 0, as Kafka Streams does. Returns false if the plan needs no such fetch.
-async fn purge_during_plan(story: &Story<'_>, fetch: usize) -> bool {
+/// Deletes all but five records on the standby, as Kafka Streams does, just before the command's
+/// fetch with this number, from 0. Returns `None` if the command needs no such fetch.
+async fn purge_during<T>(
+    story: &Story<'_>,
+    fetch: usize,
+    command: impl Future<Output = T>,
+) -> Option<T> {
     let seen = Cell::new(0);
     let hold = story.command.tool.faults.holds.add(move |message| {
         matches!(message, Message::Request(Request::Fetch(_)))
             && seen.replace(seen.get() + 1) >= fetch
     });
-    let mut plan = Box::pin(story.command.dry_run());
+    let mut command = pin!(command);
     tokio::select! {
         biased;
-        _ = &mut plan => return false,
+        _ = &mut command => return None,
         () = hold.reached() => {}
     }
     let standby = &story.pair.standby;
     standby.delete_records(0, standby.leader(0).await.1.log_end().0 - 5).await;
     drop(hold);
-    let plan = plan.await.partitions.remove(0);
-    assert!(plan.totals.records >= 5, "{plan:?}");
-    true
+    Some(command.await)
 }
 
 #[test]
@@ -235,11 +238,52 @@ fn plan_survives_a_purge_before_any_of_its_fetches() {
                     false => Box::pin(after_failover(pair)).await,
                 };
                 write(&story.pair.standby, 1_000..1_010, 1).await;
-                was_purged.set(purge_during_plan(&story, fetch).await);
+                let plan = purge_during(&story, fetch, Box::pin(story.command.dry_run())).await;
+                was_purged.set(plan.is_some());
+                assert!(plan.is_none_or(|plan| plan.partitions[0].totals.records >= 5));
             });
             assert!(was_purged.get() || fetch > 0, "a plan reads records");
         }
     }
+}
+
+/// Repeats the last run of a failback with a purge before each of its fetches in turn.
+fn purge_during_last_run(prepare: impl AsyncFn(&mut Story<'_>)) {
+    let was_purged = Cell::new(true);
+    for fetch in (0..).take_while(|_| was_purged.get()) {
+        pair::run_with_kafka(1, async |pair| {
+            let mut story = Box::pin(after_failover(pair)).await;
+            write(&story.pair.standby, 1_000..1_010, 1).await;
+            Box::pin(prepare(&mut story)).await;
+            Box::pin(story.command.run()).await.unwrap();
+            story.command.options.goal = Goal::Mirroring;
+            let ending = purge_during(&story, fetch, Box::pin(story.command.run())).await;
+            was_purged.set(ending.transpose().unwrap().is_some());
+            for site in [&story.pair.source, &story.pair.standby] {
+                let records = settled_records(site, 0).await;
+                let position = site.committed(0).await.unwrap();
+                let unread = Vec::from_iter(records.range(position..).map(|(_, value)| *value));
+                assert!(unread.ends_with(&Vec::from_iter(1_005..1_010)), "{unread:?}");
+            }
+        });
+        assert!(was_purged.get() || fetch > 0, "the run reads records");
+    }
+}
+
+#[test]
+#[ignore = "slow: new clusters for each fetch"]
+fn translation_of_a_group_survives_a_purge_before_any_fetch() {
+    purge_during_last_run(async |story| {
+        story.command.options.shifts_offsets = true;
+        let standby = &story.pair.standby;
+        standby.commit(0, standby.leader(0).await.1.log_end().0 - 8).await;
+    });
+}
+
+#[test]
+#[ignore = "slow: new clusters for each fetch"]
+fn export_of_discarded_records_survives_a_purge_before_any_fetch() {
+    purge_during_last_run(async |story| story.pair.source.delete_records(0, POSITION).await);
 }
 
 #[test]

@@ -17,6 +17,7 @@ use crate::mirrors::backfill::checkpoint::{Checkpoint, SEQUENCES, records_betwee
 use crate::mirrors::backfill::concurrency::concurrently;
 use crate::mirrors::backfill::error::{Error, Result};
 use crate::mirrors::backfill::records::Chunks;
+use crate::mirrors::backfill::rereading::despite_deletions;
 use crate::mirrors::backfill::topics::partition::Partition;
 use crate::topic::{Isolation, PartitionReader};
 
@@ -75,6 +76,14 @@ struct Candidates {
 
 /// Translates committed offsets of one partition.
 pub async fn translate(
+    partition: &Partition,
+    offsets: BTreeSet<i64>,
+    shifted: ShiftedOffsets,
+) -> Result<BTreeMap<i64, Translation>> {
+    despite_deletions(async || try_translate(partition, offsets.clone(), shifted).await).await
+}
+
+async fn try_translate(
     partition: &Partition,
     offsets: BTreeSet<i64>,
     shifted: ShiftedOffsets,

@@ -11,7 +11,7 @@ use crate::admin::offsets::{OffsetSpec, Offsets};
 use crate::mirrors::backfill::Backfill;
 use crate::mirrors::backfill::checkpoint::Checkpoint;
 use crate::mirrors::backfill::concurrency::concurrently;
-use crate::mirrors::backfill::error::Result;
+use crate::mirrors::backfill::error::{Error, Result};
 use crate::mirrors::backfill::event::Stage;
 use crate::mirrors::backfill::groups::retries;
 use crate::mirrors::backfill::groups::search::PendingOffsets;
@@ -105,12 +105,10 @@ impl Backfill<'_> {
         mut sink: Box<dyn Sink>,
     ) -> Result<u64> {
         let _stage = self.events.begin(Stage::Exporting);
-        let starts = self.selected_offsets_here(OffsetSpec::Earliest).await?;
         let mut records = 0;
         for partition in self.selected() {
             if let Some(DiscardedRange { offsets, .. }) = discards.partitions.get(&partition.id) {
-                let retained = offsets.start.max(starts[&partition.id])..offsets.end;
-                records += save(partition, &retained, sink.as_mut()).await?;
+                records += save(partition, offsets, sink.as_mut()).await?;
             }
         }
         sink.finish()?;
@@ -171,16 +169,32 @@ fn deleted_shifted_records(checkpoint: &Checkpoint, source_start: i64) -> Option
     (count > 0).then_some((count, after_last_at_destination - (shifted - count)))
 }
 
+/// Returns the number of saved records. Those that retention deletes meanwhile are left out.
 async fn save(partition: &Partition, offsets: &Range<i64>, sink: &mut dyn Sink) -> Result<u64> {
-    let mut reader = committed(partition, offsets.clone());
+    let (topic, index) = (&partition.topic.destination, partition.index());
+    let mut unread = offsets.clone();
+    let mut reader = committed(partition, unread.clone());
     let mut records = 0;
-    while let Some(batch) = reader.next().await? {
-        if !batch.header.is_control() {
-            let (topic, index) = (partition.topic.name(), partition.index());
-            records += save_batch(sink, topic, index, &batch, |offset| offsets.contains(&offset))?;
+    loop {
+        match reader.next().await.map_err(Error::from) {
+            Ok(None) => return Ok(records),
+            Ok(Some(batch)) if batch.header.is_control() => {}
+            Ok(Some(batch)) => {
+                let is_unread = |offset| unread.contains(&offset);
+                records += save_batch(sink, partition.topic.name(), index, &batch, is_unread)?;
+                unread.start = batch.header.next_offset().0;
+            }
+            Err(error) if error.is_out_of_range() => {
+                let log_start = topic.start(index).await?;
+                if log_start <= unread.start {
+                    return Err(error);
+                }
+                unread.start = log_start;
+                reader = committed(partition, unread.clone());
+            }
+            Err(error) => return Err(error),
         }
     }
-    Ok(records)
 }
 
 fn committed(partition: &Partition, offsets: Range<i64>) -> PartitionReader {
