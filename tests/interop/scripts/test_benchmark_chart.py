@@ -1,0 +1,15 @@
+"""The README's chart is the one that `scripts/bench.sh --runs 3 --save` draws."""
+
+import json
+import runpy
+from pathlib import Path
+from types import SimpleNamespace
+
+results = SimpleNamespace(**runpy.run_path(str(Path(__file__).parents[2] / "bench/results.py")))
+
+
+def test_chart_shows_the_saved_figures_of_three_runs():
+    saved = json.loads(results.RESULTS.read_text())
+    assert results.CHART.read_text() == results.chart(saved)
+    for _, _, part, _ in results.PANELS:
+        assert {len(row["heliograph"]) for row in saved[part]["rows"]} == {3}, part
