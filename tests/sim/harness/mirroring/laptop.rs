@@ -129,7 +129,8 @@ impl Machine for Laptop {
     }
 
     fn eprint(&self, text: &str) {
-        self.tool.note(text.trim());
+        // The directory has a random name, which would make two runs of a seed differ.
+        self.tool.note(&text.trim().replace(self.home.path().to_str().unwrap(), "~"));
         self.standard_error.lock().unwrap().push_str(text);
     }
 
