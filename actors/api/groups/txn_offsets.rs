@@ -216,6 +216,7 @@ async fn forward(context: &RequestContext, offsets: ForwardedOffsets, codes: Vec
 /// must then abort too and read its input again. Only a group's error makes all of them do that:
 /// Spring Kafka skips the records of its poll when it is fenced, and Kafka Streams shuts down on
 /// the other codes. A producer that another has replaced learns so from its abort.
+/// So does one that has followed a failover with a producer id from the source.
 fn recoverable(host: &Host, transaction: Transaction<'_>, code: ErrorCode) -> ErrorCode {
     let has_ended = matches!(
         code,
@@ -229,7 +230,10 @@ fn recoverable(host: &Host, transaction: Transaction<'_>, code: ErrorCode) -> Er
         let scope = host.forwarded_ids.scope(&host.image());
         scope.is_some_and(|scope| scope.ids.matches(transaction.transactional_id))
     };
-    if has_ended && is_in_scope() { ErrorCode::IllegalGeneration } else { code }
+    let is_foreign = code == ErrorCode::InvalidProducerIdMapping
+        && transaction.producer_id >= ProducerId(0)
+        && !host.image().has_issued(transaction.producer_id);
+    if is_foreign || (has_ended && is_in_scope()) { ErrorCode::IllegalGeneration } else { code }
 }
 
 /// The code that a client of this version understands.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use protocol::batch::BatchBuilder;
 use protocol::control::TransactionEnd;
 use protocol::error_code::ErrorCode;
-use protocol::ids::{ProducerEpoch, ProducerId, Sequence, TimestampMs};
+use protocol::ids::{ProducerEpoch, ProducerId, Sequence, TimestampMs, TopicPartition};
 use protocol::messages::metadata_request::MetadataRequestTopic;
 use protocol::messages::{MetadataRequest, MetadataResponse};
 use tokio::time::sleep;
@@ -232,5 +232,20 @@ fn transaction_from_the_source_fails_on_a_cluster_that_has_never_had_one() {
             if code.is_retriable() { Err(format!("{code:?}")) } else { Ok(code) }
         });
         assert_eq!(code.await, ErrorCode::InvalidProducerIdMapping);
+    });
+}
+
+/// Kafka Streams survives INVALID_PRODUCER_ID_MAPPING in a write or a commit, but not here.
+#[test]
+fn offsets_in_a_transaction_from_the_source_get_a_group_error() {
+    run(async |pair| {
+        let (id, epoch) = fail_over(pair, None, false).await;
+        let client = SiteClient::of(&pair.standby).with_final_errors();
+        let mut producer = SiteProducer::resume(client, ProducerId(id), ProducerEpoch(epoch));
+        let sent = producer.send_offsets(None, &[(TopicPartition::new(TOPIC, 0), 1)]).await;
+        assert_eq!(sent, Err(ErrorCode::IllegalGeneration));
+        for outcome in [TransactionEnd::Commit, TransactionEnd::Abort] {
+            assert_eq!(producer.end(outcome).await, Err(ErrorCode::InvalidProducerIdMapping));
+        }
     });
 }
