@@ -152,6 +152,8 @@ pub enum MirrorFetcherMsg {
         /// Why the log cannot be continued, if it cannot.
         obstacle: Result<Option<mirror::FetchEvent>, CallError>,
     },
+    /// The same query has found that this broker's leadership is outdated.
+    LeaderReplaced { partition: TopicIdPartition, query: u64, leader: SourceLeader },
     /// The pause after a request is over.
     BackoffTimeout(u64),
     /// A partition's pause is over.
@@ -381,6 +383,9 @@ impl Worker for MirrorFetcherState {
             MirrorFetcherMsg::Appended(id, result) => self.on_appended(id, result),
             MirrorFetcherMsg::LogStartFound { partition, valid_from, start } => {
                 self.on_log_start_found(partition, valid_from, start);
+            }
+            MirrorFetcherMsg::LeaderReplaced { partition, query, leader } => {
+                self.on_leader_replaced(partition, query, leader);
             }
             MirrorFetcherMsg::HistoryCompared { partition, query, obstacle } => {
                 self.on_history_compared(partition, query, obstacle);

@@ -33,7 +33,7 @@ use protocol::messages::{
 use protocol::queries::{EARLIEST, LATEST};
 use storage::epochs::EpochStart;
 
-use self::scan::{MetadataScan, SourceMirrors, metadata_request, mirrors_of_ours};
+use self::scan::{MetadataScan, SourceLeader, SourceMirrors, metadata_request, mirrors_of_ours};
 pub use self::topic_settings::{
     SourceSettings, TopicSettings, selected_topic_configs, topic_configs,
 };
@@ -49,7 +49,7 @@ const SAMPLE_BYTES: i32 = 16 * 1024;
 /// How long a broker may take to learn about a new topic.
 const NEW_TOPIC_PAUSE: Duration = Duration::from_millis(500);
 
-/// How many brokers are queried about a missing topic, and the timeout for each.
+/// How many brokers are queried about a missing topic or an old leader, and the timeout for each.
 const OPINIONS_MAX: usize = 4;
 const OPINION_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -280,6 +280,30 @@ async fn confirm_missing(client: &Client, scan: &mut MetadataScan, timeout: Dura
             }
         }
     }
+}
+
+/// Queries other brokers one by one whether `leader`, which leads in `epoch`, has been replaced.
+/// Brokers that do not respond do not count.
+pub(super) async fn find_newer_leader(
+    client: &Client,
+    partition: &SourcePartition,
+    leader: i32,
+    epoch: LeaderEpoch,
+) -> Option<SourceLeader> {
+    let mut brokers: Vec<i32> = client.view().brokers.into_keys().collect();
+    brokers.retain(|broker| *broker != leader);
+    brokers.truncate(OPINIONS_MAX);
+    for broker in brokers {
+        let request = metadata_request(Some(std::slice::from_ref(&partition.topic)));
+        if let Ok(response) = client.call(broker, request, OPINION_TIMEOUT).await
+            && let Ok(metadata) = MetadataResponse::try_from(response)
+            && let Ok(found) = MetadataScan::new(metadata).leader(partition)
+            && found.epoch > epoch
+        {
+            return Some(found);
+        }
+    }
+    None
 }
 
 /// The source's mirrors that copy from the cluster `ours`; none if the source does not support

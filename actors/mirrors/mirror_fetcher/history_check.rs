@@ -10,19 +10,23 @@
 //! replaced the newer one. The first batches of that leader's epoch may be compacted away, and it
 //! may not have written any: so the batches do not show it, but the leader knows where the earlier
 //! epoch ended. Each new leader is queried once, before anything is fetched from it.
+//!
+//! A leader whose epoch is below that of our last batch looks like a restored one. But it may only
+//! have been deposed without knowing it, so other brokers are queried before the logs are.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use mirror::FetchEvent;
-use protocol::ids::{Offset, TopicIdPartition};
+use protocol::ids::{LeaderEpoch, Offset, TopicIdPartition};
 use storage::{CompactionReach, ReadView};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
-use super::{MirrorFetcherMsg, MirrorFetcherState, SHORT_WAITS_FOR};
-use crate::mirrors::source::CallError;
+use super::{AssignedPartition, MirrorFetcherMsg, MirrorFetcherState, SHORT_WAITS_FOR};
 use crate::mirrors::source::common_epoch::{SourceLog, has_large_batch};
+use crate::mirrors::source::scan::SourceLeader;
+use crate::mirrors::source::{CallError, find_newer_leader};
 use crate::runtime::runtimes::AbortOnDrop;
 
 /// Timeout for each query.
@@ -68,12 +72,17 @@ impl MirrorFetcherState {
             timeout: TIMEOUT,
             samples: Arc::clone(&self.host.mirror_permits.source_samples),
         };
+        let source_epoch = assigned.source_epoch;
         let (view, myself) = (Arc::clone(view), self.myself.clone());
         let permits = Arc::clone(&self.idle_comparisons);
         let task = self.host.runtimes.spawn_data(async move {
-            let _permit = wait_for_turn(&source, &view, &permits).await;
-            let obstacle = find_obstacle(&source, &view, &reaches).await;
-            let message = MirrorFetcherMsg::HistoryCompared { partition: id, query, obstacle };
+            let message = if let Some(leader) = successor(&source, source_epoch, &view).await {
+                MirrorFetcherMsg::LeaderReplaced { partition: id, query, leader }
+            } else {
+                let _permit = wait_for_turn(&source, &view, &permits).await;
+                let obstacle = find_obstacle(&source, &view, &reaches).await;
+                MirrorFetcherMsg::HistoryCompared { partition: id, query, obstacle }
+            };
             if myself.cast(message).is_err() {
                 tracing::trace!("the fetcher is gone");
             }
@@ -88,17 +97,14 @@ impl MirrorFetcherState {
         query: u64,
         obstacle: Result<Option<FetchEvent>, CallError>,
     ) {
-        let Some(assigned) = self.partitions.get_mut(&id) else {
+        let number = self.number;
+        let Some(assigned) = self.end_comparison(id, query) else {
             return;
         };
-        if assigned.parked || assigned.history != HistoryCheck::Running(query) {
-            return;
-        }
-        assigned.comparison = None;
         match obstacle {
             Ok(None) => {
                 assigned.history = HistoryCheck::Done;
-                assigned.changed_in = self.number;
+                assigned.changed_in = number;
                 self.restart_partition(id);
                 self.short_until = Instant::now() + SHORT_WAITS_FOR;
                 self.check_contacts_soon();
@@ -108,6 +114,43 @@ impl MirrorFetcherState {
             Err(failure) => self.on_query_failed(id, failure),
         }
     }
+
+    pub(super) fn on_leader_replaced(
+        &mut self,
+        id: TopicIdPartition,
+        query: u64,
+        leader: SourceLeader,
+    ) {
+        if self.end_comparison(id, query).is_some() {
+            self.follow(id, Some(leader));
+        }
+    }
+
+    /// Returns the partition, unless the result of this query is obsolete.
+    fn end_comparison(
+        &mut self,
+        id: TopicIdPartition,
+        query: u64,
+    ) -> Option<&mut AssignedPartition> {
+        let assigned = self.partitions.get_mut(&id)?;
+        if assigned.parked || assigned.history != HistoryCheck::Running(query) {
+            return None;
+        }
+        assigned.comparison = None;
+        Some(assigned)
+    }
+}
+
+/// The leader that has replaced the one of `epoch`, if our log suggests that there is one.
+async fn successor(
+    source: &SourceLog,
+    epoch: LeaderEpoch,
+    view: &ReadView,
+) -> Option<SourceLeader> {
+    if epoch == LeaderEpoch::NONE || epoch >= view.last_epoch() {
+        return None;
+    }
+    Box::pin(find_newer_leader(&source.client, &source.partition, source.leader, epoch)).await
 }
 
 /// Lets partitions with new records go first, if many large batches have to be read.

@@ -202,7 +202,7 @@ impl MirrorFetcherState {
     }
 
     /// Continues with the leader that the broker named, here or elsewhere.
-    fn follow(&mut self, id: TopicIdPartition, leader: Option<SourceLeader>) {
+    pub(super) fn follow(&mut self, id: TopicIdPartition, leader: Option<SourceLeader>) {
         let Some(assigned) = self.partitions.get_mut(&id) else {
             return;
         };

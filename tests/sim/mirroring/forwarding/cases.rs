@@ -12,14 +12,15 @@ use tokio::time::{sleep, timeout};
 
 use super::producers::{batch, plain, request};
 use super::{FETCHERS, forward_writes, hold, start, stop};
-use crate::harness::mirroring::operator::TOPIC_RESOURCE;
+use crate::harness::mirroring::operator::{MIRROR, MIRROR_RESOURCE, TOPIC_RESOURCE};
 use crate::harness::mirroring::pair::{self, Pair, restart};
 use crate::harness::mirroring::site::{Site, TOPIC, accepted, retry};
 use crate::harness::simulation::Crash;
 
-/// Seeds for two single nodes, and for a standby of three.
+/// Seeds for two single nodes, for a standby of three, and for a source of three.
 const SINGLE_NODES: u64 = 4;
 const LARGE_STANDBY: u64 = 3;
+const LARGE_SOURCE: u64 = 970;
 
 /// The offset of a write, or its error.
 type Outcome = Result<i64, ErrorCode>;
@@ -58,6 +59,31 @@ async fn send(site: &Site, batch: BatchBuilder) -> Outcome {
 async fn pause_fetchers(site: &Site) {
     site.cluster.chaos().execute(Command::Pause { actors: FETCHERS.to_owned() }).await.unwrap();
     sleep(Duration::from_secs(1)).await;
+}
+
+#[test]
+fn deposed_leader_of_the_source_is_not_taken_for_a_divergence() {
+    run(LARGE_SOURCE, async |Pair { source, standby, .. }| {
+        let write = async |site: &Site, value| {
+            let attempt = async || send(site, plain(value)).await.map_err(|it| format!("{it:?}"));
+            retry("a write", attempt).await;
+        };
+        write(standby, 0).await;
+        let deposed = source.leader(0).await.0;
+        source.cluster.isolate(deposed);
+        sleep(Duration::from_secs(10)).await;
+        assert_ne!(source.leader(0).await.0, deposed);
+        // The mirror must find the new leader once, to copy a batch of its epoch.
+        let servers = source.bootstrap.clone();
+        let at = source.cluster.nodes().iter().position(|node| *node == deposed).unwrap();
+        for (value, server) in [(1, (at + 1) % servers.len()), (2, at)] {
+            standby.set(MIRROR_RESOURCE, MIRROR, "bootstrap.servers", &servers[server]).await;
+            restart(standby, Crash::Kill).await;
+            write(standby, value).await;
+        }
+        assert_eq!(standby.records(0).await, source.records(0).await);
+        source.cluster.heal().await;
+    });
 }
 
 #[test]
