@@ -82,6 +82,14 @@ impl Group {
         self.forgotten.keys().any(|id| !self.left_alone.contains(id))
     }
 
+    /// Whether the source has lost this run's commit. If that commit has rewound the group, the
+    /// source is back at the higher offset, from which the group would skip backfilled records.
+    fn is_move_lost(&self, id: &TopicPartition, at_source: &Commits) -> bool {
+        let offset = |commits: &Commits| commits.get(id).map(|commit| commit.offset);
+        let theirs = offset(at_source);
+        theirs < offset(&self.moved) || (theirs.is_some() && theirs == offset(&self.replaced))
+    }
+
     /// Whether its offsets here have nothing to do with any at the source.
     pub(crate) fn is_local(&self) -> bool {
         matches!(self.obstacle, Some(Obstacle::Excluded | Obstacle::Unsupported))
@@ -117,4 +125,21 @@ impl BlockedGroups {
 pub fn commits_to_move(groups: &[Group]) -> Vec<Commits> {
     let included = groups.iter().filter(|group| !group.is_left_out());
     included.map(|group| group.commits.clone()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::admin::group::commits::Commit;
+
+    #[test]
+    fn move_is_lost_if_the_source_is_behind_it_or_back_at_the_replaced_offset() {
+        let id = TopicPartition::new("t", 0);
+        let at = |offset| Commits::from([(id.clone(), Commit { offset, leader_epoch: -1 })]);
+        let group = Group { moved: at(2), replaced: at(6), ..Group::default() };
+        let is_lost = |offset| group.is_move_lost(&id, &at(offset));
+        assert_eq!([1, 2, 3, 6].map(is_lost), [true, false, false, true]);
+        assert!(group.is_move_lost(&id, &Commits::new()));
+        assert!(!Group::default().is_move_lost(&id, &Commits::new()));
+    }
 }

@@ -69,6 +69,19 @@ impl Clients {
         }
     }
 
+    /// Repeats a group's commit without its leader epoch, if that epoch ends below the offset.
+    pub async fn clear_outdated_epoch(&self, id: &TopicPartition, name: &str) {
+        let group = self.group(name);
+        let commits = Box::pin(group.committed(false)).await.unwrap();
+        if let Some(&Commit { offset, leader_epoch }) = commits.get(id)
+            && leader_epoch >= 0
+            && (0..offset).contains(&self.epoch_end(id, leader_epoch, -1).await)
+        {
+            let commits = [(id.clone(), Commit { offset, leader_epoch: -1 })].into();
+            Box::pin(group.commit(&Committer::OUTSIDER, &commits)).await.unwrap();
+        }
+    }
+
     /// Goes back to the end of the commit's leader epoch, as Java's consumer does (KIP-320).
     async fn validate(&self, id: &TopicPartition, group: &str, commit: Commit) -> i64 {
         let mut end = self.epoch_end(id, commit.leader_epoch, -1).await;

@@ -24,6 +24,8 @@ use crate::harness::simulation::{Crash, WAIT_TIMEOUT};
 
 pub const STOP_APPLICATIONS: &str = "Stop your applications";
 pub const START_APPLICATIONS: &str = "Start your applications";
+const GROUPS_MOVED: &str = "3/4 Copied";
+const GROUPS_VANISHED: &str = "no longer reports the offsets of some groups";
 
 /// A running command. It may be awaited again after its end, and dropping it kills it.
 type Run = Shared<LocalBoxFuture<'static, Value>>;
@@ -247,6 +249,9 @@ impl Story {
         if is_too_late {
             // The swap needs no Kafka, so this is a new disaster rather than a part of the copy.
             let _ = timeout(Duration::from_secs(3), run).await;
+            if !keeps_commits && is_swapped(&image, topic) {
+                Box::pin(self.clear_revived_epochs()).await;
+            }
             Box::pin(self.stay_on_standby("--force")).await;
         } else if has_stray_writer {
             drop(run);
@@ -254,13 +259,29 @@ impl Story {
             self.applications.restart_on(&self.standby);
         } else {
             // The run may have read Kafka for the last time just before its seal.
+            let laptop = Arc::clone(self.laptops.last().unwrap());
+            let has_lost_moves = !keeps_commits && laptop.has_shown(GROUPS_MOVED);
             let result = run.await;
-            let is_ready = result["verdict"] == "ready";
-            if result["result"] == "done" && !is_ready {
+            let reports_loss = result["verdict"] != "ready"
+                || (has_lost_moves && laptop.has_shown(GROUPS_VANISHED));
+            if result["result"] == "done" && reports_loss {
                 Box::pin(self.stay_on_standby("--force")).await;
             }
         }
         is_reached
+    }
+
+    /// If Kafka loses only commits after a swap, older ones return with the leader epochs of
+    /// records that were restored since. Only the operator knows that the groups have read those
+    /// records: after an unclean election, the same commits would rightly send them back.
+    async fn clear_revived_epochs(&self) {
+        for id in self.applications.partitions() {
+            if self.kafka.end(&id).await == self.standby.end(&id).await {
+                for group in self.applications.ledger.groups(&id) {
+                    self.kafka.clear_outdated_epoch(&id, group).await;
+                }
+            }
+        }
     }
 
     /// The applications rest meanwhile, because a power cut may take what is not on disk yet.

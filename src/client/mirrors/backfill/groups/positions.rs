@@ -232,8 +232,7 @@ impl Reader<'_> {
             self.handed_over.filter(|group| group.obstacle.is_none() || group.is_left_out());
         self.group.is_left_out()
             || partitions.iter().all(|Partition { id, .. }| {
-                let offset = |commits: &Commits| commits.get(id).map(|commit| commit.offset);
-                movable.and_then(|group| offset(&group.moved)) <= offset(&self.at_source)
+                !movable.is_some_and(|group| group.is_move_lost(id, &self.at_source))
                     && self.group.commits.get(id)
                         == movable.and_then(|group| group.commits.get(id))
             })
