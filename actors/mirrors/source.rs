@@ -269,17 +269,25 @@ async fn confirm_missing(client: &Client, scan: &mut MetadataScan, timeout: Dura
             return;
         }
         let timeout = timeout.min(OPINION_TIMEOUT);
-        let response = client.call(broker, metadata_request(Some(&topics)), timeout).await;
-        match response
-            .map_err(CallError::from)
-            .and_then(|response| Ok(MetadataResponse::try_from(response)?))
-        {
-            Ok(metadata) => scan.add_opinion(metadata),
-            Err(error) => {
-                tracing::debug!(broker, ?error, "a broker did not report on missing topics")
-            }
+        if let Some(metadata) = query_opinion(client, broker, &topics, timeout).await {
+            scan.add_opinion(metadata);
         }
     }
+}
+
+/// What one broker knows about these topics; `None` if the query fails.
+async fn query_opinion(
+    client: &Client,
+    broker: i32,
+    topics: &[TopicName],
+    timeout: Duration,
+) -> Option<MetadataResponse> {
+    let response = client.call(broker, metadata_request(Some(topics)), timeout).await;
+    response
+        .map_err(CallError::from)
+        .and_then(|response| Ok(MetadataResponse::try_from(response)?))
+        .inspect_err(|error| tracing::debug!(broker, ?error, "a broker did not report on topics"))
+        .ok()
 }
 
 /// Queries other brokers one by one whether `leader`, which leads in `epoch`, has been replaced.
@@ -293,10 +301,9 @@ pub(super) async fn find_newer_leader(
     let mut brokers: Vec<i32> = client.view().brokers.into_keys().collect();
     brokers.retain(|broker| *broker != leader);
     brokers.truncate(OPINIONS_MAX);
+    let topics = std::slice::from_ref(&partition.topic);
     for broker in brokers {
-        let request = metadata_request(Some(std::slice::from_ref(&partition.topic)));
-        if let Ok(response) = client.call(broker, request, OPINION_TIMEOUT).await
-            && let Ok(metadata) = MetadataResponse::try_from(response)
+        if let Some(metadata) = query_opinion(client, broker, topics, OPINION_TIMEOUT).await
             && let Ok(found) = MetadataScan::new(metadata).leader(partition)
             && found.epoch > epoch
         {

@@ -257,8 +257,8 @@ fn purge_during_last_run(prepare: impl AsyncFn(&mut Story<'_>)) {
             Box::pin(prepare(&mut story)).await;
             Box::pin(story.command.run()).await.unwrap();
             story.command.options.goal = Goal::Mirroring;
-            let ending = purge_during(&story, fetch, Box::pin(story.command.run())).await;
-            was_purged.set(ending.transpose().unwrap().is_some());
+            let run = async { Box::pin(story.command.run()).await.unwrap() };
+            was_purged.set(purge_during(&story, fetch, run).await.is_some());
             for site in [&story.pair.source, &story.pair.standby] {
                 let records = settled_records(site, 0).await;
                 let position = site.committed(0).await.unwrap();
