@@ -279,6 +279,7 @@ impl<'a> Backfill<'a> {
         Box::pin(self.wait_for_pending_offsets(&groups, self.transaction_timeout())).await?;
         topics::grow_source(&self.source, &self.partitions).await?;
         self.save_first_checkpoints(run_id, producer_ids).await?;
+        Box::pin(self.lower_lost_offsets()).await?;
         Box::pin(self.delete_returned_padding(|_| true)).await
     }
 

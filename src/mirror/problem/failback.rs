@@ -139,6 +139,7 @@ codes! {
         GroupsRepeatStranded { groups: Vec<String> } = "groups-repeat-stranded",
         GroupsRepeatAroundRetries { groups: Vec<String> } = "groups-repeat-around-retries",
         GroupsBeyondEnd { groups: Vec<String> } = "groups-beyond-end",
+        GroupsMovedToEnd { groups: Vec<String> } = "groups-moved-to-end",
         GroupsRestored { groups: Vec<String> } = "groups-restored",
         GroupsKeepSourceOffsets { groups: Vec<String> } = "groups-keep-source-offsets",
         GroupMissesRecords { group: String, records: i64, partitions: Vec<TopicPartition> }

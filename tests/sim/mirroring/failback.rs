@@ -97,9 +97,8 @@ fn standby_keeps_its_records_if_kafka_is_lost_as_its_log_changes() {
 #[ignore = "slow: seconds of processor time"]
 fn failover_during_a_failback_has_every_record_and_position() {
     // The high seeds have found faults.
-    check_seeds((1..7).chain([10_270, 10_296, 10_112, 10_518, 10_543, 11_485, 21_454]), |seed| {
-        drop(run(seed))
-    });
+    let high = [520, 10_270, 10_296, 10_112, 10_518, 10_543, 11_485, 21_454];
+    check_seeds((1..7).chain(high), |seed| drop(run(seed)));
 }
 
 #[test]

@@ -57,6 +57,22 @@ impl Side<'_> {
         self.group(group).commit(&Committer::OUTSIDER, &commits).await.unwrap();
     }
 
+    /// Gives the group a member that expires after 20 seconds.
+    async fn add_dead_member(&self, group: &str) {
+        let protocol = JoinGroupRequestProtocol { name: "range".into(), ..Default::default() };
+        let join = JoinGroupRequest {
+            group_id: group.into(),
+            group_instance_id: Some("dead".into()),
+            session_timeout_ms: 20_000,
+            rebalance_timeout_ms: 20_000,
+            protocol_type: "consumer".into(),
+            protocols: vec![protocol],
+            ..Default::default()
+        };
+        let joined: JoinGroupResponse = self.group(group).call(join).await.unwrap();
+        assert_eq!(joined.error_code, 0);
+    }
+
     /// Checks the value of the record that each group reads next.
     async fn expect(&self, expected: &[(&str, u64)]) {
         let records = self.site.records(0).await;
@@ -356,20 +372,26 @@ fn offset_beyond_kafkas_end_is_replaced_despite_dead_members_or_else_named() {
         for group in ["idle", "unknown"] {
             trip.kafka.site.commit_for(group, 0, 15).await;
         }
-        let protocol = JoinGroupRequestProtocol { name: "range".into(), ..Default::default() };
-        let join = JoinGroupRequest {
-            group_id: "idle".into(),
-            group_instance_id: Some("dead".into()),
-            session_timeout_ms: 20_000,
-            rebalance_timeout_ms: 20_000,
-            protocol_type: "consumer".into(),
-            protocols: vec![protocol],
-            ..Default::default()
-        };
-        let joined: JoinGroupResponse = trip.kafka.group("idle").call(join).await.unwrap();
-        assert_eq!(joined.error_code, 0);
+        trip.kafka.add_dead_member("idle").await;
         assert_eq!(named_by(&trip.run("failback").await, "groups-beyond-end"), json!(["unknown"]));
         trip.expect_on_both(&[("idle", 6)]).await;
+    });
+}
+
+#[test]
+fn offset_beyond_kafkas_end_is_lowered_before_other_records_take_its_place() {
+    run(async |trip| {
+        trip.fail_over().await;
+        trip.standby.write(100..110).await;
+        trip.standby.consume("g", 101).await;
+        trip.standby.add_dead_member("g").await;
+        trip.kafka.site.commit_for("g", 0, 15).await;
+        let copied = trip.run("failback --until copied").await;
+        trip.kafka.expect(&[("g", 100)]).await;
+        assert_eq!(named_by(&copied, "groups-moved-to-end"), json!(["g"]));
+        // The lowered offset is not one of Kafka's own.
+        trip.run("failback --keep-kafka-offsets").await;
+        trip.expect_on_both(&[("g", 102)]).await;
     });
 }
 

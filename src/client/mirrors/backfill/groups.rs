@@ -2,6 +2,7 @@
 
 mod counts;
 mod finished;
+mod lost_offsets;
 pub(super) mod moves;
 pub(super) mod placement;
 pub(super) mod positions;

@@ -43,6 +43,7 @@ impl Backfill<'_> {
         }
         let producer_ids = self.new_producer_ids().await?;
         self.save_first_checkpoints(self.run_id, producer_ids).await?;
+        Box::pin(self.lower_lost_offsets()).await?;
         Ok(is_rewound)
     }
 

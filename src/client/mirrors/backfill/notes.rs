@@ -185,6 +185,7 @@ fn rewound_note(group: &Group) -> Option<Note> {
 fn warning_note(warning: &Warning) -> Option<Note> {
     Some(match warning {
         Warning::GroupsBeyondEnd(groups) => Note::GroupsBeyondEnd { groups: groups.clone() },
+        Warning::GroupsMovedToEnd(groups) => Note::GroupsMovedToEnd { groups: groups.clone() },
         Warning::UnmirroredTopics(topics) => Note::UnmirroredTopicsStay { topics: topics.clone() },
         Warning::TombstonesNotKept(topics) => Note::TombstonesNotKept { topics: topics.clone() },
         Warning::OpenTransaction(id) => {

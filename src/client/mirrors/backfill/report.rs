@@ -128,6 +128,8 @@ pub enum Ending {
 pub enum Warning {
     /// These groups cannot be moved, and their offsets lie beyond the end of the source's log.
     GroupsBeyondEnd(Vec<String>),
+    /// These groups had such offsets too, and were moved to that end before the backfill.
+    GroupsMovedToEnd(Vec<String>),
     /// These topics are in no mirror, and stay here.
     UnmirroredTopics(Vec<String>),
     /// These compacted topics may have lost tombstones that the source has never received.

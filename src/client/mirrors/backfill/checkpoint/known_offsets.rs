@@ -133,10 +133,15 @@ impl KnownOffsets {
 
     /// Notes the groups and offsets that the run has committed.
     pub fn end_move<'a>(&mut self, moved: impl Iterator<Item = (&'a str, i64)>) {
+        self.note_moved(moved);
+        self.is_moving = false;
+    }
+
+    /// Notes groups and offsets whose commits come from a run, and not from a client.
+    pub fn note_moved<'a>(&mut self, moved: impl Iterator<Item = (&'a str, i64)>) {
         let moved = moved.map(|(group, offset)| hash(group, offset));
         // A group that could not be moved this time still has the offset of an earlier run.
         self.moved = moved.chain(self.moved.iter().copied()).take(MOVED_MAX).collect();
-        self.is_moving = false;
     }
 
     /// The cluster whose offset counts; `None` if the operator has to choose.
