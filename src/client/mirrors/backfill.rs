@@ -108,6 +108,8 @@ pub struct Backfill<'a> {
     groups: Vec<Group>,
     /// The groups whose offsets in finished topics the source has forgotten.
     fallen_groups: Vec<Group>,
+    /// For each group that was beyond the end of a log at the source, whether it was lowered.
+    groups_beyond_end: BTreeMap<String, bool>,
     offset_conflicts: Vec<OffsetConflict>,
     forwards_transactions: bool,
     records_exported: u64,
@@ -178,6 +180,7 @@ impl<'a> Backfill<'a> {
             is_mirrored: BTreeMap::new(),
             groups: Vec::new(),
             fallen_groups: Vec::new(),
+            groups_beyond_end: BTreeMap::new(),
             offset_conflicts: Vec::new(),
             forwards_transactions: !config::transactional_ids(&settings).is_empty(),
             records_exported: 0,
@@ -379,7 +382,7 @@ impl<'a> Backfill<'a> {
             groups: self.groups.iter().chain(&self.fallen_groups).cloned().collect(),
             offset_conflicts: self.offset_conflicts.clone(),
             records_exported: self.records_exported,
-            warnings: self.warnings.clone(),
+            warnings: [self.warnings.clone(), self.lost_offset_warnings()].concat(),
         }
     }
 

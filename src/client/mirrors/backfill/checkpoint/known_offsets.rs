@@ -92,7 +92,12 @@ impl KnownOffsets {
 
     /// Whether an offset at the source may follow records that the source has lost.
     pub fn is_lost(&self, offset: i64) -> bool {
-        self.lost.is_some_and(|lost| lost.contains(offset))
+        self.start_of_loss(offset).is_some()
+    }
+
+    /// For such an offset, the offset of the first record that the source has lost.
+    pub fn start_of_loss(&self, offset: i64) -> Option<i64> {
+        self.lost.filter(|lost| lost.contains(offset)).map(|lost| lost.intact_end)
     }
 
     /// Whether the source is known to have lost any offsets.
