@@ -36,6 +36,8 @@ class OldKafka(harness.Kafka):
             "log.dirs": self.data(node),
             "zookeeper.connect": f"127.0.0.1:{self.controllers[0]}",
             "zookeeper.session.timeout.ms": 6000,
+            # ZooKeeper starts at the same time. By default, a broker waits one session timeout.
+            "zookeeper.connection.timeout.ms": 120_000,
             "unclean.leader.election.enable": "true",
             "auto.leader.rebalance.enable": "false",
             "offsets.topic.replication.factor": 2,
