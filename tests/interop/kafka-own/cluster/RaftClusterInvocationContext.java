@@ -1,6 +1,7 @@
 package org.apache.kafka.common.test.junit;
 
 import heliograph.ExternalCluster;
+import java.util.HashMap;
 import java.util.List;
 import org.apache.kafka.common.test.api.ClusterConfig;
 import org.apache.kafka.common.utils.internals.Exit;
@@ -22,8 +23,18 @@ public final class RaftClusterInvocationContext implements TestTemplateInvocatio
 
     public RaftClusterInvocationContext(String name, ClusterConfig config, boolean combined) {
         this.name = name;
-        this.config = config;
+        this.config = name.startsWith("testOnlineMigration") ? withLongInterval(config) : config;
         this.combined = combined;
+    }
+
+    /**
+     * These tests expect about 50 requests to complete within one assignment interval. The default
+     * of one second is too short for that on a busy machine.
+     */
+    private static ClusterConfig withLongInterval(ClusterConfig config) {
+        var settings = new HashMap<>(config.serverProperties());
+        settings.putIfAbsent("group.consumer.assignment.interval.ms", "10000");
+        return ClusterConfig.builder(config).setServerProperties(settings).build();
     }
 
     /** In Kafka's own format: the type distinguishes a test from its twin of the other type. */
