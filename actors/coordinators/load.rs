@@ -25,6 +25,7 @@ use crate::host::Host;
 use crate::partition::min_isr::is_under_min_isr;
 use crate::partition::{PartitionShared, Partitions};
 use crate::runtime::retries::Retries;
+use crate::runtime::runtimes::run_blocking;
 
 /// Bytes of the log to read and replay at a time.
 const CHUNK_BYTES: usize = 1024 * 1024;
@@ -209,7 +210,7 @@ async fn read_chunk(
     }
     let view = Arc::clone(view);
     let read = move || view.read(from, bytes, up_to, true, ReadMode::MayBlock);
-    tokio::task::spawn_blocking(read).await.unwrap_or(Err(storage::Error::WouldBlock))
+    run_blocking(read).await.unwrap_or(Err(storage::Error::WouldBlock))
 }
 
 /// The offset after a damaged batch, whose header is still good.
@@ -222,8 +223,7 @@ async fn after_damaged(
         let view = Arc::clone(view);
         move || view.headers(offset)
     };
-    let headers =
-        tokio::task::spawn_blocking(read).await.unwrap_or(Err(storage::Error::WouldBlock))?;
+    let headers = run_blocking(read).await.unwrap_or(Err(storage::Error::WouldBlock))?;
     let next = headers.first().map(BatchHeader::next_offset).filter(|next| *next > offset);
     let Some(next) = next else { return Err(damage) };
     tracing::error!(

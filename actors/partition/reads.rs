@@ -9,6 +9,7 @@ use protocol::ids::Offset;
 use storage::{Error, ReadBatches, ReadMode, ReadUpTo, ReadView};
 
 use crate::limits::admission::with_grant;
+use crate::runtime::runtimes::run_blocking;
 
 /// A read that has waited for memory gets this much, so that it does not return one tiny batch.
 const AWAITED_BYTES_MIN: usize = 64 * 1024;
@@ -26,7 +27,7 @@ pub async fn read_cached_first<T: Send + 'static>(
         found => return found,
     }
     let view = Arc::clone(view);
-    let read = tokio::task::spawn_blocking(move || read(&view, ReadMode::MayBlock));
+    let read = run_blocking(move || read(&view, ReadMode::MayBlock));
     read.await.unwrap_or(Err(Error::WouldBlock))
 }
 
