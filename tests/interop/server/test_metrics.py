@@ -184,7 +184,8 @@ def test_log_sizes_match_the_files_and_every_response_is_timed(single, unique):
 def test_promtool_accepts_the_rules_and_the_metrics(single):
     promtool("check", "rules", "--lint-fatal", RULES.name)
     promtool("test", "rules", "alerts_test.yml")
-    tested = re.findall(r"alertname: (\w+)", RULES.with_name("alerts_test.yml").read_text())
+    cases = RULES.with_name("alerts_test.yml").read_text()
+    tested = re.findall(r'alertname(?:: |=")(\w+)', cases)
     assert set(tested) == set(re.findall(r"- alert: (\w+)", RULES.read_text()))
     commit(single, "linted", create_topic(single, "linted", 1), [0])
     for path in "/metrics", "/metrics?by=partition":
