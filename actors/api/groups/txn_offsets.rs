@@ -216,7 +216,8 @@ async fn forward(context: &RequestContext, offsets: ForwardedOffsets, codes: Vec
 /// must then abort too and read its input again. Only a group's error makes all of them do that:
 /// Spring Kafka skips the records of its poll when it is fenced, and Kafka Streams shuts down on
 /// the other codes. A producer that another has replaced learns so from its abort.
-/// So does one that has followed a failover with a producer id from the source.
+/// So does one that has followed a failover with a producer id from the source. A cluster
+/// without a mirror has no such producers, and returns the same code as Kafka.
 fn recoverable(host: &Host, transaction: Transaction<'_>, code: ErrorCode) -> ErrorCode {
     let has_ended = matches!(
         code,
@@ -232,6 +233,7 @@ fn recoverable(host: &Host, transaction: Transaction<'_>, code: ErrorCode) -> Er
     };
     let is_foreign = code == ErrorCode::InvalidProducerIdMapping
         && transaction.producer_id >= ProducerId(0)
+        && host.image().mirrors.iter().next().is_some()
         && !host.image().has_issued(transaction.producer_id);
     if is_foreign || (has_ended && is_in_scope()) { ErrorCode::IllegalGeneration } else { code }
 }
