@@ -16,13 +16,14 @@ use bytes::Bytes;
 use protocol::batch::{BatchHeader, RecordBatch};
 use protocol::control::ControlRecord;
 use protocol::ids::{LeaderEpoch, Offset, TopicIdPartition};
-use storage::{ReadBatches, ReadMode, ReadUpTo, ReadView, Serving, ServingRole};
+use storage::{ReadUpTo, ReadView, Serving, ServingRole};
 use tokio::time::Instant;
 
 use super::appends::InFlight;
 use super::shard_machine::ShardMachine;
 use crate::host::Host;
 use crate::partition::min_isr::is_under_min_isr;
+use crate::partition::reads::read_cached_first;
 use crate::partition::{PartitionShared, Partitions};
 use crate::runtime::retries::Retries;
 use crate::runtime::runtimes::run_blocking;
@@ -129,7 +130,9 @@ async fn try_load<M: ShardMachine>(
     let mut offset = view.log_start();
     let mut records = 0;
     while offset < end {
-        let read = match read_chunk(&view, offset, bytes).await {
+        let read =
+            move |view: &ReadView, mode| view.read(offset, bytes, ReadUpTo::LogEnd, true, mode);
+        let read = match read_cached_first(&view, read).await {
             Err(error @ storage::Error::CorruptBatch { .. }) if skips_damage => {
                 offset = after_damaged(&view, offset, error).await?;
                 continue;
@@ -195,22 +198,6 @@ async fn wait_until_committed<M: ShardMachine>(
         // Woken or not, the conditions above decide.
         drop(tokio::time::timeout(RECHECK_EVERY, moves.readable()).await);
     }
-}
-
-/// Reads from the page cache, or on a blocking thread if the data is not cached.
-async fn read_chunk(
-    view: &Arc<ReadView>,
-    from: Offset,
-    bytes: usize,
-) -> Result<ReadBatches, storage::Error> {
-    let up_to = ReadUpTo::LogEnd;
-    match view.read(from, bytes, up_to, true, ReadMode::CachedOnly) {
-        Err(storage::Error::WouldBlock) => {}
-        read => return read,
-    }
-    let view = Arc::clone(view);
-    let read = move || view.read(from, bytes, up_to, true, ReadMode::MayBlock);
-    run_blocking(read).await.unwrap_or(Err(storage::Error::WouldBlock))
 }
 
 /// The offset after a damaged batch, whose header is still good.
