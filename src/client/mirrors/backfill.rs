@@ -51,6 +51,7 @@ use self::error::Result;
 pub use self::error::{Error, SelectionError};
 use self::event::Events;
 pub use self::event::{Event, Progress, Stage};
+use self::groups::lost_offsets::GroupsBeyondEnd;
 pub use self::groups::placement::Placement;
 pub use self::groups::positions::{PartitionPositions, Positions};
 use self::groups::search::PendingOffsets;
@@ -108,8 +109,7 @@ pub struct Backfill<'a> {
     groups: Vec<Group>,
     /// The groups whose offsets in finished topics the source has forgotten.
     fallen_groups: Vec<Group>,
-    /// For each group that was beyond the end of a log at the source, whether it was lowered.
-    groups_beyond_end: BTreeMap<String, bool>,
+    groups_beyond_end: GroupsBeyondEnd,
     offset_conflicts: Vec<OffsetConflict>,
     forwards_transactions: bool,
     records_exported: u64,
@@ -180,7 +180,7 @@ impl<'a> Backfill<'a> {
             is_mirrored: BTreeMap::new(),
             groups: Vec::new(),
             fallen_groups: Vec::new(),
-            groups_beyond_end: BTreeMap::new(),
+            groups_beyond_end: GroupsBeyondEnd::default(),
             offset_conflicts: Vec::new(),
             forwards_transactions: !config::transactional_ids(&settings).is_empty(),
             records_exported: 0,

@@ -396,6 +396,29 @@ fn offset_beyond_kafkas_end_is_lowered_before_other_records_take_its_place() {
 }
 
 #[test]
+fn offset_that_kafka_refuses_to_lower_is_named_before_the_copy() {
+    run(async |trip| {
+        trip.fail_over().await;
+        trip.standby.write(100..110).await;
+        trip.standby.consume("g", 101).await;
+        trip.kafka.write(50..53).await;
+        trip.kafka.site.commit_for("g", 0, 15).await;
+        // Before its export, the command would wait for the member to leave.
+        let late_member = async {
+            while trip.laptop.exported().is_empty() {
+                sleep(Duration::from_millis(1)).await;
+            }
+            trip.kafka.add_dead_member("g").await;
+        };
+        let (copied, ()) = tokio::join!(trip.run("failback --until copied"), late_member);
+        assert!(trip.laptop.has_shown("refuses to lower their offsets: g."));
+        assert_eq!(named_by(&copied, "groups-beyond-end"), json!(["g"]));
+        trip.run("failback").await;
+        trip.expect_on_both(&[("g", 102)]).await;
+    });
+}
+
+#[test]
 fn commit_of_a_position_in_the_old_log_is_translated_even_after_the_swap() {
     run(async |trip| {
         let Trip { kafka, standby, .. } = trip;

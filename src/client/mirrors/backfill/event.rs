@@ -32,6 +32,8 @@ pub enum Event<'a> {
     },
     /// The run goes on although some replicas of these partitions lack the staging log.
     ReplicasLeftOut(&'a [TopicPartition]),
+    /// The run goes on although these groups stay beyond the end of a log at the source.
+    OffsetsNotLowered(&'a [String]),
     /// A round of the drain has found this activity.
     DrainWaiting(&'a [Activity]),
 }

@@ -2,7 +2,7 @@
 
 mod counts;
 mod finished;
-mod lost_offsets;
+pub(super) mod lost_offsets;
 pub(super) mod moves;
 pub(super) mod placement;
 pub(super) mod positions;
@@ -40,6 +40,8 @@ pub struct Group {
     pub is_inexact: bool,
     /// Its offsets at the source that this run has replaced with lower ones.
     pub replaced: Commits,
+    /// Its offsets beyond the end of the source's log, which this run lowered before the copy.
+    pub(crate) lowered_from: Commits,
     /// Where it resumes at the source. A dry run does not know the offsets of shifted records.
     pub placements: BTreeMap<TopicPartition, Placement>,
 }
@@ -87,8 +89,9 @@ impl Group {
     /// source is back at the higher offset, from which the group would skip backfilled records.
     fn is_move_lost(&self, id: &TopicPartition, at_source: &Commits) -> bool {
         let offset = |commits: &Commits| commits.get(id).map(|commit| commit.offset);
-        let theirs = offset(at_source);
-        theirs < offset(&self.moved) || (theirs.is_some() && theirs == offset(&self.replaced))
+        let (theirs, moved) = (offset(at_source), offset(&self.moved));
+        let earlier = [offset(&self.replaced), offset(&self.lowered_from)];
+        theirs < moved || (theirs > moved && earlier.contains(&theirs))
     }
 
     /// Whether its offsets here have nothing to do with any at the source.
@@ -134,12 +137,15 @@ mod tests {
     use crate::admin::group::commits::Commit;
 
     #[test]
-    fn move_is_lost_if_the_source_is_behind_it_or_back_at_the_replaced_offset() {
+    fn move_is_lost_if_the_source_is_behind_it_or_back_at_an_earlier_offset() {
         let id = TopicPartition::new("t", 0);
         let at = |offset| Commits::from([(id.clone(), Commit { offset, leader_epoch: -1 })]);
-        let group = Group { moved: at(2), replaced: at(6), ..Group::default() };
+        let group =
+            Group { moved: at(2), replaced: at(6), lowered_from: at(9), ..Group::default() };
         let is_lost = |offset| group.is_move_lost(&id, &at(offset));
-        assert_eq!([1, 2, 3, 6].map(is_lost), [true, false, false, true]);
+        assert_eq!([1, 2, 3, 6, 9].map(is_lost), [true, false, false, true, true]);
+        let returned = Group { moved: at(9), lowered_from: at(9), ..Group::default() };
+        assert!(!returned.is_move_lost(&id, &at(9)));
         assert!(group.is_move_lost(&id, &Commits::new()));
         assert!(!Group::default().is_move_lost(&id, &Commits::new()));
     }

@@ -134,7 +134,7 @@ impl Operator for Conversation<'_> {
             }
             Event::Previewed(preview) => json::set_preview(self.dialog, preview),
             Event::AddressChanged(address) => self.show_address(address),
-            Event::BackfillProgress(event) => self.progress.borrow_mut().show(event),
+            Event::BackfillProgress(event) => self.progress.borrow_mut().show(event, self.dialog),
             Event::Exported { records } => self.show_export(records),
             Event::BackfillEnded(report) => self.show_backfill(report),
             Event::TopicsRemain([]) => {}

@@ -9,6 +9,7 @@ use wording::failback::{drain_advice, short_list};
 
 use crate::layout::fit;
 use crate::progress::{Progress, Spinner};
+use crate::standby::dialog::Dialog;
 use crate::terminal_width;
 
 /// Interval between lines of progress.
@@ -69,7 +70,7 @@ impl View {
         self.spinner = None;
     }
 
-    pub fn show(&mut self, event: Event<'_>) {
+    pub fn show(&mut self, event: Event<'_>, dialog: &Dialog) {
         match event {
             Event::Began(stage) => self.begin_stage(stage),
             Event::Ended(_) => self.end_stage(),
@@ -118,6 +119,15 @@ impl View {
                  goes on without them, so those partitions will have fewer replicas in sync.",
                 short_list(partitions)
             )),
+            Event::OffsetsNotLowered(groups) => {
+                self.hide_spinner();
+                dialog.say(&format!(
+                    "Warning: Kafka has lost records that these groups had read, and refuses to \
+                     lower their offsets: {}. Keep their consumers away from Kafka until the \
+                     failback is complete, or they will skip copied records.",
+                    short_list(groups)
+                ));
+            }
             Event::DrainWaiting(activities) => self.show_activities(activities),
         }
     }

@@ -4,7 +4,7 @@
 //! group would skip those records. The hand-over replaces it, but that is too late if the run is
 //! interrupted, or if another crash of the source loses the commits of the hand-over.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use protocol::error_code::ErrorCode;
@@ -14,13 +14,36 @@ use super::search::PendingOffsets;
 use crate::admin::group::commits::{Commit, Commits, Committer};
 use crate::admin::offsets::OffsetSpec;
 use crate::mirrors::backfill::Backfill;
-use crate::mirrors::backfill::checkpoint::Fillers;
+use crate::mirrors::backfill::checkpoint::{Checkpoint, Fillers};
 use crate::mirrors::backfill::concurrency::concurrently;
 use crate::mirrors::backfill::error::{Error, Result};
+use crate::mirrors::backfill::event::Event;
 use crate::mirrors::backfill::report::Warning;
 use crate::mirrors::backfill::topics::log_offsets::log_offsets;
 use crate::mirrors::backfill::topics::partition::Partition;
 use crate::topic::Isolation;
+
+/// The groups that this run has found beyond the end of a log at the source.
+#[derive(Default)]
+pub(crate) struct GroupsBeyondEnd {
+    /// The groups that were lowered, each with the offsets that it had before.
+    lowered: BTreeMap<String, Commits>,
+    /// The groups for which the source has refused the last attempt.
+    refused: BTreeSet<String>,
+}
+
+impl GroupsBeyondEnd {
+    pub(super) fn lowered_from(&self, group: &str) -> Commits {
+        self.lowered.get(group).cloned().unwrap_or_default()
+    }
+}
+
+/// The offsets of one group that have to be lowered.
+struct Lowering<'g> {
+    group: &'g Group,
+    from: Commits,
+    to: Commits,
+}
 
 impl Backfill<'_> {
     /// Moves those groups to the end of the source's log, before any record is appended to it.
@@ -39,25 +62,36 @@ impl Backfill<'_> {
         for Partition { id, checkpoint, .. } in &mut self.partitions {
             let moved = plans
                 .iter()
-                .filter_map(|(group, commits)| Some((group.id.as_str(), commits.get(id)?.offset)));
+                .filter_map(|plan| Some((plan.group.id.as_str(), plan.to.get(id)?.offset)));
             checkpoint.known_offsets.note_moved(moved);
         }
         self.store.save(&mut self.partitions).await?;
-        let commits = plans.iter().map(async |(group, commits)| {
-            match self.group_at_source(group).commit(&Committer::OUTSIDER, commits).await {
-                Ok(()) => Ok((&group.id, true)),
-                Err(error) if is_refusal(&error) => Ok((&group.id, false)),
+        let commits = plans.iter().map(async |plan| {
+            match self.group_at_source(plan.group).commit(&Committer::OUTSIDER, &plan.to).await {
+                Ok(()) => Ok((plan, true)),
+                Err(error) if is_refusal(&error) => Ok((plan, false)),
                 Err(error) => Err(Error::MoveGroup(error)),
             }
         });
-        for (id, is_lowered) in concurrently(commits).await? {
-            self.groups_beyond_end.insert(id.clone(), is_lowered);
+        let mut newly_refused = Vec::new();
+        for (Lowering { group, from, .. }, is_lowered) in concurrently(commits).await? {
+            let GroupsBeyondEnd { lowered, refused } = &mut self.groups_beyond_end;
+            if is_lowered {
+                lowered.entry(group.id.clone()).or_default().extend(from.clone());
+                refused.remove(&group.id);
+            } else if refused.insert(group.id.clone()) {
+                newly_refused.push(group.id.clone());
+            }
+        }
+        // An interrupted run has no report, and these offsets will look valid to the next run.
+        if !newly_refused.is_empty() {
+            self.events.send(Event::OffsetsNotLowered(&newly_refused));
         }
         Ok(())
     }
 
-    /// The groups that are beyond the end of a log, each with the commits that bring it back.
-    async fn plan_lowering<'g>(&self, groups: &'g [Group]) -> Result<Vec<(&'g Group, Commits)>> {
+    /// Finds the groups that are beyond the end of a log.
+    async fn plan_lowering<'g>(&self, groups: &'g [Group]) -> Result<Vec<Lowering<'g>>> {
         let offsets = concurrently(groups.iter().map(|it| self.offsets_at_source(it))).await?;
         // The ends are read after the offsets, because applications may still run at the source.
         let (ids, latest) = (self.ids_at_source(), OffsetSpec::Latest(Isolation::Uncommitted));
@@ -66,27 +100,25 @@ impl Backfill<'_> {
         let ends = read(latest).await.map_err(Error::at_source)?;
         let partitions = self.partitions.iter().filter(|it| has_offsets_to_lower(it));
         let partitions = BTreeMap::from_iter(partitions.map(|it| (&it.id, it)));
-        let plans = groups.iter().zip(offsets).map(|(group, theirs)| {
+        let plans = groups.iter().zip(offsets).map(|(group, mut from)| {
             let commits = group.commits.keys().filter_map(|id| {
                 let log = *starts.get(id)?..*ends.get(id)?;
-                let offset = lowered(partitions.get(id)?, theirs.get(id)?.offset, log)?;
+                let offset = lowered(partitions.get(id)?, from.get(id)?.offset, log)?;
                 Some((id.clone(), Commit { offset, leader_epoch: -1 }))
             });
-            (group, Commits::from_iter(commits))
+            let to = Commits::from_iter(commits);
+            from.retain(|id, _| to.contains_key(id));
+            Lowering { group, from, to }
         });
-        Ok(plans.filter(|(_, commits)| !commits.is_empty()).collect())
+        Ok(plans.filter(|plan| !plan.to.is_empty()).collect())
     }
 
     /// Names the groups that were lowered, and those that not even the hand-over could move.
     pub(crate) fn lost_offset_warnings(&self) -> Vec<Warning> {
-        let (mut lowered, mut left) = (Vec::new(), Vec::new());
-        for (id, is_lowered) in &self.groups_beyond_end {
-            if *is_lowered {
-                lowered.push(id.clone());
-            } else if self.groups.iter().all(|group| group.id != *id || group.moved.is_empty()) {
-                left.push(id.clone());
-            }
-        }
+        let GroupsBeyondEnd { lowered, refused } = &self.groups_beyond_end;
+        let is_moved = |id: &str| self.groups.iter().any(|it| it.id == id && !it.moved.is_empty());
+        let lowered = Vec::from_iter(lowered.keys().filter(|id| !refused.contains(*id)).cloned());
+        let left = Vec::from_iter(refused.iter().filter(|id| !is_moved(id)).cloned());
         let lowered = (!lowered.is_empty()).then_some(Warning::GroupsMovedToEnd(lowered));
         let left = (!left.is_empty()).then_some(Warning::GroupsBeyondEnd(left));
         lowered.into_iter().chain(left).collect()
@@ -102,15 +134,20 @@ fn has_offsets_to_lower(Partition { topic, checkpoint, .. }: &Partition) -> bool
 
 /// The replacement for a group's offset at the source, if it needs one.
 fn lowered(partition: &Partition, offset: i64, log: Range<i64>) -> Option<i64> {
-    let Partition { topic, checkpoint, mirrored_end, .. } = partition;
+    let Partition { checkpoint, mirrored_end, .. } = partition;
     // Lost records that were mirrored can return to their offsets.
-    let becomes_valid = offset <= *mirrored_end
-        && checkpoint.origin == checkpoint.start
-        && checkpoint.shift.is_none()
-        && !matches!(topic.fillers, Fillers::Never(_));
+    let becomes_valid = offset <= *mirrored_end && keeps_offsets(checkpoint, partition.fillers());
     // An earlier run may have appended records since the loss.
     let end_after_loss = checkpoint.known_offsets.start_of_loss(offset)?.max(checkpoint.origin);
     (offset > log.end && !becomes_valid).then_some(end_after_loss.min(log.end).max(log.start))
+}
+
+/// Whether every record is certain to get its own offset at the source. With a limited number of
+/// fillers, offsets can begin to shift in the middle of the copy.
+fn keeps_offsets(checkpoint: &Checkpoint, fillers: Fillers) -> bool {
+    checkpoint.origin == checkpoint.start
+        && checkpoint.shift.is_none()
+        && fillers == Fillers::Always
 }
 
 /// Whether the group has members, or may not be changed. Neither is a reason to delay the copy.
@@ -122,4 +159,20 @@ fn is_refusal(error: &crate::Error) -> bool {
         ErrorCode::GroupAuthorizationFailed,
     ];
     error.code().is_some_and(|code| refusals.contains(&code))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::mirrors::backfill::checkpoint::Shift;
+
+    #[test]
+    fn offsets_count_as_kept_only_if_no_gap_in_the_log_can_shift_them() {
+        for fillers in [Fillers::Always, Fillers::Limited, Fillers::Never(Shift::Requested)] {
+            let mut checkpoint = Checkpoint::default();
+            let predicted = keeps_offsets(&checkpoint, fillers);
+            checkpoint.fillers_before(1_000_000, fillers);
+            assert_eq!(predicted, checkpoint.shift.is_none(), "{fillers:?}");
+        }
+    }
 }

@@ -82,6 +82,7 @@ impl Backfill<'_> {
             .await
             .map_err(Error::MoveGroup)?;
         group.moved = commits;
+        group.lowered_from = self.groups_beyond_end.lowered_from(&group.id);
         Ok(())
     }
 
