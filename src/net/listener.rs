@@ -20,6 +20,9 @@ use crate::error::Error;
 /// How long the loop waits after a failed accept, usually for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
+/// How often a full port tries again to make room for the connections that wait.
+const MAKE_ROOM_INTERVAL: Duration = Duration::from_millis(100);
+
 /// How many free IPv4 ports to try in search of one that is free for IPv6 too.
 const PORT_ATTEMPTS_MAX: usize = 16;
 
@@ -73,8 +76,7 @@ impl AcceptLimits {
             if make_room() == Room::OnlyForOthers {
                 return None;
             }
-            // A connection that could be closed may only appear later.
-            let _ = tokio::time::timeout(ACCEPT_PAUSE, changes.changed()).await;
+            until_next_attempt(&mut changes).await;
         }
         Some(ConnectionPermit(self.clone()))
     }
@@ -102,6 +104,14 @@ impl AcceptLimits {
         }
         overtaken
     }
+}
+
+/// Waits until a connection without a permit should try again.
+///
+/// It is not enough to wait for a change of the count. An admitted connection can only be closed
+/// once its task has started, so a [`Room`] that was decided during a burst is soon out of date.
+async fn until_next_attempt(changes: &mut watch::Receiver<Connections>) {
+    let _ = tokio::time::timeout(MAKE_ROOM_INTERVAL, changes.changed()).await;
 }
 
 /// A connection that has no permit yet.
@@ -305,7 +315,7 @@ impl BoundListener {
             let (accepted, ..) = tokio::select! {
                 biased;
                 accepted = select_all(accepts) => accepted,
-                _ = changes.changed(), if !waiting.is_empty() => continue,
+                () = until_next_attempt(&mut changes), if !waiting.is_empty() => continue,
             };
             match accepted {
                 Ok((stream, peer)) => {
@@ -379,6 +389,8 @@ fn bind_error(host: &str, port: u16, source: io::Error) -> Error {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
+
     use tokio::sync::mpsc;
 
     use super::*;
@@ -433,6 +445,29 @@ mod tests {
         token.cancel();
         task.await.unwrap();
         assert!(TcpStream::connect(address).await.is_err());
+    }
+
+    #[tokio::test]
+    async fn overtaken_connection_is_admitted_when_room_can_be_made_later() {
+        let listener = BoundListener::bind("127.0.0.1", 0, 50).await.unwrap();
+        let client = TcpStream::connect(listener.local_addr()).await.unwrap();
+        let limits = AcceptLimits::new(0);
+        let was_asked = AtomicBool::new(false);
+        // The answer changes although no connection opens or closes in between.
+        let make_room = |_| {
+            if !was_asked.swap(true, Ordering::Relaxed) {
+                return Room::OnlyForOthers;
+            }
+            limits.set(1);
+            Room::Made
+        };
+        let (sender, mut peers) = mpsc::unbounded_channel();
+        let on_accept = |connection: Accepted| sender.send(connection.peer).unwrap();
+        let admitted = tokio::select! {
+            never = listener.accept(limits.clone(), make_room, on_accept) => match never {},
+            admitted = tokio::time::timeout(Duration::from_secs(30), peers.recv()) => admitted,
+        };
+        assert_eq!(admitted, Ok(client.local_addr().ok()));
     }
 
     #[tokio::test]
