@@ -269,7 +269,8 @@ impl Consensus {
     /// Call it on one node only, and only when every member's store is empty.
     ///
     /// # Errors
-    /// [`Error::AlreadyInitialised`], [`Error::NotAMember`], [`Error::Stopped`].
+    /// [`Error::AlreadyInitialised`], [`Error::NotAMember`], [`Error::Membership`],
+    /// [`Error::Stopped`].
     pub async fn initialise(&self, members: BTreeMap<RaftId, QuorumMember>) -> Result<(), Error> {
         if self.is_outdated() {
             return Err(Error::AlreadyInitialised);
@@ -279,6 +280,9 @@ impl Consensus {
             RaftError::APIError(InitializeError::NotAllowed(_)) => Error::AlreadyInitialised,
             RaftError::APIError(InitializeError::NotInMembers(_)) => {
                 Error::NotAMember { own: self.shared.raft_id }
+            }
+            RaftError::APIError(InitializeError::InvalidMembership(refused)) => {
+                Error::Membership { reason: refused.to_string() }
             }
             RaftError::Fatal(fatal) => stopped(&fatal),
         })

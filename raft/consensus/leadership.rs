@@ -123,8 +123,9 @@ impl QuorumTracker {
 /// Keeps `sender` up to date until consensus stops; watchers see only changes. Shuts openraft down
 /// when `stop` changes or its sender is dropped. `election_max` is the longest election timeout.
 ///
-/// A leader without other members needs neither heartbeats nor elections. It stops openraft's
-/// tick, so that an idle cluster of one node costs next to nothing.
+/// A leader without other members sends no heartbeats. It stops openraft's heartbeat timer, the
+/// tick, so that an idle cluster of one node costs next to nothing. Elections have a timer of
+/// their own.
 pub(crate) async fn track(
     raft: Raft,
     sender: watch::Sender<Leadership>,
@@ -140,7 +141,10 @@ pub(crate) async fn track(
             publish(&sender, quorum.leadership(&now, election_max));
             (now.state == ServerState::Leader, leads_alone(&now))
         };
-        if let Some(raft) = &raft {
+        // Each call wakes the core, whose next metrics would then wake this loop again.
+        if let Some(raft) = &raft
+            && raft.runtime_config().is_tick_enabled() == alone
+        {
             raft.runtime_config().tick(!alone);
         }
         let changed = tokio::select! {

@@ -29,7 +29,8 @@ impl Consensus {
     }
 
     /// Replaces the voters by `voters`, each of which must be a member already. Former voters
-    /// leave the group. Between its two entries, the old and the new voters both have to agree.
+    /// leave the group. Adding or removing one voter takes one entry. Any other change takes two,
+    /// between which the old and the new voters both have to agree.
     ///
     /// # Errors
     /// As [`Consensus::add_learner`].

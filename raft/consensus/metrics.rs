@@ -62,7 +62,7 @@ impl Metrics {
             voters: sets.last().cloned().unwrap_or_default(),
             members: membership.nodes().map(|(id, node)| (*id, node.clone())).collect(),
             members_index: metrics.membership_config.log_id().map(|id| LogIndex(id.index)),
-            is_changing: sets.len() > 1 || membership.learner_ids().next().is_some(),
+            is_changing: sets.len() > 1 || membership.non_write_voter_ids().next().is_some(),
             matched: replication
                 .map(|(id, last)| (*id, last.map(|l| LogIndex(l.index))))
                 .collect(),

@@ -100,7 +100,7 @@ impl ConsensusOptions {
             // follower votes only for members that have them, so nothing that a quorum accepted is
             // lost.
             allow_log_reversion: Some(true),
-            backoff: format!("{heartbeat}ms {}ms ..{}ms", heartbeat * 2, heartbeat * 8),
+            backoff: Some(format!("{heartbeat}ms {}ms ..{}ms", heartbeat * 2, heartbeat * 8)),
             ..Config::default()
         };
         config.validate().map_err(|error| Error::Options { reason: error.to_string() })

@@ -1,7 +1,7 @@
 //! The wire format of Raft calls between members.
 
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, TransferLeaderResponse,
+    AppendEntriesRequest, AppendResult, TransferLeaderRequest, TransferLeaderResponse,
     VoteRequest, VoteResponse,
 };
 use serde::{Deserialize, Serialize};
@@ -60,7 +60,7 @@ pub(crate) struct SnapshotChunk {
 
 pub(crate) enum Response {
     Vote(Frozen<VoteResponse<TypeConfig>>),
-    Append(Frozen<AppendEntriesResponse<TypeConfig>>),
+    Append(Frozen<AppendResult<TypeConfig>>),
     /// The chunk was stored; the next one starts here.
     SnapshotReceived(u64),
     SnapshotInstalled(Frozen<Vote>),

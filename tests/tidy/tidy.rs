@@ -612,13 +612,12 @@ fn check_codes(path: &str, text: &str) -> Vec<Fault> {
 }
 
 /// Public items here need no caller outside of tests: disks and stores in memory that tests break,
-/// golden files, a replacement for an external crate, and the library for the tests of users.
-const SEAMS: [&str; 5] = [
+/// golden files, and the library for the tests of users.
+const SEAMS: [&str; 4] = [
     "src/embedded/",
     "src/golden/",
     "src/storage/disk/memory.rs",
     "raft/consensus/store/memory.rs",
-    "raft/histogram/",
 ];
 
 /// Finds public items that only tests use: either a call is missing, or nobody needs them. `named`

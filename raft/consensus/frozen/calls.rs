@@ -1,7 +1,7 @@
 //! The layouts of Raft's requests and responses.
 
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use serde::de::Error;
@@ -9,14 +9,15 @@ use serde::{Deserialize, Serialize};
 
 use super::{EntryLayout, Freeze, LogIdLayout, VoteLayout};
 use crate::consensus::raft_id::RaftId;
-use crate::consensus::type_config::{Entry, TypeConfig, Vote};
+use crate::consensus::type_config::{Entry, LogId, TypeConfig, Vote};
 use crate::metadata::numbered::numbered;
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct VoteRequestLayout {
     vote: VoteLayout,
     last_log_id: Option<LogIdLayout>,
-    leadership_transfer: bool,
+    /// The vote of the leader that has asked the candidate to take over, if one has.
+    transfer_from: Option<VoteLayout>,
 }
 
 impl Freeze for VoteRequest<TypeConfig> {
@@ -26,7 +27,7 @@ impl Freeze for VoteRequest<TypeConfig> {
         VoteRequestLayout {
             vote: self.vote.freeze(),
             last_log_id: self.last_log_id.freeze(),
-            leadership_transfer: self.leadership_transfer,
+            transfer_from: self.leadership_transfer_from.freeze(),
         }
     }
 
@@ -34,7 +35,7 @@ impl Freeze for VoteRequest<TypeConfig> {
         Ok(VoteRequest {
             vote: Vote::thaw(layout.vote)?,
             last_log_id: Option::thaw(layout.last_log_id)?,
-            leadership_transfer: layout.leadership_transfer,
+            leadership_transfer_from: Option::thaw(layout.transfer_from)?,
         })
     }
 }
@@ -97,38 +98,40 @@ impl Freeze for AppendEntriesRequest<TypeConfig> {
 }
 
 pub(crate) enum AppendOutcome {
-    Success,
-    /// Only the entries up to this one were accepted.
-    PartialSuccess(Option<LogIdLayout>),
-    Conflict,
+    /// The log matches the leader's up to this entry.
+    Accepted(Option<LogIdLayout>),
+    /// The log lacks this entry, which precedes those of the request. openraft's hint about the
+    /// log is not sent: the leader finds the last common entry by a binary search.
+    Conflict(LogIdLayout),
     HigherVote(VoteLayout),
 }
 
 numbered!(AppendOutcome {
-    0 => Success,
-    1 => PartialSuccess(last),
-    2 => Conflict,
-    3 => HigherVote(vote),
+    0 => Accepted(last),
+    1 => Conflict(previous),
+    2 => HigherVote(vote),
 });
 
-impl Freeze for AppendEntriesResponse<TypeConfig> {
+impl Freeze for AppendResult<TypeConfig> {
     type Layout = AppendOutcome;
 
     fn freeze(&self) -> AppendOutcome {
         match self {
-            Self::Success => AppendOutcome::Success,
-            Self::PartialSuccess(last) => AppendOutcome::PartialSuccess(last.freeze()),
-            Self::Conflict => AppendOutcome::Conflict,
-            Self::HigherVote(vote) => AppendOutcome::HigherVote(vote.freeze()),
+            Ok(last) => AppendOutcome::Accepted(last.freeze()),
+            Err(AppendError::Conflict { log_id, hint: _ }) => {
+                AppendOutcome::Conflict(log_id.freeze())
+            }
+            Err(AppendError::HigherVote(vote)) => AppendOutcome::HigherVote(vote.freeze()),
         }
     }
 
     fn thaw<E: Error>(layout: AppendOutcome) -> Result<Self, E> {
         Ok(match layout {
-            AppendOutcome::Success => Self::Success,
-            AppendOutcome::PartialSuccess(last) => Self::PartialSuccess(Option::thaw(last)?),
-            AppendOutcome::Conflict => Self::Conflict,
-            AppendOutcome::HigherVote(vote) => Self::HigherVote(Vote::thaw(vote)?),
+            AppendOutcome::Accepted(last) => Ok(Option::thaw(last)?),
+            AppendOutcome::Conflict(previous) => {
+                Err(AppendError::Conflict { log_id: LogId::thaw(previous)?, hint: None })
+            }
+            AppendOutcome::HigherVote(vote) => Err(AppendError::HigherVote(Vote::thaw(vote)?)),
         })
     }
 }

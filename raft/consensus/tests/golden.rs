@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use openraft::entry::RaftEntry;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, TransferLeaderError, TransferLeaderRequest, VoteRequest,
+    VoteResponse,
 };
 use openraft::{EntryPayload, Membership};
 
@@ -90,11 +90,12 @@ fn calls_keep_their_bytes() {
     let last_membership = StoredMembership::new(Some(log_id(1, 5)), membership);
     let meta = SnapshotMeta { last_log_id: last, last_membership };
     let chunk = SnapshotChunk { vote, meta, offset: 6, total: 7, data: vec![9] };
-    let after_transfer = VoteRequest { vote, last_log_id: last, leadership_transfer: true };
+    let leadership_transfer_from = Some(Vote::new_committed(2, RaftId(22)));
+    let after_transfer = VoteRequest { vote, last_log_id: last, leadership_transfer_from };
     let transfer = TransferLeaderRequest::new(vote, RaftId(22), last);
     let snapshot = format!("03 030b00 010228 010105 01010b 010b02 {MEMBER} 06 07 0109");
     for (call, expected) in [
-        (Call::Vote(Frozen(after_transfer)), "00 030b00 010228 01"),
+        (Call::Vote(Frozen(after_transfer)), "00 030b00 010228 01021601"),
         (Call::PreVote(Frozen(VoteRequest::new(vote, None))), "01 030b00 00 00"),
         (Call::Append(Frozen(append)), "02 030b01 010228 01032900 00"),
         (Call::Snapshot(chunk), &*snapshot),
@@ -116,10 +117,10 @@ fn responses_keep_their_bytes() {
     let behind = TransferLeaderError::LogNotFlushed { expected: last, actual: None };
     for (response, expected) in [
         (Response::Vote(Frozen(VoteResponse::new(vote, last, true))), "00 030b00 01 010228"),
-        (append(AppendEntriesResponse::Success), "01 00"),
-        (append(AppendEntriesResponse::PartialSuccess(last)), "01 01 010228"),
-        (append(AppendEntriesResponse::Conflict), "01 02"),
-        (append(AppendEntriesResponse::HigherVote(vote)), "01 03 030b00"),
+        (append(Ok(None)), "01 00 00"),
+        (append(Ok(last)), "01 00 010228"),
+        (append(Err(AppendError::Conflict { log_id: log_id(2, 40), hint: None })), "01 01 0228"),
+        (append(Err(AppendError::HigherVote(vote))), "01 02 030b00"),
         (Response::SnapshotReceived(7), "02 07"),
         (Response::SnapshotInstalled(Frozen(vote)), "03 030b00"),
         (transfer(Ok(())), "04 00"),
