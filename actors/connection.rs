@@ -25,11 +25,11 @@ use std::time::Duration;
 
 use net::route::{RouteSlot, RoutedStream};
 use net::{BoxFuture, Frame, FrameReader};
-use protocol::Reader;
 use protocol::api::{ApiKey, Request, RequestHeader, Response};
 use protocol::error_code::ErrorCode;
 use protocol::ids::NodeId;
 use protocol::messages::CreateMirrorRequest;
+use protocol::{Reader, later_drafts};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TryRecvError;
@@ -466,6 +466,9 @@ async fn begin(
     broker.request_totals.on_request(api, frame_bytes);
     let mut context = context.with_request(version, client_id);
     let metered = throttle.meter(&context, api, frame_bytes, &reader).await?;
+    if let Some(refusal) = later_drafts::refusal(api, &reader) {
+        return Ok(in_flight(version, StartedRequest::Done(refusal), false, None));
+    }
     let is_charged = api == ApiKey::Produce || frame_users.is_some();
     let queued_bytes = is_queued.then_some(if is_charged { 0 } else { frame_bytes });
     let (request, price) =

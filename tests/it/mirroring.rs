@@ -9,6 +9,7 @@ mod deleted_topic;
 mod disguise;
 mod epochs;
 mod failback;
+mod later_drafts;
 mod life;
 mod log_start;
 mod min_isr;
