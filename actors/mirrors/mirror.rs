@@ -55,6 +55,9 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 /// Delay before looking up a moved leader, so that many partitions share one scan.
 const MOVED_PAUSE: Duration = Duration::from_millis(50);
 
+/// Delay before another scan after a temporary error of the source.
+const TEMPORARY_ERROR_PAUSE: Duration = Duration::from_secs(1);
+
 /// Minimum interval between periodic scans.
 const REFRESH_MIN: Duration = Duration::from_secs(1);
 

@@ -6,6 +6,7 @@ pub(crate) mod common_epoch;
 pub(crate) mod copy_ranges;
 pub(crate) mod loops;
 pub(crate) mod scan;
+pub(crate) mod temporary;
 mod topic_settings;
 
 use std::collections::BTreeMap;
@@ -226,14 +227,7 @@ pub(super) async fn read_metadata(
     timeout: Duration,
 ) -> Result<MetadataScan, CallError> {
     let metadata = MetadataResponse::try_from(client.call_any(request, timeout).await?)?;
-    match ErrorCode::from_code(metadata.error_code) {
-        ErrorCode::None => {}
-        // Its topics have become mirror topics, which makes this mirror part of a chain.
-        ErrorCode::RebootstrapRequired if !metadata.topics.is_empty() => {}
-        code => {
-            return Err(CallError::other(format!("the source's metadata: {}", code.message())));
-        }
-    }
+    temporary::check_metadata(&metadata).map_err(CallError::Source)?;
     Ok(MetadataScan::new(metadata))
 }
 

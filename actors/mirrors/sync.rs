@@ -134,7 +134,18 @@ pub(super) async fn add_scanned(context: &SyncContext, scan: &MetadataScan) -> R
 /// Lists everything that the source has, and remembers its topics.
 async fn scan_source(context: &SyncContext) -> Result<(MirrorConfig, MetadataScan), Error> {
     let (config, scan) = list_source(context).await?;
-    context.shared.set_inventory(Some(scan.listing()));
+    let mut listing = scan.listing();
+    // A topic with a temporary error keeps its earlier entry.
+    if let Some(earlier) = context.shared.inventory.load_full() {
+        for (name, error) in &listing.refused {
+            if matches!(error, SourceError::Temporary { .. })
+                && let Some(listed) = earlier.topics.get(name)
+            {
+                listing.topics.insert(name.clone(), listed.clone());
+            }
+        }
+    }
+    context.shared.set_inventory(Some(listing));
     Ok((config, scan))
 }
 

@@ -33,6 +33,7 @@ mod standby;
 mod story;
 mod survivors;
 mod swap;
+mod temporary_errors;
 mod transactions;
 
 use tracing::Level;

@@ -270,6 +270,7 @@ async fn prepare(
     if let Some(listing) = list_source(context, &request, resolve_patterns).await? {
         refused = resolve_names(&mut request.topics, &listing);
         if resolve_patterns {
+            check_matching(&listing, &patterns)?;
             add_matching(&mut request.topics, &listing, &patterns);
         }
     }
@@ -385,6 +386,16 @@ fn resolve_name(topic: &mut StartMirrorTopic, listing: &TopicListing) -> Result<
     Ok(())
 }
 
+/// Fails if a matching topic has a temporary error, so that the start does not leave it out.
+fn check_matching(listing: &TopicListing, patterns: &TopicPatterns) -> Result<(), StartError> {
+    for (name, error) in &listing.refused {
+        if matches!(error, SourceError::Temporary { .. }) && patterns.matches(name) {
+            return Err(refusal_of(error));
+        }
+    }
+    Ok(())
+}
+
 /// Adds the topics that match the patterns. Internal topics must be requested by name.
 fn add_matching(
     topics: &mut Vec<StartMirrorTopic>,
@@ -421,6 +432,7 @@ fn refusal_of(error: &SourceError) -> StartError {
                 "the mirror is restarting; try again",
             );
         }
+        SourceError::Temporary { .. } => ErrorCode::LeaderNotAvailable,
         SourceError::LeaderUnreachable { .. } => ErrorCode::BrokerNotAvailable,
         SourceError::NotAuthorized { .. } => ErrorCode::TopicAuthorizationFailed,
         SourceError::NotAuthenticated { .. } => ErrorCode::SaslAuthenticationFailed,

@@ -19,6 +19,7 @@ use crate::mirrors::check::source_check::SourceChecker;
 use crate::mirrors::error::Error;
 use crate::mirrors::source::check_cluster;
 use crate::mirrors::source::scan::metadata_request;
+use crate::mirrors::source::temporary::{check_metadata, is_temporary};
 use crate::mirrors::sync::expect;
 
 /// How often a source is read while it blocks no writes.
@@ -100,6 +101,7 @@ impl SourceProfile {
         names.push(TopicName::from(raft::CONSUMER_OFFSETS));
         let metadata: MetadataResponse =
             call(source, metadata_request(Some(&names)).into()).await?;
+        check_metadata(&metadata)?;
         let replicas = replica_counts(source, &metadata);
         let is_intact = !replicas.is_empty() && !image.has_lost_data(mirror);
         self.is_replaced = check_cluster(source.host, mirror, metadata.cluster_id.as_deref())
@@ -127,6 +129,7 @@ impl SourceProfile {
         let found = match topics.find(|it| it.name.as_deref() == Some(raft::CONSUMER_OFFSETS)) {
             Some(topic) if topic.error_code == 0 => Some(TopicId(topic.topic_id)),
             Some(topic) if topic.error_code == ErrorCode::UnknownTopicOrPartition.code() => None,
+            Some(topic) if is_temporary(topic.error_code) => return self.is_replaced,
             Some(_) | None => return false,
         };
         if is_intact {
@@ -136,6 +139,9 @@ impl SourceProfile {
     }
 
     fn update_tolerance(&mut self, result: &DescribeConfigsResult, replicas: usize) {
+        if is_temporary(result.error_code) {
+            return;
+        }
         let topic = &result.resource_name;
         let earlier = self.tolerances.remove(topic);
         if result.error_code != 0 {

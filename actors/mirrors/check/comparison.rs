@@ -26,7 +26,7 @@ use super::certificates;
 use super::watch::check_interval;
 use crate::mirrors::error::Error;
 use crate::mirrors::offsets::groups;
-use crate::mirrors::source::scan::TopicListing;
+use crate::mirrors::source::scan::MetadataScan;
 use crate::mirrors::source::{self, SourceSettings};
 use crate::mirrors::sync::group_settings::SourceGroupSettings;
 use crate::mirrors::sync::settings_cache::Freshness;
@@ -91,9 +91,8 @@ pub async fn run(
         let findings = earlier.after_loss(revocations.ok().and_then(Result::ok));
         return Ok(Comparison { time_ms, source_can_mirror, findings });
     }
-    let listing = scan.listing();
     let parts: [Vec<Finding>; 8] = tokio::join!(
-        comparer.part(Subject::Topics, until, Box::pin(comparer.topics(&listing))),
+        comparer.part(Subject::Topics, until, Box::pin(comparer.topics(&scan))),
         comparer.part(Subject::Writes, until, Box::pin(comparer.writes(&scan))),
         comparer.part(Subject::Groups, until, Box::pin(comparer.groups())),
         comparer.part(Subject::Settings, until, Box::pin(comparer.settings(freshness))),
@@ -128,8 +127,10 @@ impl Comparer<'_> {
         }
     }
 
-    async fn topics(&self, listing: &TopicListing) -> Compared {
+    async fn topics(&self, scan: &MetadataScan) -> Compared {
         let excluded = PatternSet::new(&self.config.topics_exclude)?;
+        scan.check_complete(|name| !excluded.matches(name) && !self.ignored.matches(name))?;
+        let listing = scan.listing();
         let mirrored = self.image.mirror_topics(self.context.mirror());
         let partition_counts: BTreeMap<_, _> =
             mirrored.map(|topic| (&topic.name, topic.partition_count())).collect();

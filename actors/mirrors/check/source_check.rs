@@ -30,7 +30,7 @@ use crate::host::Host;
 use crate::mirrors::error::Error;
 use crate::mirrors::shared::MirrorShared;
 use crate::mirrors::source::scan::{MetadataScan, TopicListing, metadata_request};
-use crate::mirrors::source::{check_cluster, loops};
+use crate::mirrors::source::{check_cluster, loops, temporary};
 use crate::mirrors::sync::expect;
 use crate::mirrors::sync_status::UncopiedOffsets;
 use crate::mirrors::unmirrored;
@@ -94,8 +94,12 @@ impl SourceChecker<'_> {
         let began = self.host.clock.wall_time();
         let metadata = self.metadata(patterns.is_empty().then_some(&topics)).await?;
         status.heard_ms = began.0;
-        let listing = MetadataScan::new(metadata.clone()).listing();
-        status.unmirrored_topics = self.unmirrored(&listing, &patterns);
+        let scan = MetadataScan::new(metadata.clone());
+        let is_needed = |name: &TopicName| topics.contains_key(name) || patterns.matches(name);
+        if let Err(error) = scan.check_complete(is_needed) {
+            status.errors.push(error.problem().encode());
+        }
+        status.unmirrored_topics = self.unmirrored(&scan.listing(), &patterns);
         if check.except_mirrored_back {
             let names = topics.keys().map(ToString::to_string).collect();
             let query = loops::mirrored_back(self.host, &self.client, &names);
@@ -128,6 +132,7 @@ impl SourceChecker<'_> {
         let left = self.until.saturating_duration_since(Instant::now());
         let response = self.client.call_any(metadata_request(names.as_deref()), left).await;
         let metadata: MetadataResponse = expect(response)?;
+        temporary::check_metadata(&metadata)?;
         check_cluster(self.host, &self.shared.name, metadata.cluster_id.as_deref())?;
         Ok(metadata)
     }

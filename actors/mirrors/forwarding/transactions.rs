@@ -22,6 +22,7 @@ use crate::coordinators::forwarding::{SourceCall, SourceCoordinators};
 use crate::host::Host;
 use crate::limits::log_limit::Shortened;
 use crate::mirrors::RunningMirrors;
+use crate::mirrors::source::temporary;
 use crate::runtime::retries::Retries;
 
 /// Connections to each broker, opened on demand. Kafka handles one request of each at a time.
@@ -178,7 +179,11 @@ async fn check_protocol(client: &Client) -> Result<(), ErrorCode> {
         ..ApiVersionsRequest::default()
     };
     let response = client.call_any(request, TIMEOUT).await.map_err(|it| link_failed(&it))?;
-    let features = ApiVersionsResponse::try_from(response).unwrap_or_default().finalized_features;
+    let response = ApiVersionsResponse::try_from(response).unwrap_or_default();
+    if temporary::is_temporary(response.error_code) {
+        return Err(ErrorCode::CoordinatorNotAvailable);
+    }
+    let features = response.finalized_features;
     let is_supported =
         features.iter().any(|it| it.name == "transaction.version" && it.max_version_level >= 2);
     if is_supported { Ok(()) } else { Err(ErrorCode::PolicyViolation) }

@@ -246,6 +246,10 @@ impl MirrorState {
         };
         let leader = match scan.leader(&fetched.partition) {
             Ok(leader) => leader,
+            // A partition that has a fetcher stays with it.
+            Err(TopicFault::Failed(SourceError::Temporary { .. })) => {
+                return self.request_scan_in(super::TEMPORARY_ERROR_PAUSE);
+            }
             Err(TopicFault::Failed(error)) => return self.fail(id, error),
             Err(TopicFault::Missing) if self.scans.is_deleted(&fetched.partition.topic) => {
                 return self.fail(id, SourceError::TopicDeleted);

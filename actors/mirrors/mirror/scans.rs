@@ -304,6 +304,9 @@ impl MirrorState {
         self.scans.failures = 0;
         self.on_source_reached();
         queries.into_iter().for_each(|query| query.refuse(error.clone()));
+        if matches!(error, SourceError::Temporary { .. }) {
+            return self.request_scan_in(super::TEMPORARY_ERROR_PAUSE);
+        }
         let SourceError::NotAuthenticated { reason } = error else {
             tracing::warn!(mirror = %self.shared.name, ?error, "the source refused");
             return;

@@ -30,6 +30,7 @@ use super::share_groups;
 use super::stored::{GroupOffsets, SourceOffset};
 use crate::mirrors::error::Error;
 use crate::mirrors::source::allowance::Allowance;
+use crate::mirrors::source::temporary::raise_partition_error;
 use crate::mirrors::sync::{SOURCE_TIMEOUT, expect};
 
 /// Brokers that are queried at a time.
@@ -247,6 +248,7 @@ async fn fetch_part(
         for group in &mut found {
             group.topics.retain(is_wanted);
             group.topics.shrink_to_fit();
+            raise_partition_error(group);
         }
         count_offsets(&found, allowance)?;
         groups.extend(found);

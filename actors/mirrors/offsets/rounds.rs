@@ -93,7 +93,7 @@ impl Release {
 /// Reads a new round for offsets that were just read, and releases what has been copied.
 ///
 /// # Errors
-/// The source does not list its topics.
+/// The source does not list its topics, or cannot describe one that may hold output.
 pub(super) async fn advance(
     context: &SyncContext,
     image_before_read: &MetadataImage,
@@ -216,9 +216,12 @@ impl Round {
         let discovers_topics = !config.topics_include.is_empty();
         let scanned_topics = if discovers_topics { None } else { Some(names(&with_output)) };
         let scan = scan(context, scanned_topics).await?;
-        let mut watermarks = query_ends(context, &scan, &with_output).await;
         let patterns = TopicPatterns::new(&config.topics_include, &config.topics_exclude)?;
         let is_output = |topic: &str| patterns.matches(topic) && !offset_topics.matches(topic);
+        scan.check_complete(|name| {
+            is_output(name.as_str()) || with_output.iter().any(|topic| topic.name == *name)
+        })?;
+        let mut watermarks = query_ends(context, &scan, &with_output).await;
         let absent = absent_partitions(&scan.listing(), &image, context.mirror(), is_output);
         watermarks.0.extend(absent.into_iter().map(|partition| (partition, Watermark::Unknown)));
 

@@ -127,7 +127,9 @@ impl RangeQuery<'_> {
         let until = Instant::now() + ELECTION_TIMEOUT;
         loop {
             match Box::pin(self.attempt(topics)).await {
-                Err(CallError::Source(SourceError::NotLeader)) if Instant::now() < until => {
+                Err(CallError::Source(SourceError::NotLeader | SourceError::Temporary { .. }))
+                    if Instant::now() < until =>
+                {
                     tokio::time::sleep(ELECTION_PAUSE).await;
                 }
                 result => return result,

@@ -15,6 +15,7 @@ use protocol::messages::{
 };
 use raft::MetadataImage;
 
+use super::temporary::source_error;
 use crate::partition::mirror::services::SourcePartition;
 
 /// The result of one scan of the source.
@@ -41,13 +42,14 @@ enum SourceTopic {
         source_id: TopicId,
         internal: bool,
         /// See [`MetadataScan::authorized_operations`].
-        operations: Option<i32>,
+        operations: i32,
         leaders: BTreeMap<PartitionIndex, SourceLeader>,
     },
     Missing {
         /// How many brokers confirmed that when queried individually.
         brokers: usize,
     },
+    /// Nothing is known about the topic, not even whether it exists.
     Refused(SourceError),
 }
 
@@ -80,7 +82,7 @@ struct SourceMirrorRow {
 pub enum TopicFault {
     /// The source has no such topic, according to at least one broker.
     Missing,
-    /// The source's error, which is final or retried by the partition's own rules.
+    /// The source's error, which is temporary, final, or retried by the partition's own rules.
     Failed(SourceError),
 }
 
@@ -135,7 +137,7 @@ impl MetadataScan {
                 Some((name.clone(), SourceTopic::read(&name, topic)))
             })
             .collect();
-        let has_any = topics.values().any(|topic| !topic.is_missing());
+        let has_any = topics.values().any(SourceTopic::is_known);
         MetadataScan {
             cluster_id: metadata.cluster_id,
             topics,
@@ -202,11 +204,30 @@ impl MetadataScan {
         matches!(self.topics.get(topic), Some(SourceTopic::Found { .. }))
     }
 
+    /// Checks that no needed topic has a temporary error. Such a topic is left out of every
+    /// result, so call this before drawing a conclusion from the absence of a topic.
+    ///
+    /// # Errors
+    /// The error of the first such topic.
+    pub fn check_complete(
+        &self,
+        is_needed: impl Fn(&TopicName) -> bool,
+    ) -> Result<(), SourceError> {
+        for (name, topic) in &self.topics {
+            if let SourceTopic::Refused(error @ SourceError::Temporary { .. }) = topic
+                && is_needed(name)
+            {
+                return Err(error.clone());
+            }
+        }
+        Ok(())
+    }
+
     /// A bit for each operation that the mirror's user may perform on a topic that was described
     /// without an error. Negative if they were not requested, or the source is too old to say.
     pub fn authorized_operations(&self, topic: &TopicName) -> Option<i32> {
         match self.topics.get(topic)? {
-            SourceTopic::Found { operations, .. } => *operations,
+            SourceTopic::Found { operations, .. } => Some(*operations),
             SourceTopic::Missing { .. } | SourceTopic::Refused(_) => None,
         }
     }
@@ -261,8 +282,8 @@ impl MetadataScan {
             if opinion.is_missing() {
                 *brokers += 1;
             } else {
+                self.has_any |= opinion.is_known();
                 self.topics.insert(name, opinion);
-                self.has_any = true;
             }
         }
     }
@@ -396,14 +417,18 @@ impl SourceTopic {
         matches!(self, SourceTopic::Missing { .. })
     }
 
+    /// Whether the response shows that the broker has loaded its metadata.
+    fn is_known(&self) -> bool {
+        !self.is_missing() && !matches!(self, SourceTopic::Refused(SourceError::Temporary { .. }))
+    }
+
     fn read(name: &TopicName, topic: MetadataResponseTopic) -> SourceTopic {
         match ErrorCode::from_code(topic.error_code) {
-            // A topic exists even while its leaders are being elected.
-            ErrorCode::None | ErrorCode::LeaderNotAvailable => SourceTopic::Found {
+            ErrorCode::None => SourceTopic::Found {
                 topic_id: TopicId(topic.topic_id),
                 source_id: TopicId(topic.topic_id),
                 internal: topic.is_internal,
-                operations: (topic.error_code == 0).then_some(topic.topic_authorized_operations),
+                operations: topic.topic_authorized_operations,
                 leaders: topic
                     .partitions
                     .iter()
@@ -416,9 +441,10 @@ impl SourceTopic {
             },
             ErrorCode::UnknownTopicOrPartition => SourceTopic::Missing { brokers: 0 },
             ErrorCode::TopicAuthorizationFailed => SourceTopic::Refused(missing_permission(name)),
-            code => SourceTopic::Refused(SourceError::Other {
-                reason: format!("the source's metadata of topic {name}: {}", code.message()),
-            }),
+            code => {
+                let subject = format!("the source's metadata of topic {name}");
+                SourceTopic::Refused(source_error(subject, code.code()))
+            }
         }
     }
 }
@@ -494,9 +520,7 @@ fn check_response(api: &str, code: i16) -> Result<(), SourceError> {
     }
     match known {
         ErrorCode::None | ErrorCode::UnsupportedVersion => Ok(()),
-        code => {
-            Err(SourceError::Other { reason: format!("{api} at the source: {}", code.message()) })
-        }
+        code => Err(source_error(format!("{api} at the source"), code.code())),
     }
 }
 

@@ -13,6 +13,7 @@ use protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 use raft::ExplicitSettings;
 
 use super::allowance::Allowance;
+use super::temporary::source_error;
 use super::{CallError, NEW_TOPIC_PAUSE};
 use crate::mirrors::sync::write_rules::add_implied_limits;
 
@@ -146,9 +147,8 @@ fn settings_of(
             return Err(SourceError::NotAuthorized { permission });
         }
         code => {
-            let reason =
-                format!("DescribeConfigs of topic {name} at the source: {}", code.message());
-            return Err(SourceError::Other { reason });
+            let subject = format!("DescribeConfigs of topic {name} at the source");
+            return Err(source_error(subject, code.code()));
         }
     }
     let mut settings = SourceSettings::default();

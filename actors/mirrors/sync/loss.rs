@@ -181,11 +181,14 @@ impl LossCheck {
 
     fn changes(&self, image: &MetadataImage, mirror: &str) -> Result<Vec<LossChange>, Error> {
         let any_exists = self.topics.values().any(TopicCheck::exists);
+        // Whether a topic has gone alone or with all others shows only once those are described.
+        let is_undecided = self.may_be_empty() && self.scan.check_complete(|_| true).is_err();
         let excluded = PatternSet::new(&image.mirror_config(mirror)?.topics_exclude)?;
         let topics = image.mirror_topics(mirror).filter(|topic| !image.is_restoring_loss(topic));
         let changes = topics.filter_map(|topic| {
             let previous = image.mirrors.loss(topic.id);
             let loss = match self.topics.get(&topic.id) {
+                Some(check) if is_undecided && check.has_just_gone() => previous,
                 Some(check) => check.loss(any_exists),
                 // A stopped topic that is excluded will never be returned to the source.
                 None => previous
@@ -202,10 +205,13 @@ impl LossCheck {
     }
 
     /// An emptied source may hide its topics, because it has lost the mirror's permissions too.
+    fn may_be_empty(&self) -> bool {
+        !self.topics.values().any(TopicCheck::exists)
+            && self.topics.values().any(|check| check.presence == Presence::Unknown)
+    }
+
     fn is_inconclusive(&self) -> bool {
-        let may_be_empty = !self.topics.values().any(TopicCheck::exists)
-            && self.topics.values().any(|check| check.presence == Presence::Unknown);
-        may_be_empty || self.logs.may_have_lost_records || !self.logs.errors.is_empty()
+        self.may_be_empty() || self.logs.may_have_lost_records || !self.logs.errors.is_empty()
     }
 
     /// Whether a log of the source ends below its copy. The sync can reach a source that has just

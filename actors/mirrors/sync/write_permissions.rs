@@ -10,6 +10,7 @@ use raft::acl::Operation;
 use super::{SOURCE_TIMEOUT, SyncContext, expect};
 use crate::mirrors::error::Error;
 use crate::mirrors::source::scan::MetadataScan;
+use crate::mirrors::source::temporary;
 
 /// What the mirror's user may do at the source with each topic that forwards writes.
 #[derive(Default)]
@@ -42,6 +43,7 @@ pub(in crate::mirrors) async fn is_allowed_on_cluster(
         Err(net::Error::Unsupported { .. }) => return Ok(false),
         response => expect(response)?,
     };
+    temporary::rule_out("DescribeCluster at the source", response.error_code)?;
     Ok(includes(response.cluster_authorized_operations, operation))
 }
 
@@ -51,6 +53,9 @@ pub(in crate::mirrors) fn of_scan(
     scan: &MetadataScan,
 ) -> Result<TopicPermissions, Error> {
     let image = context.host.image();
+    scan.check_complete(|name| {
+        image.topics.id_of(name).is_some_and(|id| image.forwards_writes(id))
+    })?;
     let topics =
         image.protected_topics(context.mirror()).filter(|topic| image.forwards_writes(topic.id));
     let permissions = Vec::from_iter(topics.filter_map(|topic| {

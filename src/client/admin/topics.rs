@@ -174,7 +174,12 @@ impl Admin {
         allow_auto_topic_creation: bool,
     ) -> Result<Vec<TopicDescription>> {
         let request = MetadataRequest { topics, allow_auto_topic_creation, ..Default::default() };
-        descriptions(self.call_any(request).await?)
+        let mut response: MetadataResponse = self.call_any(request).await?;
+        if allow_auto_topic_creation {
+            // A cluster with ZooKeeper responds like this while it creates a topic.
+            response.topics.retain(|it| it.error_code != ErrorCode::LeaderNotAvailable.code());
+        }
+        descriptions(response)
     }
 }
 
@@ -210,25 +215,29 @@ fn by_name(names: &[String]) -> Vec<MetadataRequestTopic> {
     names.iter().map(topic).collect()
 }
 
-fn descriptions(response: MetadataResponse) -> Result<Vec<TopicDescription>> {
+/// Fails if a response is an error as a whole.
+pub(crate) fn check_metadata(response: &MetadataResponse) -> Result<()> {
     // A mirror's start sends its topics' clients away, but still describes the topics. A tool must
     // stay with its cluster: it may be the one that has started them.
     if response.error_code != ErrorCode::RebootstrapRequired.code() || response.topics.is_empty() {
         check("the cluster's metadata", response.error_code, None)?;
     }
+    Ok(())
+}
+
+fn descriptions(response: MetadataResponse) -> Result<Vec<TopicDescription>> {
+    check_metadata(&response)?;
     let existing = response.topics.into_iter().filter(|topic| !is_missing(topic.error_code));
     let mut topics = existing.map(description).collect::<Result<Vec<_>>>()?;
     topics.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(topics)
 }
 
-/// Whether an error code says that a topic does not exist, or is still being created.
+/// Whether an error code says that a topic does not exist. One without leaders does exist.
 pub fn is_missing(code: i16) -> bool {
     matches!(
         ErrorCode::from_code(code),
-        ErrorCode::UnknownTopicOrPartition
-            | ErrorCode::UnknownTopicId
-            | ErrorCode::LeaderNotAvailable
+        ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId
     )
 }
 

@@ -33,7 +33,7 @@ use super::dialect::{is_foreign, only_heliograph};
 use super::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
 use super::rows::{ListRow, PartitionRow, known};
 use crate::admin::Admin;
-use crate::admin::topics::metadata_request;
+use crate::admin::topics::{check_metadata, metadata_request};
 use crate::error::{check_mirror, upper_snake_case};
 use crate::{Error, Result};
 
@@ -467,7 +467,10 @@ impl MirrorAdmin {
 
     /// Unlike [`Admin::topics`], it does not fail for a topic that the user may not describe.
     pub(super) async fn metadata(&self, topics: Option<&[String]>) -> Result<MetadataResponse> {
-        self.admin.call_any(metadata_request(topics)).await.map_err(with_remedy)
+        let response: MetadataResponse =
+            self.admin.call_any(metadata_request(topics)).await.map_err(with_remedy)?;
+        check_metadata(&response)?;
+        Ok(response)
     }
 
     /// Sends a request until the response is not a retriable error.

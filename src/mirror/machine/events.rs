@@ -195,6 +195,11 @@ pub enum SourceError {
     },
     /// The leader moved, or its epoch is not the one we sent; the fetcher finds the new leader.
     NotLeader,
+    /// An error that will pass, and that says nothing about the source's topics or groups.
+    Temporary {
+        /// One line for the operator.
+        reason: String,
+    },
     /// The source responds, but the broker that leads the partition does not.
     LeaderUnreachable {
         /// The network's error, with the broker's address.
@@ -255,7 +260,9 @@ impl SourceError {
                 Problem::ClusterChanged { expected, found }
             }
             SourceError::OldFormat => Problem::OldFormat,
-            SourceError::Other { reason } => Problem::Other { message: reason },
+            SourceError::Temporary { reason } | SourceError::Other { reason } => {
+                Problem::Other { message: reason }
+            }
         }
     }
 }

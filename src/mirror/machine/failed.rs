@@ -75,7 +75,9 @@ pub(super) fn judge(
             failure: PartitionFailure::Unreachable { probes: 0 },
             row: row(context, 0, error.problem()),
         },
-        SourceError::NotLeader | SourceError::LeaderUnreachable { .. } => {
+        SourceError::NotLeader
+        | SourceError::Temporary { .. }
+        | SourceError::LeaderUnreachable { .. } => {
             let delay = LOCAL_BACKOFF.delay_ms(2, context.lead.jitter_seed);
             Judgement::Wait { at: TimestampMs(now.0 + delay) }
         }

@@ -17,6 +17,7 @@ use super::{Compared, Comparer, patterns};
 use crate::mirrors::error::Error;
 use crate::mirrors::offsets::groups::SourceGroups;
 use crate::mirrors::source::scan::{MetadataScan, metadata_request};
+use crate::mirrors::source::temporary;
 use crate::mirrors::sync::{SOURCE_TIMEOUT, acls, expect, write_permissions};
 
 /// A transactional id and a group that no application uses.
@@ -136,6 +137,9 @@ impl Comparer<'_> {
         };
         let response: MetadataResponse =
             expect(self.context.client.call_any(request, SOURCE_TIMEOUT).await)?;
+        for topic in &response.topics {
+            temporary::rule_out("the source's metadata", topic.error_code)?;
+        }
         let denied = response.topics.into_iter().filter(|topic| {
             !write_permissions::includes(topic.topic_authorized_operations, Operation::Create)
         });
@@ -163,6 +167,7 @@ impl Comparer<'_> {
         };
         let response: ApiVersionsResponse =
             expect(self.context.client.call_any(request, SOURCE_TIMEOUT).await)?;
+        temporary::rule_out("ApiVersions at the source", response.error_code)?;
         let feature = response
             .finalized_features
             .iter()

@@ -21,6 +21,7 @@ use raft::{MetadataImage, ResourceKind};
 use super::{Compared, Comparer, patterns};
 use crate::host::Host;
 use crate::mirrors::error::Error;
+use crate::mirrors::source::temporary;
 use crate::mirrors::sync::{SOURCE_TIMEOUT, acls, expect, quotas};
 
 /// The mirror's user as the source's ACLs name it, if the settings themselves say that.
@@ -126,6 +127,7 @@ impl Comparer<'_> {
         }
         let mut missing = Vec::new();
         for result in response.results.iter().filter(|result| self.is_checked(&result.user)) {
+            temporary::rule_out("the source's users", result.error_code)?;
             let ids = result.credential_infos.iter().map(|credential| credential.mechanism);
             for mechanism in BTreeSet::from_iter(ids.filter_map(ScramMechanism::from_id)) {
                 if !can_log_in(&self.context.host, self.image, &result.user, mechanism) {

@@ -34,6 +34,7 @@ use crate::mirrors::offsets::group_parts::keep_listed;
 use crate::mirrors::offsets::groups::fetch;
 use crate::mirrors::offsets::share_groups;
 use crate::mirrors::source::allowance::Allowance;
+use crate::mirrors::source::temporary::{is_temporary, may_lack_leader};
 
 /// The protocol type of the workers of a Kafka Connect cluster.
 const CONNECT: &str = "connect";
@@ -92,6 +93,10 @@ impl SourceChecker<'_> {
             share_groups::fetch(&self.client, broker, &shares, &is_selected, None, allowance)
                 .await?,
         );
+        if let Some(group) = committed.iter().find(|group| is_temporary(group.error_code)) {
+            let code = ErrorCode::from_code(group.error_code);
+            return Err(Problem::GroupRefused { group: group.group_id.clone(), code }.into());
+        }
         let ids = self.host.image().by_source_id(topics.values().copied()).into_keys().collect();
         statuses.extend(committed.into_iter().filter_map(|group| {
             let subscribed = subscribed.get(&group.group_id).copied().unwrap_or(Some(false));
@@ -217,11 +222,11 @@ impl SourceChecker<'_> {
 
 /// No broker lists the groups of a partition without a leader.
 fn lacks_coordinator(metadata: &MetadataResponse) -> bool {
-    let offsets = metadata
+    let mut offsets = metadata
         .topics
         .iter()
         .filter(|topic| topic.name.as_deref() == Some(raft::CONSUMER_OFFSETS));
-    offsets.flat_map(|topic| &topic.partitions).any(|partition| partition.leader_id < 0)
+    offsets.any(may_lack_leader)
 }
 
 /// Whether a member may read one of the topics; `None` if this is not a classic group.

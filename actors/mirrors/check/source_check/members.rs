@@ -15,6 +15,7 @@ use super::{SourceChecker, Topics};
 use crate::mirrors::error::Error;
 use crate::mirrors::offsets::groups::{are_groups_hidden, fetch};
 use crate::mirrors::source::allowance::Allowance;
+use crate::mirrors::source::temporary::may_lack_leader;
 use crate::mirrors::sync::write_permissions::is_allowed_on_cluster;
 
 impl SourceChecker<'_> {
@@ -36,8 +37,7 @@ impl SourceChecker<'_> {
             Vec::from_iter(brokers.map(|id| self.members_at(id, &included, &topics, &allowance)));
         let results = join_all(queries).await.into_iter();
         let mut found = Vec::from_iter(results.map(|result| result.unwrap_or_else(after_failure)));
-        let mut partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
-        let lacks_leaders = partitions.any(|partition| partition.leader_id < 0);
+        let lacks_leaders = metadata.topics.iter().any(may_lack_leader);
         let mut present = BTreeSet::new();
         for members in &mut found {
             if let Members::Present(groups) = members {

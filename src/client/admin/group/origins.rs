@@ -52,6 +52,7 @@ impl Group {
         for topic in &group.topics {
             let Some(name) = names.get(&TopicId(topic.topic_id)) else { continue };
             for partition in &topic.partitions {
+                self.check(partition.error_code, None)?;
                 let id = TopicPartition::new(name.as_str(), partition.partition_index);
                 let origin = OffsetOrigin::decode(&partition.origin);
                 stored.insert(id, StoredOffset { offset: partition.committed_offset, origin });

@@ -19,6 +19,7 @@ use tokio::io::{
 use tokio::sync::{Notify, RwLock};
 use tokio::time::sleep;
 
+use crate::harness::faults::errors;
 use crate::harness::faults::holds::{Holds, Message};
 use crate::harness::faults::kill_plan::{KillPlan, Moment};
 use crate::harness::trace::Trace;
@@ -74,6 +75,7 @@ pub struct RequestFaults {
     remaining: Mutex<u64>,
     writes: Mutex<Writes>,
     corrupts_fetches: Mutex<bool>,
+    inserted_error: Mutex<Option<(ApiKey, ErrorCode)>>,
     late_apis: Mutex<Vec<ApiKey>>,
     response_sizes: Mutex<BTreeMap<ApiKey, Vec<usize>>>,
     /// Each late request holds a read lock until it has been served.
@@ -92,6 +94,7 @@ impl RequestFaults {
             remaining: Mutex::default(),
             writes: Mutex::default(),
             corrupts_fetches: Mutex::default(),
+            inserted_error: Mutex::default(),
             late_apis: Mutex::default(),
             response_sizes: Mutex::default(),
             late_requests: RwLock::default(),
@@ -121,6 +124,11 @@ impl RequestFaults {
     /// Begins or ends the damaging of all fetched records.
     pub fn corrupt_fetches(&self, is_on: bool) {
         *self.corrupts_fetches.lock().unwrap() = is_on;
+    }
+
+    /// Puts an error into all responses of one API, or with `None` into no more.
+    pub fn insert_error(&self, error: Option<(ApiKey, ErrorCode)>) {
+        *self.inserted_error.lock().unwrap() = error;
     }
 
     /// Makes each request with markers take this much longer.
@@ -203,7 +211,10 @@ impl RequestFaults {
 
     fn on_response(&self, call: &Call, frame: Bytes) -> Bytes {
         self.response_sizes.lock().unwrap().entry(call.key).or_default().push(frame.len());
-        if *self.corrupts_fetches.lock().unwrap() {
+        let inserted_error = *self.inserted_error.lock().unwrap();
+        if let Some((_, error)) = inserted_error.filter(|(key, _)| *key == call.key) {
+            call.with_error(&frame, error)
+        } else if *self.corrupts_fetches.lock().unwrap() {
             call.with_corrupt_records(frame)
         } else {
             frame
@@ -349,6 +360,12 @@ impl Call {
         }
         let RequestHeader { api_version, correlation_id, .. } = self.header;
         response_frame(&Response::Fetch(body), api_version, correlation_id).unwrap()
+    }
+
+    fn with_error(&self, frame: &Bytes, error: ErrorCode) -> Bytes {
+        let mut response = self.decode_response(frame);
+        errors::insert(&mut response, error);
+        response_frame(&response, self.header.api_version, self.header.correlation_id).unwrap()
     }
 
     fn refusal(&self) -> Bytes {
