@@ -11,6 +11,7 @@ use client::mirrors::admin::{NOT_COMPARABLE_NOW, TopicOutcome};
 use client::mirrors::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
 use client::mirrors::rows::PartitionRow;
 use client::mirrors::start::{self, Verdict};
+use client::settings::ClientSettings;
 use client::text::plural;
 use embedded::cluster::Cluster;
 use mirror::MirroringState;
@@ -26,7 +27,7 @@ const MIRROR: &str = "source";
 
 const CLIENT_ID: &str = "heliograph-dev";
 
-/// Pause between attempts to start topics.
+/// Pause between attempts to reach the source or to start topics.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// The source and the topics to mirror, validated.
@@ -132,14 +133,7 @@ pub async fn start_topics(
                 return Err(error).context(what);
             }
         };
-        if problem != last_problem {
-            let seconds = RETRY_PAUSE.as_secs();
-            eprintln!(
-                "heliograph dev: --mirror-from {source}: {problem}; retrying every {seconds} s"
-            );
-            last_problem = problem;
-        }
-        tokio::time::sleep(RETRY_PAUSE).await;
+        pause_before_retry(source, problem, &mut last_problem).await;
     }
 }
 
@@ -217,31 +211,58 @@ fn watch(cluster: &Cluster, bootstrap: &str) -> String {
     )
 }
 
-/// Creates the mirror, or updates the settings of an earlier run's.
+/// Creates the mirror, or updates the settings of an earlier run's, including its address.
 ///
 /// # Errors
-/// One sentence, when its settings are refused or an earlier run gave it another source.
+/// One sentence, when its settings are refused or an earlier run has mirrored another cluster.
 pub async fn create(cluster: &Cluster, bootstrap: &str, spec: &MirrorSpec) -> Result<()> {
     let (admin, source) = (cluster.mirror_admin(bootstrap, CLIENT_ID), &spec.source);
     let existing = admin.list().await.context("cannot list the mirrors")?;
-    match existing.iter().find(|row| row.mirror == MIRROR) {
-        Some(row) if row.source_bootstrap == *source => {
-            let resource = Resource { kind: configs::MIRROR, name: MIRROR.to_owned() };
-            let changes = spec.settings.clone().into_iter().map(|(key, value)| (key, Some(value)));
-            let changes = [(resource, changes.collect())];
-            admin.admin.ensure_configs(&changes).await.context("--mirror-config")
-        }
-        Some(row) => bail!(
-            "mirror '{MIRROR}' in this directory has source {}, not {source}: choose another \
-             --dir",
-            row.source_bootstrap
-        ),
-        None => admin
-            .create(MIRROR, &spec.settings)
-            .await
-            .map(|_problem| ())
-            .with_context(|| format!("--mirror-from {source}: cannot create the mirror")),
+    let Some(earlier) = existing.iter().find(|row| row.mirror == MIRROR) else {
+        let created = admin.create(MIRROR, &spec.settings).await.map(|_problem| ());
+        return created
+            .with_context(|| format!("--mirror-from {source}: cannot create the mirror"));
+    };
+    // A mirror that has never reached its source has no cluster id, and has copied nothing.
+    let expected = &earlier.source_cluster_id;
+    if earlier.source_bootstrap != *source && !expected.is_empty() {
+        let found = Box::pin(source_cluster_id(spec)).await?;
+        ensure!(
+            found == *expected,
+            "--mirror-from {source} is cluster {found}, but this directory has a copy of cluster \
+             {expected}, which was at {}: name that cluster, or choose another --dir",
+            earlier.source_bootstrap
+        );
     }
+    let resource = Resource { kind: configs::MIRROR, name: MIRROR.to_owned() };
+    let changes = spec.settings.clone().into_iter().map(|(key, value)| (key, Some(value)));
+    admin.admin.ensure_configs(&[(resource, changes.collect())]).await.context("--mirror-config")
+}
+
+/// Waits until the source responds. Uses only this run's login, so that a stored one never goes
+/// to an address that has not been checked.
+async fn source_cluster_id(spec: &MirrorSpec) -> Result<String> {
+    let source = &spec.source;
+    let security = config::client_security(&spec.settings).context("--mirror-config")?;
+    let client = ClientSettings { client_id: CLIENT_ID.to_owned(), security }.client(source);
+    let mut last_problem = String::new();
+    loop {
+        let problem = match client.refresh(RETRY_PAUSE).await {
+            Ok(view) => return Ok(view.cluster_id.unwrap_or_default()),
+            Err(error) => format!("cannot check that this is the same cluster as before: {error}"),
+        };
+        pause_before_retry(source, problem, &mut last_problem).await;
+    }
+}
+
+/// Reports a problem unless it is the same as the last time, and waits.
+async fn pause_before_retry(source: &str, problem: String, last_problem: &mut String) {
+    if problem != *last_problem {
+        let seconds = RETRY_PAUSE.as_secs();
+        eprintln!("heliograph dev: --mirror-from {source}: {problem}; retrying every {seconds} s");
+        *last_problem = problem;
+    }
+    tokio::time::sleep(RETRY_PAUSE).await;
 }
 
 /// Sets the port of `--bootstrap-port`, if given, and returns the addresses of all mirrors' ports.

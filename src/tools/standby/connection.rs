@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, anyhow, bail};
 use client::admin::{Admin, CONNECT_TIMEOUT, TIMEOUT};
 use client::mirrors::admin::MirrorAdmin;
 use client::mirrors::rows::ListRow;
@@ -24,6 +24,11 @@ const DEFAULT_NAME: &str = "main";
 /// The variables that stand in for `--on` and `--from`.
 const ON_VARIABLE: &str = "HELIOGRAPH_STANDBY_ON";
 const FROM_VARIABLE: &str = "HELIOGRAPH_STANDBY_FROM";
+
+/// Follows the reason why a standby cannot be used that the operator has not named.
+const REMEMBERED_STANDBY: &str = "This machine remembers that standby from an earlier `standby \
+    create`. If the standby has moved, or you mean another one, add --on with its HOST:PORT or \
+    its client properties file.";
 
 /// The options that say which standby is meant.
 #[derive(clap::Args, Debug)]
@@ -77,7 +82,8 @@ impl Options {
             }
             let which = self.name.as_ref().map(|_| format!(" named {mirror}")).unwrap_or_default();
             bail!(
-                "The cluster at {servers} has no standby{which}. To set one up, run:\n  \
+                "The cluster at {servers} has no standby{which}. If you mean another cluster, \
+                 name it with --on. To set up a standby, run:\n  \
                  heliograph standby create --from KAFKA --on STANDBY"
             );
         }
@@ -89,15 +95,25 @@ impl Options {
         &self,
         machine: Arc<dyn Machine>,
     ) -> Result<Connection> {
-        let memory = Memory::of(&*machine);
         let on = match &self.on {
             Some(endpoint) => Some(endpoint.clone()),
             None => endpoint_in_variable(&*machine, ON_VARIABLE)?,
         };
-        let (endpoint, name) = match on {
-            Some(endpoint) => (endpoint, self.name.clone()),
-            None => self.recall(&memory).map(|(name, remembered)| (remembered.on, Some(name)))?,
-        };
+        if let Some(endpoint) = on {
+            return Box::pin(self.connect_at(machine, endpoint, self.name.clone())).await;
+        }
+        let (name, remembered) = self.recall(&Memory::of(&*machine))?;
+        let connected = Box::pin(self.connect_at(machine, remembered.on, Some(name))).await;
+        connected.map_err(|error| anyhow!("{error:#}\n{REMEMBERED_STANDBY}"))
+    }
+
+    /// Connects to the cluster at `endpoint`. Without a `name`, its only mirror is meant.
+    async fn connect_at(
+        &self,
+        machine: Arc<dyn Machine>,
+        endpoint: Endpoint,
+        name: Option<String>,
+    ) -> Result<Connection> {
         let (servers, settings) = endpoint.client_settings()?;
         let admin = MirrorAdmin::new(machine.client(&servers, &settings));
         let connecting = async {
@@ -122,8 +138,8 @@ impl Options {
             servers,
             security: settings.security,
             endpoint,
+            memory: Memory::of(&*machine),
             machine,
-            memory,
             given_options: self.as_words(),
         })
     }

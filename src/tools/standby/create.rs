@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::{Context, anyhow};
 use client::mirrors::catch_up;
 use client::mirrors::outcome::Change;
 use client::mirrors::request::TopicSelector;
@@ -150,7 +150,8 @@ async fn create(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
     if arguments.unattended {
         return Box::pin(unattended::create(dialog, arguments, &connection, from)).await;
     }
-    let kafka = Kafka::connect(&connection, from).await?;
+    let kafka = Kafka::connect(&connection, from).await;
+    let kafka = kafka.map_err(|error| with_origin_of_kafka(error, arguments))?;
     let request = request(dialog, arguments, &connection, &kafka)?;
     let planning = create::plan(&connection.admin, &kafka.admin, request);
     let plan = with_spinner("Reading Kafka", planning).await;
@@ -175,6 +176,13 @@ async fn create(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
     connection.listed =
         connection.admin.list().await?.into_iter().find(|row| row.mirror == plan.mirror);
     Box::pin(finish(dialog, &connection, &started)).await
+}
+
+/// If the operator has not named the Kafka that cannot be used, adds how to name another.
+fn with_origin_of_kafka(error: anyhow::Error, arguments: &Arguments) -> anyhow::Error {
+    let advice = "This command used a saved address of Kafka. If Kafka has moved, or you mean \
+        another one, add --from with its HOST:PORT or its client properties file.";
+    if arguments.from.is_some() { error } else { anyhow!("{error:#}\n{advice}") }
 }
 
 /// Applies the plan once it is confirmed, and returns the topics that were started.

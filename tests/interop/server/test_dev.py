@@ -186,10 +186,36 @@ def test_mirror_from_waits_for_an_unresponsive_source():
             refused.start()
         refused.close()
         cluster.process.interrupt()
-        cluster.arguments[1] = "127.0.0.1:1"
-        with pytest.raises(RuntimeError, match="choose another --dir"):
+        with harness.Heliograph(nodes=1) as source:
+            cluster.arguments[1] = source.bootstrap
             cluster.restart()
-        assert not (cluster.directory / "ready.json").exists(), "the cluster was never ready"
+            harness.eventually(lambda: "Mirroring 0 topics" in cluster.tail())
+
+
+def test_mirror_from_follows_its_source_to_a_new_port_but_refuses_another_cluster(unique):
+    with harness.Heliograph(nodes=1) as source, harness.Heliograph(nodes=1) as other:
+        topic = create_topic(source, unique("moving"), 1)
+        produce(source, topic, 5)
+        arguments = ["--mirror-from", source.bootstrap, "--topics", topic]
+        with harness.Heliograph(nodes=1, arguments=arguments) as cluster:
+            wait_equal(source, cluster, topic, 1)
+            cluster.process.interrupt()
+            cluster.arguments[1] = other.bootstrap
+            with pytest.raises(RuntimeError, match=f"{other.cluster_id}.*choose another --dir"):
+                cluster.restart()
+            assert not (cluster.directory / "ready.json").exists(), "the cluster was never ready"
+
+            source.process.interrupt()
+            source.ports = harness.free_ports(1)
+            cluster.arguments[1] = f"127.0.0.1:{source.ports[0]}"
+            with pytest.raises(AssertionError, match="not ready"):
+                cluster.start(timeout=0)
+            harness.eventually(lambda: "same cluster as before" in cluster.tail())
+            source.restart()
+            produce(source, topic, 5)
+            harness.eventually((cluster.directory / "ready.json").exists)
+            wait_equal(source, cluster, topic, 1)
+            assert len(load.read_all(cluster.bootstrap, topic, 1)) == 10
 
 
 def test_mirror_from_waits_for_a_topic_missing_at_the_source(unique):

@@ -34,6 +34,19 @@ def run(tmp_path):
     return standby
 
 
+def test_remembered_address_that_fails_names_the_option_that_replaces_it(run):
+    with harness.Heliograph(1, arguments=["--topic", "orders:1"]) as kafka:
+        with harness.Heliograph(1) as old:
+            run("create", "--from", kafka.bootstrap, "--on", old.bootstrap, "--yes")
+        text = run("create", "--from", kafka.bootstrap, "--yes", code=1)
+        assert old.bootstrap in text and "add --on" in text
+        with harness.Heliograph(1) as new:
+            run("create", "--from", kafka.bootstrap, "--on", new.bootstrap, "--yes")
+            kafka.kill()
+            text = run("create", "--forward", "--yes", code=1)
+            assert kafka.bootstrap in text and "add --from" in text
+
+
 def test_port_that_closes_the_connection_may_need_tls_or_a_login(run):
     with harness.Heliograph(1) as standby, harness.Heliograph(
             1, arguments=["--user", "admin:x"]) as secured:

@@ -33,7 +33,7 @@ pub(super) async fn create(
     let is_in_use = !topics.is_empty();
     let kafka = match Kafka::connect(connection, from).await {
         Err(error) if is_in_use && is_outage(&error) => return Err(skip_outage(&error)),
-        connected => connected?,
+        connected => connected.map_err(|error| super::with_origin_of_kafka(error, arguments))?,
     };
     let mut request = request(dialog, arguments, connection, &kafka)?;
     keep_exclusions(&mut request, &stored, &topics)?;
