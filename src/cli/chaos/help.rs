@@ -168,7 +168,11 @@ Examples:
 pub const RUN: &str = "\
 A run begins and ends with `undo --all`, also after Ctrl-C. The same seed and
 options give the same steps on a cluster with the same nodes and mirrors. A step
-that overruns postpones all later ones.
+that overruns postpones all later ones. Each step is printed with its time of
+day in UTC, so that you can find it in the log of your application.
+
+--check tests only the cluster, with records of its own. It can pass while your
+application loses records.
 
 A plan has one step on each line: the time since the start, and a command.
   1s    crash leader:orders-0
@@ -182,7 +186,7 @@ Examples:
   heliograph chaos run --plan plan.txt --check
 
 Exit codes:
-  0    the run is complete, and --check found no violation
+  0    the run is complete, and --check found no violation by the cluster
   1    a step failed, the cluster did not recover, or the run was interrupted
   2    --check found a violation; its topic is kept
   130  stopped immediately by a second Ctrl-C; faults may remain";

@@ -12,9 +12,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use chaos::{Command, ErrorKind, Report, Status};
+use protocol::ids::TimestampMs;
 use serde_json::json;
 use tokio::time::Instant;
 use tools::interrupt::Interrupt;
+use wording::timestamp::utc_time_of_day;
 
 use self::plan::PlannedFault;
 use self::random::{FaultKind, Generator};
@@ -44,7 +46,7 @@ pub struct Arguments {
     /// Take the steps from this file
     #[arg(long, value_name = "FILE", conflicts_with_all = ["seed", "duration", "faults", "hold"])]
     plan: Option<PathBuf>,
-    /// Produce and consume on a temporary topic meanwhile, and end with a verdict
+    /// Check the cluster with records on a temporary topic. Your application is not checked
     #[arg(long)]
     check: bool,
     /// Only print the steps, in the format of a plan
@@ -126,6 +128,7 @@ async fn apply(
         }
         // An abandoned fault could arrive after the final undo.
         let waits = matches!(step.command, Command::AwaitRule { .. } | Command::UndoAll { .. });
+        let began = tools::now();
         let result = tokio::select! {
             () = interrupt.received(), if waits => bail!("interrupted"),
             result = with_spinner(&step.text, processes.execute(step.command.clone())) => result,
@@ -134,26 +137,34 @@ async fn apply(
             Err(error) if may_miss && error.kind == ErrorKind::NoMatch => Report::default(),
             result => result.with_context(|| step.text.clone())?,
         };
-        print_step(step, &report, due.elapsed(), output);
+        print_step(step, &report, began, due.elapsed(), output);
     }
     Ok(())
 }
 
-fn print_step(step: &PlannedFault, report: &Report, took: Duration, output: Output) {
-    let line = format!("{:<42}", step.to_string());
+/// The time of day lets the user find the step in the log of their application.
+fn print_step(
+    step: &PlannedFault,
+    report: &Report,
+    began: TimestampMs,
+    took: Duration,
+    output: Output,
+) {
+    let line = format!("{:<36} # {}", step.to_string(), utc_time_of_day(began.0));
     let hit = report.hit.join(", ");
     let result = match report.hit.len() {
         _ if matches!(step.command, Command::UndoAll { .. }) => {
             format!("took {} ms", took.as_millis())
         }
         0 => "no match".to_owned(),
-        count if line.len() + hit.len() > 77 => format!("hit {count}"),
+        count if line.len() + hit.len() > 79 => format!("hit {count}"),
         _ => hit,
     };
     let value = json!({
-        "at_ms": step.at_ms, "step": step.text, "hit": report.hit, "took_ms": took.as_millis()
+        "at_ms": step.at_ms, "timestamp_ms": began.0, "step": step.text, "hit": report.hit,
+        "took_ms": took.as_millis()
     });
-    output.print(&value, &format!("{line} # {result}\n"));
+    output.print(&value, &format!("{line} {result}\n"));
 }
 
 async fn undo_all(processes: &Processes, output: Output) -> Result<()> {

@@ -158,7 +158,10 @@ def test_commands_in_the_guide_and_the_reference_work(tmp_path):
             command = printed.replace("127.0.0.1:9092", bootstrap).replace("60s", "2s")
             output = shell.run(f"{command}\necho exit code $?")
             assert "exit code 0" in output, f"{command}\n{output}"
-            assert "--check" not in command or "PASSED" in output, output
+            if "--check" in command:
+                assert "Only the cluster was checked, and it PASSED" in output, output
+                assert "Your application was NOT checked" in output, output
+                assert re.search(r"s undo --all +# \d\d:\d\d:\d\d\.\d{3}Z took", output), output
             if "kafka-get-offsets" in command:
                 assert sum(map(int, re.findall(r"orders:\d:(\d+)", output))) == 1, output
 

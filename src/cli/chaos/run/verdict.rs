@@ -8,11 +8,17 @@ use serde::Serialize;
 use crate::workload::{Entry, History};
 
 const EXAMPLES_MAX: usize = 5;
+const PASSED: &str = "\
+Only the cluster was checked, and it PASSED: it has every record that it
+acknowledged to this command, once and in order.
+Your application was NOT checked. It may have lost or repeated records.";
 
 /// Counts of records, over all partitions.
 #[derive(Debug, Default, Serialize)]
 pub struct Verdict {
     pub passed: bool,
+    /// What the verdict is about.
+    checked: &'static str,
     topic: String,
     acknowledged: usize,
     consumed: usize,
@@ -34,7 +40,7 @@ pub struct Verdict {
 
 impl Verdict {
     pub fn new(topic: &str) -> Verdict {
-        Verdict { passed: true, topic: topic.to_owned(), ..Verdict::default() }
+        Verdict { passed: true, checked: "cluster", topic: topic.to_owned(), ..Verdict::default() }
     }
 
     /// Judges one partition. `log` is its final content, by offset.
@@ -100,7 +106,7 @@ impl fmt::Display for Verdict {
             writeln!(f, "{:<14} {count:>8} {error}", std::mem::take(&mut label))?;
         }
         if self.passed {
-            return writeln!(f, "\nPASSED: every acknowledged record is there, once and in order");
+            return writeln!(f, "\n{PASSED}");
         }
         writeln!(f, "\nVIOLATION in topic {}", self.topic)?;
         writeln!(f, "The topic was not deleted, so you can inspect these problems:")?;
