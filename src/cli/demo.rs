@@ -9,6 +9,7 @@ mod failover;
 mod findings;
 mod kills;
 mod load;
+mod narrator;
 mod operator;
 mod playground;
 mod report;
@@ -18,16 +19,14 @@ mod story;
 mod watch;
 
 use std::hash::{BuildHasher, RandomState};
-use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
 use client::topic;
 use embedded::directory::{self, DataDirectory};
 use tools::interrupt::Interrupt;
-use tools::layout::fit;
-use tools::terminal_width;
 
 use self::checks::Verdict;
+use self::narrator::Narrator;
 use self::operator::Operator;
 use self::stage::Stage;
 use self::story::Story;
@@ -36,6 +35,7 @@ use crate::logging;
 const EXAMPLES: &str = "\
 Examples:
   heliograph demo
+  heliograph demo --verbose
   heliograph demo --console
   heliograph demo --source localhost:9092
 
@@ -74,6 +74,9 @@ pub struct Arguments {
     /// Keep both clusters running under load, and print the addresses of their consoles
     #[arg(long, conflicts_with = "source")]
     console: bool,
+    /// Also show the full output of each command, the measurements, and every check
+    #[arg(long, short, conflicts_with = "console")]
+    verbose: bool,
 }
 
 /// Runs the demo, and fails unless every promise was kept.
@@ -86,33 +89,22 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     runtime.shutdown_background();
     match outcome? {
         None | Some(Verdict::Kept) => Ok(()),
-        Some(Verdict::Broken) => bail!("a promise was broken; see the table above"),
-        Some(Verdict::NotChecked) => {
-            bail!("not every promise could be checked; see the table above")
-        }
+        Some(Verdict::Broken) => bail!("a check has failed; see the table above"),
+        Some(Verdict::NotChecked) => bail!("a check was not completed; see the table above"),
     }
 }
 
 /// Starts the clusters, runs the steps, and always cleans up. `--console` has no verdict.
 async fn run_and_clean_up(arguments: &Arguments) -> Result<Option<Verdict>> {
     let directory = DataDirectory::open(None, "demo")?;
-    let operator = &Operator::new(directory.path())?;
+    let narrator = Narrator { is_verbose: arguments.verbose || arguments.console };
+    let operator = &Operator::new(directory.path(), narrator)?;
     let temporary = directory.temporary();
     let interrupt = Interrupt::listen(move || {
         logging::silence();
         temporary.as_deref().map(directory::remove_at_once);
     })?;
-    let began = Instant::now();
     let mut stage = Stage::set(arguments.source.as_deref(), &directory, &interrupt).await?;
-    if stage.has_primary() {
-        say("Two Heliograph clusters run in this process. The primary plays Kafka.\n");
-    }
-    say(&format!(
-        "Kafka    {}\nstandby  {}\nready    {} ms\n\n",
-        stage.source_bootstrap(),
-        stage.standby_bootstrap(),
-        began.elapsed().as_millis()
-    ));
     if arguments.console {
         let outcome = tokio::select! {
             biased;
@@ -126,7 +118,7 @@ async fn run_and_clean_up(arguments: &Arguments) -> Result<Option<Verdict>> {
     let unique_names = [&*name, &format!("{name}-app")];
     let names = if stage.has_primary() { ["orders", "payments"] } else { unique_names };
     let [load_topic, application_topic] = names;
-    let story = Story { stage: &mut stage, operator, load_topic, application_topic };
+    let story = Story { stage: &mut stage, narrator, operator, load_topic, application_topic };
     let outcome = tokio::select! {
         // Ctrl-C also ends the running command, whose failure is then of no interest.
         biased;
@@ -152,9 +144,4 @@ async fn run_and_clean_up(arguments: &Arguments) -> Result<Option<Verdict>> {
         }
         Err(error) => Err(error),
     }
-}
-
-/// Prints lines of the story, wrapped to the terminal.
-fn say(text: &str) {
-    tools::say(&fit(text, terminal_width()));
 }

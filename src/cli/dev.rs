@@ -1,7 +1,7 @@
 //! `heliograph dev`: runs a cluster in this process until Ctrl-C. [`Cluster`] runs the nodes and
 //! [`banner`] prints the output.
 
-mod banner;
+pub mod banner;
 mod mirror;
 mod overrides;
 mod slow_disk;

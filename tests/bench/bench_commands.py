@@ -20,8 +20,8 @@ REFUSED = 3
 
 
 def demo_failover_ms():
-    done = subprocess.run([harness.heliograph_binary(), "demo"], text=True, capture_output=True,
-                          timeout=TIMEOUT, check=True)
+    done = subprocess.run([harness.heliograph_binary(), "demo", "--verbose"], text=True,
+                          capture_output=True, timeout=TIMEOUT, check=True)
     found = re.search(r"from the command to writable topics\D+([\d,.]+) ms", done.stdout)
     return float(found[1].replace(",", ""))
 

@@ -10,9 +10,11 @@ fn demo_fails_over_and_back_and_keeps_every_promise() {
         [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
     assert!(output.status.success(), "{story}\n{errors}");
 
-    let commands = story.lines().filter_map(|line| line.strip_prefix("$ heliograph standby "));
-    let commands = Vec::from_iter(commands.filter_map(|command| command.split(' ').next()));
-    assert_eq!(commands, ["create", "status", "failover", "failback"], "{story}");
+    let commands = story.lines().filter_map(|line| line.split_once(": heliograph standby "));
+    let commands = Vec::from_iter(commands.map(|(_, command)| command));
+    assert_eq!(commands, ["create", "failover", "failback"], "{story}");
+    assert!(story.contains("\nPASSED all 10 checks"), "{story}");
+    assert!(story.lines().count() + errors.lines().count() <= 30, "{story}\n{errors}");
 
     let notices = errors.matches("cargo install --path . --locked").count();
     assert_eq!(notices, usize::from(cfg!(debug_assertions)), "{errors}");

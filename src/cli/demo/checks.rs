@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, bail};
+use wording::text::thousands;
 
 use super::application::Progress;
 use super::load::Acknowledged;
@@ -97,7 +98,8 @@ pub fn exactly_the_tail_is_missing(
             }
         }
     }
-    Ok(format!("{kept} of {} are present, {missing} are missing", kept + missing))
+    let [total, kept, missing] = [kept + missing, kept, missing].map(thousands);
+    Ok(format!("{kept} of {total} acknowledged orders are present, {missing} are missing"))
 }
 
 /// Counts the acknowledged records, and those of them above the last mirrored offset.
@@ -153,7 +155,7 @@ pub fn new_writes_are_kept(
             bail!("{partition}: the write acknowledged at {offset} is missing");
         }
     }
-    Ok(format!("{} partitions have their new record", written.len()))
+    Ok(format!("{} partitions have their new order", written.len()))
 }
 
 /// Checks that a cluster has `stored` a producer's records once and in order, and that its
@@ -171,11 +173,12 @@ pub fn clients_followed(stored: &[u64], read: &BTreeSet<u64>, last: u64) -> Resu
     if let Some(number) = stored[..=end].iter().find(|number| !read.contains(number)) {
         bail!("the consumer skipped record {number}");
     }
-    Ok(format!("{} records, none stored twice or skipped", end + 1))
+    Ok(format!("{} payments, none stored twice or skipped", end + 1))
 }
 
 /// Checks that the acknowledged records above the last mirrored offset are among the `saved`
-/// partitions and offsets.
+/// partitions and offsets. The evidence also accounts for the saved orders that were never
+/// acknowledged and for the `saved_payments`, because the failback's own count includes them.
 ///
 /// # Errors
 /// The first record that was not saved.
@@ -183,6 +186,7 @@ pub fn tail_is_saved(
     acknowledged: &Acknowledged,
     last_mirrored: &BTreeMap<i32, i64>,
     saved: &BTreeSet<(i32, i64)>,
+    saved_payments: usize,
 ) -> Result<String> {
     for (partition, records) in acknowledged {
         let last = last_mirrored.get(partition).copied().unwrap_or(-1);
@@ -194,7 +198,11 @@ pub fn tail_is_saved(
     }
     let (_, missing) = total_and_missing(acknowledged, last_mirrored);
     let others = u64::try_from(saved.len())?.saturating_sub(missing);
-    Ok(format!("{missing} acknowledged ones, {others} others"))
+    Ok(format!(
+        "{} records: {missing} acknowledged orders, {others} orders that Kafka never \
+         acknowledged, and {saved_payments} payments",
+        saved.len() + saved_payments
+    ))
 }
 
 /// Checks that the source has the records that it `acknowledged` at their offsets, and those that
@@ -220,7 +228,7 @@ pub fn source_has_everything(
         }
     }
     let own: usize = acknowledged.values().map(Vec::len).sum();
-    Ok(format!("{own} of its own, {} of the standby", written.len()))
+    Ok(format!("{} orders of its own, {} of the standby", thousands(own), written.len()))
 }
 
 /// Checks that the source has `stored` every record from `first` on, once and in order, and that
@@ -267,7 +275,7 @@ mod tests {
         let acknowledged = one(vec![(0, 10), (1, 11), (2, 12), (3, 13)]);
         let held = one(RecordNumbers::from([(0, 10), (1, 11), (4, 99)]));
         let found = exactly_the_tail_is_missing(&acknowledged, &held, &one(1)).unwrap();
-        assert_eq!(found, "2 of 4 are present, 2 are missing");
+        assert_eq!(found, "2 of 4 acknowledged orders are present, 2 are missing");
         assert!(exactly_the_tail_is_missing(&acknowledged, &held, &one(2)).is_err());
         assert_eq!(total_and_missing(&acknowledged, &one(1)), (4, 2));
         let moved = one(RecordNumbers::from([(0, 10), (1, 11), (4, 12)]));
@@ -286,8 +294,8 @@ mod tests {
     #[test]
     fn failback_must_save_the_tail_and_leave_the_source_with_every_record() {
         let acknowledged = one(vec![(0, 10), (1, 11)]);
-        assert!(tail_is_saved(&acknowledged, &one(0), &[(0, 1)].into()).is_ok());
-        assert!(tail_is_saved(&acknowledged, &one(0), &[(0, 0)].into()).is_err());
+        assert!(tail_is_saved(&acknowledged, &one(0), &[(0, 1)].into(), 0).is_ok());
+        assert!(tail_is_saved(&acknowledged, &one(0), &[(0, 0)].into(), 0).is_err());
         let is_complete = |numbers: &[u64]| {
             let source = one((0..).zip(numbers.iter().copied()).collect());
             source_has_everything(&acknowledged, &one((1, 70)), &source).is_ok()

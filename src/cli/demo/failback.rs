@@ -49,8 +49,11 @@ impl Failback<'_> {
 
         let records = findings::read_back(load).await?;
         let complete = checks::source_has_everything(acknowledged, &failover.written, &records);
-        let saved = saved_offsets(self.story.operator.directory(), load.name())?;
-        let saved = checks::tail_is_saved(acknowledged, &failover.last_mirrored(), &saved);
+        let directory = self.story.operator.directory();
+        let orders = saved_offsets(directory, load.name())?;
+        let payments = saved_offsets(directory, application.name())?.len();
+        let saved =
+            checks::tail_is_saved(acknowledged, &failover.last_mirrored(), &orders, payments);
         let mut stored = findings::application_records(application).await?;
         stored.retain(|number| *number >= self.first_new_record);
         let resumed = checks::clients_resumed(

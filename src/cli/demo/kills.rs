@@ -5,20 +5,26 @@ use std::time::Instant;
 use actors::process::chaos::Chaos;
 use anyhow::{Context, Result};
 use chaos::{ActorInfo, Command, NodeRef};
+use wording::text::thousands;
 
-use super::say;
+use super::narrator::Narrator;
 use super::watch::{Watch, eventually};
 
 /// Kills a partition leader, a mirror fetcher and the controller, one after the other.
 ///
 /// # Errors
 /// An actor does not return, or mirroring does not continue.
-pub async fn kill_actors(chaos: &Chaos, topic: &str, watch: &Watch<'_>) -> Result<()> {
+pub async fn kill_actors(
+    chaos: &Chaos,
+    topic: &str,
+    watch: &Watch<'_>,
+    narrator: Narrator,
+) -> Result<()> {
     let leader = NodeRef::Leader { topic: topic.to_owned(), partition: 0 };
     for (what, node, name) in [
-        ("a partition leader", &leader, format!("partition/{topic}-0")),
-        ("a mirror fetcher", &leader, "mirror-fetcher/".to_owned()),
-        ("the controller", &NodeRef::Controller, "controller".to_owned()),
+        ("A partition's leader", &leader, format!("partition/{topic}-0")),
+        ("A fetcher that copies from Kafka", &leader, "mirror-fetcher/".to_owned()),
+        ("The cluster's controller", &NodeRef::Controller, "controller".to_owned()),
     ] {
         let holder = async || chaos.resolve(node).await.ok()?.pop();
         let find = async || {
@@ -26,16 +32,16 @@ pub async fn kill_actors(chaos: &Chaos, topic: &str, watch: &Watch<'_>) -> Resul
             running(chaos, |actor| actor.path.starts_with(&prefix)).await
         };
         let ActorInfo { path, restarts, .. } =
-            eventually(find).await.with_context(|| format!("looking for {what}"))?;
-        say(&format!("Killing {what} on the standby: {path}\n"));
+            eventually(find).await.with_context(|| format!("looking for the actor {name}"))?;
+        narrator.detail(&format!("Killing {path}"));
         let began = Instant::now();
         chaos.execute(Command::Kill { actors: path.clone() }).await?;
         let is_back = |actor: &ActorInfo| actor.path == path && actor.restarts > restarts;
         let back = eventually(async || running(chaos, is_back).await.and(holder().await));
-        back.await.with_context(|| format!("waiting for {what} to return"))?;
+        back.await.with_context(|| format!("waiting for {path} to return"))?;
         let took = began.elapsed().as_millis();
         watch.until_copying().await?;
-        say(&format!("  back after {took} ms; every partition is being copied\n"));
+        narrator.say(&format!("{what} is back after {} ms.", thousands(took)));
     }
     Ok(())
 }

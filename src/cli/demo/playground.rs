@@ -36,6 +36,8 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 pub async fn run(stage: &Stage, operator: &Operator) -> Result<Infallible> {
     let (source, mut topics) = (stage.source_bootstrap(), Vec::new());
     let standby = stage.standby_bootstrap();
+    say("Two Heliograph clusters run in this process. The primary plays Kafka.\n");
+    say(&format!("Kafka    {source}\nstandby  {standby}\n"));
     for (name, partitions) in TOPICS {
         let definition = new_topic(name, partitions, -1, &TOPIC_SETTINGS);
         topics.push(Topic::create(&stage::client(&source), definition).await?);

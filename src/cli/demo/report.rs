@@ -1,4 +1,5 @@
-//! Formats the demo's report: the measurements, and whether each guarantee held.
+//! Words the demo's results. The story and the tables take their numbers from the same
+//! [`Figures`], so that they agree.
 
 use std::io::IsTerminal;
 use std::time::Duration;
@@ -6,15 +7,17 @@ use std::time::Duration;
 use comfy_table::{Attribute, Cell, Color, ContentArrangement, Table, presets};
 use wording::text::thousands;
 
-use super::checks::{Check, Outcome};
+use super::checks::{Check, Outcome, Verdict};
 use super::findings::Missing;
 use super::segments::Equal;
 
 /// What was measured.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Figures {
-    /// Records the source acknowledged.
+    /// Orders that the source acknowledged. These are the records of the load.
     pub acknowledged: u64,
+    /// Orders that the standby acknowledged after the failover.
+    pub written_to_standby: u64,
     /// Largest lag under the steady load, in records.
     pub lag_max: i64,
     /// What the standby does not have.
@@ -32,10 +35,10 @@ impl Figures {
         let Missing { before_the_loss, after_the_loss } = self.missing;
         let (batches, compared) = (thousands(self.equal.batches), thousands(self.equal.bytes));
         vec![
-            ("acknowledged by Kafka", format!("{} records", thousands(self.acknowledged))),
-            ("largest lag under steady load", format!("{} records", thousands(self.lag_max))),
-            ("lag when Kafka was lost", format!("{} records", thousands(before_the_loss))),
-            ("written to Kafka after that", format!("{} records", thousands(after_the_loss))),
+            ("acknowledged by Kafka", format!("{} orders", thousands(self.acknowledged))),
+            ("largest lag under steady load", format!("{} orders", thousands(self.lag_max))),
+            ("lag when Kafka was lost", format!("{} orders", thousands(before_the_loss))),
+            ("written to Kafka after that", format!("{} orders", thousands(after_the_loss))),
             ("compared after the failover", format!("{batches} batches, {compared} bytes")),
             ("from the command to writable topics", millis(self.writable_after)),
             ("pause of the running producer", millis(self.pauses.0)),
@@ -44,8 +47,51 @@ impl Figures {
     }
 }
 
-/// Both tables, with a newline at the end.
-pub fn text(figures: &Figures, checks: &[Check]) -> String {
+/// The lines about a failover whose checks have passed.
+pub fn after_failover(figures: &Figures) -> [String; 3] {
+    let missing = figures.missing.before_the_loss + figures.missing.after_the_loss;
+    let copied = thousands(figures.acknowledged - missing);
+    let pause = thousands(figures.pauses.0.max(figures.pauses.1).as_millis());
+    [
+        match missing {
+            0 => format!("It has all {copied} orders, byte for byte and at the same offsets."),
+            _ => format!(
+                "It has {copied} orders, byte for byte. The newest {} were not copied yet.",
+                thousands(missing)
+            ),
+        },
+        format!("It is now writable, and accepts {} new orders.", figures.written_to_standby),
+        format!("Payments are written and read again after {pause} ms, without a restart."),
+    ]
+}
+
+/// The lines about a failback whose checks have passed.
+pub fn after_failback(figures: &Figures) -> [String; 2] {
+    let (own, new) = (figures.acknowledged, figures.written_to_standby);
+    let (all, own) = (thousands(own + new), thousands(own));
+    [
+        format!("Kafka has all {all} orders: its own {own}, and the {new} new ones."),
+        "The standby is a read-only copy again, ready for the next outage.".to_owned(),
+    ]
+}
+
+/// The verdict and the command to try next, after an empty line. `program` is this binary's name.
+pub fn conclusion(checks: &[Check], program: &str) -> String {
+    let total = checks.len();
+    let passed = checks.iter().filter(|check| matches!(check.outcome, Outcome::Kept(_))).count();
+    match Verdict::of(checks) {
+        Verdict::Kept => format!(
+            "\nPASSED all {total} checks: after the failback, no acknowledged order is missing.\n\
+             Next, start a cluster for your own application: {program} dev\n"
+        ),
+        Verdict::Broken | Verdict::NotChecked => {
+            format!("\nFAILED: only {passed} of {total} checks have passed.\n")
+        }
+    }
+}
+
+/// The measurements and the checks, with a newline at the end.
+pub fn tables(figures: &Figures, checks: &[Check]) -> String {
     let mut measured = table();
     for (what, value) in figures.rows() {
         measured.add_row([Cell::new(what).add_attribute(Attribute::Bold), Cell::new(value)]);
@@ -95,8 +141,24 @@ mod tests {
             Check { promise: "two", outcome: Outcome::Broken("a record is missing".to_owned()) },
             Check { promise: "three", outcome: Outcome::NotChecked("it is gone".to_owned()) },
         ];
-        let text = text(&Figures::default(), &checks);
+        let text = tables(&Figures::default(), &checks);
         assert!(text.contains("BROKEN") && text.contains("a record is missing"), "{text}");
         assert!(text.contains("NOT CHECKED") && text.contains("it is gone"), "{text}");
+        assert_eq!(conclusion(&checks, "h"), "\nFAILED: only 1 of 3 checks have passed.\n");
+    }
+
+    #[test]
+    fn orders_of_the_story_add_up() {
+        let missing = Missing { before_the_loss: 128, after_the_loss: 64 };
+        let figures =
+            Figures { acknowledged: 9_600, written_to_standby: 6, missing, ..Figures::default() };
+        assert_eq!(
+            after_failover(&figures)[0],
+            "It has 9,408 orders, byte for byte. The newest 192 were not copied yet."
+        );
+        assert_eq!(
+            after_failback(&figures)[0],
+            "Kafka has all 9,606 orders: its own 9,600, and the 6 new ones."
+        );
     }
 }

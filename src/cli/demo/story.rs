@@ -9,6 +9,8 @@ use client::mirrors::admin::MirrorAdmin;
 use client::mirrors::bootstrap;
 use client::standby::failback::phase::Phase;
 use client::topic::Topic;
+use tools::layout::fit;
+use tools::terminal_width;
 use wording::text::thousands;
 
 use super::application::Application;
@@ -16,11 +18,13 @@ use super::checks::{Check, Verdict};
 use super::failback::Failback;
 use super::findings::{self, Findings};
 use super::load::{Load, Pace};
+use super::narrator::Narrator;
 use super::operator::Operator;
 use super::report::{self, Figures};
 use super::stage::{self, Stage};
 use super::watch::Watch;
-use super::{MIRROR, failover, kills, say};
+use super::{MIRROR, failover, kills};
+use crate::dev::banner::program;
 
 pub const PARTITIONS: i32 = 6;
 /// The head start of the load before the standby is created, so that there is something to copy.
@@ -37,6 +41,7 @@ const AFTER_THE_LOSS: Duration = Duration::from_millis(100);
 /// What the steps share.
 pub struct Story<'a> {
     pub stage: &'a mut Stage,
+    pub narrator: Narrator,
     pub operator: &'a Operator,
     pub load_topic: &'a str,
     pub application_topic: &'a str,
@@ -52,16 +57,21 @@ struct Outage {
 }
 
 impl Story<'_> {
-    /// Runs all steps, and prints the report.
+    /// Runs all steps, and prints the verdict.
     pub async fn run(mut self) -> Result<Verdict> {
+        let narrator = self.narrator;
+        self.introduce();
         let client = stage::client(&self.stage.source_bootstrap());
         let source =
             Topic::create(&client, new_topic(self.load_topic, PARTITIONS, -1, &[])).await?;
         Topic::create(&client, new_topic(self.application_topic, 1, -1, &[])).await?;
-        let load = start_load(&source).await?;
-        let port = self.create_standby().await?;
+        let load = narrator.during("Writing orders", start_load(&source)).await?;
 
-        say("A producer and a consumer connect through the standby's bootstrap port.\n");
+        narrator.step(2, "The standby mirrors Kafka: heliograph standby create");
+        let port = self.create_standby().await?;
+        narrator
+            .say("It is read-only, and copies each record to the offset that it has on Kafka.");
+        narrator.detail("A producer and a consumer connect through the standby's bootstrap port.");
         let application = Application::new(&port, self.application_topic, 0);
         let round_trip = Box::pin(async {
             let outage = self.survive_disaster(&source, load, &application).await?;
@@ -73,8 +83,7 @@ impl Story<'_> {
         let before_restart = application.progress();
         let restarted = Application::new(&port, self.application_topic, before_restart.written);
         let after_restart = restarted.during(restarted.until_working()).await?;
-        say("The producer and the consumer were started again, and work on Kafka.\n");
-        say("Checking the data on both clusters.\n");
+        narrator.say("The demo stopped them for the move, and has started them again on Kafka.");
         let failback = Failback {
             story: &self,
             findings: &outage.findings,
@@ -82,9 +91,31 @@ impl Story<'_> {
             before_restart,
             after_restart,
         };
-        outage.checks.extend(Box::pin(failback.check()).await?);
-        tools::say(&report::text(&outage.figures, &outage.checks));
-        Ok(Verdict::of(&outage.checks))
+        outage.checks.extend(narrator.during("Checking both clusters", failback.check()).await?);
+        let Outage { figures, checks, .. } = &outage;
+        let verdict = Verdict::of(checks);
+        if verdict == Verdict::Kept {
+            report::after_failback(figures).iter().for_each(|line| narrator.say(line));
+        }
+        if narrator.is_verbose || verdict != Verdict::Kept {
+            tools::say(&report::tables(figures, checks));
+        }
+        tools::say(&fit(&report::conclusion(checks, &program()), terminal_width()));
+        Ok(verdict)
+    }
+
+    fn introduce(&self) {
+        let Story { narrator, stage, .. } = self;
+        if stage.has_primary() {
+            narrator.step(1, "Two Heliograph clusters of three nodes start in this process.");
+            narrator.say("One plays your Kafka, and the other will be its standby.");
+        } else {
+            narrator.step(1, "A Heliograph cluster of three nodes starts in this process.");
+            narrator.say("It will be the standby of your Kafka.");
+        }
+        narrator.say("The demo's applications write orders and payments to Kafka.");
+        narrator.detail(&format!("Kafka    {}", stage.source_bootstrap()));
+        narrator.detail(&format!("standby  {}", stage.standby_bootstrap()));
     }
 
     /// Returns the addresses of the bootstrap port.
@@ -111,6 +142,7 @@ impl Story<'_> {
         load: Load,
         application: &Application<'_>,
     ) -> Result<Outage> {
+        let narrator = self.narrator;
         let client = stage::client(&self.stage.standby_bootstrap());
         let standby = Topic::find(&client, self.load_topic, PARTITIONS).await?;
         let admin = MirrorAdmin::new(stage::client(&self.stage.standby_bootstrap()));
@@ -118,31 +150,46 @@ impl Story<'_> {
         let kept_up = watch.steady(STEADY).await?;
         let read_only = failover::read_only(&standby).await;
         self.operator.run(&["status"]).await?;
-        kills::kill_actors(&self.stage.standby_chaos(), self.load_topic, &watch).await?;
+
+        narrator
+            .step(3, "Parts of the standby are killed. Each restarts, and the copying goes on.");
+        kills::kill_actors(&self.stage.standby_chaos(), self.load_topic, &watch, narrator).await?;
         application.until_working().await?;
 
         let before_the_loss = self.lose_source(&load, application).await?;
-        let records = load.records();
         let acknowledged = load.stop().await;
+        let orders = u64::try_from(acknowledged.values().map(Vec::len).sum::<usize>())?;
+        let disaster = match self.stage.has_primary() {
+            true => "All nodes of Kafka crash",
+            false => "The link to Kafka is cut",
+        };
+        narrator
+            .step(4, &format!("{disaster}. It has acknowledged {} orders.", thousands(orders)));
+
+        narrator.step(5, "The standby takes over: heliograph standby failover");
         let command = self.operator.run(&["failover", "--yes"]);
         let failover = failover::observe(command, &standby, &watch).await?;
-        let progress = application.until_working().await?;
-        say("The producer and the consumer work on the standby, without a restart.\n");
-
-        say("Checking the data on the standby.\n");
+        let progress =
+            narrator.during("Waiting for payments", application.until_working()).await?;
         let findings = Findings { acknowledged, read_only, kept_up, failover };
-        let (equal, mut checks) = findings.check(self.stage, source, &standby).await?;
+        let (equal, mut checks) = narrator
+            .during("Checking the standby", findings.check(self.stage, source, &standby))
+            .await?;
         checks.push(
             findings::check_application(self.stage, self.application_topic, &progress).await?,
         );
         let figures = Figures {
-            acknowledged: records,
+            acknowledged: orders,
+            written_to_standby: u64::try_from(findings.failover.written.len())?,
             lag_max: findings.kept_up.lag_max,
             missing: findings.missing(before_the_loss),
             equal,
             writable_after: findings.failover.all_writable,
             pauses: (progress.producer_pause.longest, progress.consumer_pause.longest),
         };
+        if Verdict::of(&checks) == Verdict::Kept {
+            report::after_failover(&figures).iter().for_each(|line| narrator.say(line));
+        }
         Ok(Outage { findings, figures, checks, first_new_record: progress.committed })
     }
 
@@ -153,11 +200,8 @@ impl Story<'_> {
         application.reset_pauses();
         self.stage.lose_source().await?;
         let before_the_loss = load.records();
-        if self.stage.has_primary() {
-            say("Disaster: all nodes of Kafka have crashed.\n");
-        } else {
+        if !self.stage.has_primary() {
             application.cut_link();
-            say("Disaster: the link to Kafka is cut.\n");
         }
         tokio::time::sleep(AFTER_THE_LOSS).await;
         Ok(before_the_loss)
@@ -165,11 +209,16 @@ impl Story<'_> {
 
     /// Brings the source back, and stops the application when the drain begins.
     async fn fail_back(&self, application: &Application<'_>) -> Result<()> {
-        self.stage.restore_source().await?;
-        say("Kafka is back.\n");
+        let narrator = self.narrator;
+        narrator
+            .step(6, "Kafka returns, and the applications go back: heliograph standby failback");
+        narrator.detail("The command speaks to an operator, whose part the demo plays. The files");
+        narrator.detail("that it names are deleted when the demo ends. Its counts of records");
+        narrator.detail("include payments, and orders that Kafka stored but never acknowledged.");
+        narrator.during("Waiting for Kafka", self.stage.restore_source()).await?;
         let on_phase = |phase| {
             if phase == Phase::Draining {
-                say("Stopping the producer and the consumer.\n");
+                narrator.detail("The demo stops its producer and its consumer.");
                 application.stop();
             }
         };
@@ -186,8 +235,6 @@ async fn start_load(topic: &Topic) -> Result<Load> {
     }
     load.set_pace(Pace::Steady);
     ensure!(load.records() > 0, "the source accepted no write within {HEAD_START_MAX:?}");
-    let records = thousands(load.records());
-    say(&format!("Kafka has {records} records in {}, and more keep arriving.\n", topic.name()));
     Ok(load)
 }
 
