@@ -225,11 +225,10 @@ impl MirrorHandle {
         }
     }
 
-    /// Why a partition's leader at the source cannot be reached, although the source responds.
+    /// Why a partition's leader cannot be found or reached, although the source responds.
     pub(crate) fn obstacle(&self, partition: TopicIdPartition) -> Option<Problem> {
         let is_down = self.shared.unreachable_since().is_some();
-        let error = self.shared.offsets.obstacle(partition).filter(|_| !is_down)?;
-        Some(Problem::LeaderUnreachable { message: error.to_string() })
+        self.shared.offsets.obstacle(partition).filter(|_| !is_down)
     }
 
     /// Why and since when a partition that is led here cannot take writes at the source.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mirror::describe::{Lag, LagTracker};
+use mirror::problem::Problem;
 use parking_lot::Mutex;
 use protocol::ids::{Offset, TimestampMs, TopicIdPartition};
 
@@ -37,8 +38,8 @@ struct PartitionOffsets {
     session: Option<SharedMoment>,
     /// When it was stopped without a recent source end offset.
     stopped_at: Option<TimestampMs>,
-    /// Why the last request to its leader got no response.
-    obstacle: Option<Arc<str>>,
+    /// Why the last request for it got no response, or only a temporary error.
+    obstacle: Option<Arc<Problem>>,
     /// When the source last reported or confirmed its end, apart from the current session.
     contact_at: Option<TimestampMs>,
     /// The round trip to its leader, while it is fetched.
@@ -179,13 +180,13 @@ impl SourceOffsets {
         self.seen.lock().retain(|partition, _| wanted(*partition));
     }
 
-    /// The leader of these partitions at the source cannot be reached, for this reason.
+    /// The leader of these partitions at the source cannot be found or reached, for this reason.
     pub(crate) fn obstruct(
         &self,
         partitions: impl Iterator<Item = TopicIdPartition>,
-        reason: &str,
+        reason: Problem,
     ) {
-        let reason: Arc<str> = reason.into();
+        let reason = Arc::new(reason);
         let mut all = self.seen.lock();
         for partition in partitions {
             all.entry(partition).or_default().obstacle = Some(Arc::clone(&reason));
@@ -202,9 +203,9 @@ impl SourceOffsets {
         }
     }
 
-    /// Why a partition's leader at the source cannot be reached, if it cannot.
-    pub(crate) fn obstacle(&self, partition: TopicIdPartition) -> Option<Arc<str>> {
-        self.seen.lock().get(&partition)?.obstacle.clone()
+    /// Why a partition's leader at the source cannot be found or reached, if it cannot.
+    pub(crate) fn obstacle(&self, partition: TopicIdPartition) -> Option<Problem> {
+        self.seen.lock().get(&partition)?.obstacle.as_deref().cloned()
     }
 
     /// When the source last reported or confirmed the partition's end, in monotonic time.
@@ -373,10 +374,10 @@ mod tests {
         let (offsets, session) = (SourceOffsets::default(), SharedMoment::default());
         let is_obstructed = || offsets.obstacle(AT).is_some();
         for responds in [true, false] {
-            offsets.obstruct([AT].into_iter(), "no such host");
+            offsets.obstruct([AT].into_iter(), Problem::other("no such host"));
             offsets.begin(AT, TimestampMs(1));
             offsets.end(AT);
-            assert_eq!(offsets.obstacle(AT).as_deref(), Some("no such host"));
+            assert_eq!(offsets.obstacle(AT), Some(Problem::other("no such host")));
             if responds {
                 offsets.observe(AT, Offset(1), Offset(1), TimestampMs(2), &session);
             } else {
@@ -389,7 +390,7 @@ mod tests {
     #[test]
     fn obstacle_ends_with_an_outage_of_the_whole_source() {
         let offsets = SourceOffsets::default();
-        offsets.obstruct([AT].into_iter(), "connection refused");
+        offsets.obstruct([AT].into_iter(), Problem::other("connection refused"));
         let remains = [None, Some(TimestampMs(1)), None].map(|since| {
             offsets.set_down_since(since);
             offsets.obstacle(AT).is_some()

@@ -247,7 +247,10 @@ impl MirrorState {
         let leader = match scan.leader(&fetched.partition) {
             Ok(leader) => leader,
             // A partition that has a fetcher stays with it.
-            Err(TopicFault::Failed(SourceError::Temporary { .. })) => {
+            Err(TopicFault::Failed(error @ SourceError::Temporary { .. })) => {
+                if fetched.placement == Placement::Unassigned {
+                    self.note_delay(id, &error);
+                }
                 return self.request_scan_in(super::TEMPORARY_ERROR_PAUSE);
             }
             Err(TopicFault::Failed(error)) => return self.fail(id, error),

@@ -8,7 +8,7 @@ use std::time::Duration;
 use mirror::retry::PROBE_BACKOFF;
 use mirror::truncation::CommonPrefix;
 use mirror::{SourceError, SourceFacts};
-use protocol::ids::{LeaderEpoch, TimestampMs, TopicName};
+use protocol::ids::{LeaderEpoch, TimestampMs, TopicIdPartition, TopicName};
 use storage::ReadView;
 use tokio::time::Instant;
 
@@ -71,6 +71,8 @@ pub(super) struct Scans {
     failures: u32,
     /// Topics that were missing in the last scan.
     missing: BTreeMap<TopicName, Absence>,
+    /// Partitions that wait because of a temporary error, since the last successful scan.
+    delayed: BTreeSet<TopicIdPartition>,
 }
 
 /// A topic that seems to be missing at the source.
@@ -271,6 +273,7 @@ impl MirrorState {
 
     fn on_source_responded(&mut self, scan: MetadataScan, queries: Vec<Query>) {
         self.scans.failures = 0;
+        self.shared.offsets.clear(std::mem::take(&mut self.scans.delayed).into_iter());
         // Partitions that failed under the previous settings try again at once.
         let was_refused = self.shared.set_refusal(None) || self.scans.latest.is_none();
         if was_refused && self.shared.unreachable_since().is_none() {
@@ -303,7 +306,7 @@ impl MirrorState {
     fn on_source_refused(&mut self, error: &SourceError, queries: Vec<Query>) {
         self.scans.failures = 0;
         self.on_source_reached();
-        queries.into_iter().for_each(|query| query.refuse(error.clone()));
+        queries.into_iter().for_each(|query| self.refuse(query, error.clone()));
         if matches!(error, SourceError::Temporary { .. }) {
             return self.request_scan_in(super::TEMPORARY_ERROR_PAUSE);
         }
@@ -362,7 +365,7 @@ impl MirrorState {
     /// `NotLeader`, which callers retry without failing.
     fn respond_with_fault(&mut self, fault: TopicFault, query: Query) {
         match fault {
-            TopicFault::Failed(error) => query.refuse(error),
+            TopicFault::Failed(error) => self.refuse(query, error),
             TopicFault::Missing => match query.partition() {
                 Some(partition) if !self.scans.is_deleted(&partition.topic) => {
                     query.refuse(SourceError::NotLeader);
@@ -371,6 +374,19 @@ impl MirrorState {
                 Some(_) | None => query.refuse(SourceError::TopicDeleted),
             },
         }
+    }
+
+    fn refuse(&mut self, query: Query, error: SourceError) {
+        if let (Some(partition), SourceError::Temporary { .. }) = (query.partition(), &error) {
+            self.note_delay(partition.id(), &error);
+        }
+        query.refuse(error);
+    }
+
+    /// Shows a temporary error in the description of a partition that has to wait for its end.
+    pub(super) fn note_delay(&mut self, id: TopicIdPartition, error: &SourceError) {
+        self.scans.delayed.insert(id);
+        self.shared.offsets.obstruct([id].into_iter(), error.problem());
     }
 
     /// Schedules another scan for missing topics.
@@ -396,8 +412,9 @@ impl MirrorState {
                 // Only this broker is down; the retry finds the new leader.
                 CallError::Link(why) if shared.unreachable_since().is_none() => {
                     let reason = source::unreachable_leader(&why);
-                    shared.offsets.obstruct([id].into_iter(), &reason);
-                    SourceError::LeaderUnreachable { reason }
+                    let error = SourceError::LeaderUnreachable { reason };
+                    shared.offsets.obstruct([id].into_iter(), error.problem());
+                    error
                 }
                 failure => source_error(&host, &shared, failure),
             });

@@ -1,6 +1,7 @@
 //! Reports that a broker of the source is unreachable, and why: in the log when the outage begins
 //! and ends, and in the descriptions of the partitions that it leads. Decides no retry.
 
+use mirror::problem::Problem;
 use protocol::ids::TopicIdPartition;
 
 use super::{FetcherReport, MirrorFetcherState};
@@ -17,8 +18,8 @@ impl MirrorFetcherState {
             let (mirror, broker) = (&self.shared.name, self.id.broker);
             tracing::warn!(%mirror, broker, why, "a broker of the source does not answer");
         }
-        let reason = source::unreachable_leader(why);
-        self.shared.offsets.obstruct(partitions, &reason);
+        let message = source::unreachable_leader(why);
+        self.shared.offsets.obstruct(partitions, Problem::LeaderUnreachable { message });
     }
 
     /// Reports the first response after failures.

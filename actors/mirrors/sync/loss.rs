@@ -60,7 +60,7 @@ impl Listing<'_> {
 /// Brings the recorded losses up to date.
 ///
 /// # Errors
-/// The source does not respond, or a loss could not be recorded.
+/// The source does not respond, or a loss could not be decided or recorded.
 pub(in crate::mirrors) async fn update(context: &SyncContext) -> Result<(), Error> {
     Box::pin(check_and_record(context, None)).await.map(drop)
 }
@@ -106,6 +106,9 @@ async fn check_and_record(
         if check.topics.values().any(TopicCheck::has_just_gone) {
             tokio::time::sleep(CONFIRMATION_PAUSE).await;
             check = LossCheck::read(context, &image, None).await?;
+        }
+        if check.is_undecided() {
+            break;
         }
         if record(context, check.changes(&image, mirror)?).await {
             return Ok(check);
@@ -181,14 +184,11 @@ impl LossCheck {
 
     fn changes(&self, image: &MetadataImage, mirror: &str) -> Result<Vec<LossChange>, Error> {
         let any_exists = self.topics.values().any(TopicCheck::exists);
-        // Whether a topic has gone alone or with all others shows only once those are described.
-        let is_undecided = self.may_be_empty() && self.scan.check_complete(|_| true).is_err();
         let excluded = PatternSet::new(&image.mirror_config(mirror)?.topics_exclude)?;
         let topics = image.mirror_topics(mirror).filter(|topic| !image.is_restoring_loss(topic));
         let changes = topics.filter_map(|topic| {
             let previous = image.mirrors.loss(topic.id);
             let loss = match self.topics.get(&topic.id) {
-                Some(check) if is_undecided && check.has_just_gone() => previous,
                 Some(check) => check.loss(any_exists),
                 // A stopped topic that is excluded will never be returned to the source.
                 None => previous
@@ -208,6 +208,14 @@ impl LossCheck {
     fn may_be_empty(&self) -> bool {
         !self.topics.values().any(TopicCheck::exists)
             && self.topics.values().any(|check| check.presence == Presence::Unknown)
+    }
+
+    /// Whether a topic has gone while the others have temporary errors. Only those can show if it
+    /// was deleted, or lost with everything else.
+    fn is_undecided(&self) -> bool {
+        self.topics.values().any(TopicCheck::has_just_gone)
+            && self.may_be_empty()
+            && self.scan.check_complete(|_| true).is_err()
     }
 
     fn is_inconclusive(&self) -> bool {

@@ -34,7 +34,12 @@ pub(super) async fn sync(
     scan: &MetadataScan,
 ) -> Result<(), Error> {
     let patterns = TopicPatterns::new(&config.topics_include, &config.topics_exclude)?;
-    let started = start(context, position(context, config), &patterns, &scan.listing()).await;
+    let position = position(context, config);
+    if position != StartPosition::Earliest {
+        // A topic that is left out now would later be copied with its whole history.
+        scan.check_complete(|name| patterns.matches(name))?;
+    }
+    let started = start(context, position, &patterns, &scan.listing()).await;
     let stopped = stop(context, &patterns).await;
     let errors = [started, stopped].map(|result| result.unwrap_or_else(|error| vec![error]));
     join_errors(errors.concat())

@@ -124,8 +124,26 @@ fn new_partition_waits_while_the_source_cannot_list_its_mirrors() {
         let fault = (ApiKey::ListMirrors, ErrorCode::CoordinatorLoadInProgress);
         faults.insert_error(Some(fault));
         pair.standby.start(Start::Keep).await;
+        pair.row("the reason for the wait", |row| row.reason.is_some()).await;
         Box::pin(endure(pair, faults, fault)).await;
         Box::pin(converge(pair, 0)).await;
+        pair.row("no more reason", |row| row.reason.is_none()).await;
+    });
+}
+
+#[test]
+fn resumed_partition_says_why_it_waits_for_a_topic_without_leaders() {
+    run(async |pair, faults| {
+        pair.standby.start(Start::Keep).await;
+        Box::pin(converge(pair, 0)).await;
+        pair.standby.pause().await;
+        faults.insert_error(Some(NO_LEADERS));
+        // The next periodic scan replaces the leaders that the mirror knows.
+        sleep(FAULT_TIME).await;
+        pair.standby.resume().await;
+        pair.row("the reason for the wait", |row| row.reason.is_some()).await;
+        faults.insert_error(None);
+        pair.row("no more reason", |row| row.reason.is_none()).await;
     });
 }
 
