@@ -405,7 +405,7 @@ impl Consensus {
     /// Stops this member; everything it acknowledged is on disk. Await the guard before opening
     /// the directory again.
     pub async fn shutdown(&self) -> StoreGuard {
-        if let Err(error) = self.shared.raft.shutdown().await {
+        if let Err(error) = self.shared.raft.try_shutdown().await {
             tracing::warn!(%error, "the Raft core ended abnormally");
         }
         self.guard()

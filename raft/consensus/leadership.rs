@@ -151,7 +151,7 @@ pub(crate) async fn track(
             biased;
             _ = stop.changed(), if raft.is_some() => {
                 if let Some(raft) = raft.take()
-                    && let Err(error) = raft.shutdown().await
+                    && let Err(error) = raft.try_shutdown().await
                 {
                     tracing::warn!(%error, "the Raft core ended abnormally");
                 }

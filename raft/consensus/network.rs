@@ -115,8 +115,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendResult<TypeConfig>, RpcError> {
-        // openraft allows one heartbeat interval, too short for entries while a disk stalls. It
-        // cuts off heartbeats at that interval itself.
+        // openraft suggests one heartbeat interval, too short for entries while a disk stalls. A
+        // late response to a heartbeat still counts, so heartbeats get the same timeout.
         let timeout = option.soft_ttl().max(self.call_timeout);
         let reply = self.call(Call::Append(Frozen(rpc)), timeout).await?;
         let Response::Append(Frozen(response)) = reply else {
