@@ -231,6 +231,17 @@ pub fn source_has_everything(
     Ok(format!("{} orders of its own, {} of the standby", thousands(own), written.len()))
 }
 
+/// Counts the records `written` to the standby that the source does not have at the same offset.
+pub fn count_moved(
+    written: &BTreeMap<i32, (i64, u64)>,
+    source: &BTreeMap<i32, RecordNumbers>,
+) -> usize {
+    let moved = written.iter().filter(|(partition, (offset, number))| {
+        source.get(partition).and_then(|held| held.get(offset)) != Some(number)
+    });
+    moved.count()
+}
+
 /// Checks that the source has `stored` every record from `first` on, once and in order, and that
 /// the consumer has continued `after` its restart where it had committed `before`.
 ///
@@ -301,6 +312,8 @@ mod tests {
             source_has_everything(&acknowledged, &one((1, 70)), &source).is_ok()
         };
         assert!(is_complete(&[10, 11, 70]));
+        let source = one(RecordNumbers::from([(1, 11), (2, 70)]));
+        assert_eq!([1, 2].map(|offset| count_moved(&one((offset, 70)), &source)), [1, 0]);
         assert!(!is_complete(&[10, 11]) && !is_complete(&[10, 70]));
     }
 

@@ -37,11 +37,12 @@ struct SavedRecord {
 }
 
 impl Failback<'_> {
-    /// Checks every promise. All producers must have stopped.
+    /// Checks every promise, and counts the standby's orders that have other offsets on the
+    /// source. All producers must have stopped.
     ///
     /// # Errors
     /// The source or the file cannot be read at all.
-    pub async fn check(&self) -> Result<Vec<Check>> {
+    pub async fn check(&self) -> Result<(usize, Vec<Check>)> {
         let Findings { acknowledged, failover, .. } = self.findings;
         let sources = self.topics(&self.story.stage.source_bootstrap()).await?;
         let copies = self.topics(&self.story.stage.standby_bootstrap()).await?;
@@ -63,12 +64,13 @@ impl Failback<'_> {
             &self.after_restart,
         );
         let copied = compare(&sources, &copies).await;
-        Ok(vec![
+        let checks = vec![
             Check { promise: "the failback saves the missing records", outcome: saved.into() },
             Check { promise: "Kafka ends with every record", outcome: complete.into() },
             Check { promise: "restarted clients resume on Kafka", outcome: resumed.into() },
             Check { promise: "the standby is a read-only copy again", outcome: copied.into() },
-        ])
+        ];
+        Ok((checks::count_moved(&failover.written, &records), checks))
     }
 
     /// The topics of the load and of the application on one cluster.

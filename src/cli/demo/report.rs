@@ -54,23 +54,31 @@ pub fn after_failover(figures: &Figures) -> [String; 3] {
     let pause = thousands(figures.pauses.0.max(figures.pauses.1).as_millis());
     [
         match missing {
-            0 => format!("It has all {copied} orders, byte for byte and at the same offsets."),
+            0 => {
+                format!("It has all {copied} orders. In another run, it may lack the newest ones.")
+            }
             _ => format!(
-                "It has {copied} orders, byte for byte. The newest {} were not copied yet.",
+                "It has {copied} orders. The newest {} were not copied yet.",
                 thousands(missing)
             ),
         },
         format!("It is now writable, and accepts {} new orders.", figures.written_to_standby),
-        format!("Payments are written and read again after {pause} ms, without a restart."),
+        format!("The application carries on after a pause of {pause} ms, without a restart."),
     ]
 }
 
-/// The lines about a failback whose checks have passed.
-pub fn after_failback(figures: &Figures) -> [String; 2] {
+/// The lines about a failback whose checks have passed, and which has `moved` so many orders.
+pub fn after_failback(figures: &Figures, moved: usize) -> [String; 3] {
     let (own, new) = (figures.acknowledged, figures.written_to_standby);
     let (all, own) = (thousands(own + new), thousands(own));
     [
         format!("Kafka has all {all} orders: its own {own}, and the {new} new ones."),
+        match moved {
+            0 => "The new orders have kept their offsets. A failback may change them.".to_owned(),
+            _ => {
+                format!("{moved} of the new orders got other offsets, because theirs were taken.")
+            }
+        },
         "The standby is a read-only copy again, ready for the next outage.".to_owned(),
     ]
 }
@@ -81,7 +89,7 @@ pub fn conclusion(checks: &[Check], program: &str) -> String {
     let passed = checks.iter().filter(|check| matches!(check.outcome, Outcome::Kept(_))).count();
     match Verdict::of(checks) {
         Verdict::Kept => format!(
-            "\nPASSED all {total} checks: after the failback, no acknowledged order is missing.\n\
+            "\nPASSED all {total} checks (--verbose lists them): no acknowledged order was lost.\n\
              Next, start a cluster for your own application: {program} dev\n"
         ),
         Verdict::Broken | Verdict::NotChecked => {
@@ -154,10 +162,10 @@ mod tests {
             Figures { acknowledged: 9_600, written_to_standby: 6, missing, ..Figures::default() };
         assert_eq!(
             after_failover(&figures)[0],
-            "It has 9,408 orders, byte for byte. The newest 192 were not copied yet."
+            "It has 9,408 orders. The newest 192 were not copied yet."
         );
         assert_eq!(
-            after_failback(&figures)[0],
+            after_failback(&figures, 0)[0],
             "Kafka has all 9,606 orders: its own 9,600, and the 6 new ones."
         );
     }

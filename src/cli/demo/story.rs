@@ -70,8 +70,10 @@ impl Story<'_> {
         narrator.step(2, "The standby mirrors Kafka: heliograph standby create");
         let port = self.create_standby().await?;
         narrator
-            .say("It is read-only, and copies each record to the offset that it has on Kafka.");
-        narrator.detail("A producer and a consumer connect through the standby's bootstrap port.");
+            .say("It is read-only, and copies each record byte for byte, with the same offset.");
+        narrator
+            .say("An application connects to a special port that leads to the active cluster.");
+        narrator.detail("That is the bootstrap port. The application writes and reads payments.");
         let application = Application::new(&port, self.application_topic, 0);
         let round_trip = Box::pin(async {
             let outage = self.survive_disaster(&source, load, &application).await?;
@@ -83,7 +85,7 @@ impl Story<'_> {
         let before_restart = application.progress();
         let restarted = Application::new(&port, self.application_topic, before_restart.written);
         let after_restart = restarted.during(restarted.until_working()).await?;
-        narrator.say("The demo stopped them for the move, and has started them again on Kafka.");
+        narrator.say("For this move, the application was stopped, and started again on Kafka.");
         let failback = Failback {
             story: &self,
             findings: &outage.findings,
@@ -91,11 +93,12 @@ impl Story<'_> {
             before_restart,
             after_restart,
         };
-        outage.checks.extend(narrator.during("Checking both clusters", failback.check()).await?);
+        let (moved, checks) = narrator.during("Checking both clusters", failback.check()).await?;
+        outage.checks.extend(checks);
         let Outage { figures, checks, .. } = &outage;
         let verdict = Verdict::of(checks);
         if verdict == Verdict::Kept {
-            report::after_failback(figures).iter().for_each(|line| narrator.say(line));
+            report::after_failback(figures, moved).iter().for_each(|line| narrator.say(line));
         }
         if narrator.is_verbose || verdict != Verdict::Kept {
             tools::say(&report::tables(figures, checks));
@@ -113,7 +116,7 @@ impl Story<'_> {
             narrator.step(1, "A Heliograph cluster of three nodes starts in this process.");
             narrator.say("It will be the standby of your Kafka.");
         }
-        narrator.say("The demo's applications write orders and payments to Kafka.");
+        narrator.say("The demo writes orders to Kafka, and notes each one that is acknowledged.");
         narrator.detail(&format!("Kafka    {}", stage.source_bootstrap()));
         narrator.detail(&format!("standby  {}", stage.standby_bootstrap()));
     }
@@ -151,8 +154,7 @@ impl Story<'_> {
         let read_only = failover::read_only(&standby).await;
         self.operator.run(&["status"]).await?;
 
-        narrator
-            .step(3, "Parts of the standby are killed. Each restarts, and the copying goes on.");
+        narrator.step(3, "Actors, the tasks inside the standby, are killed. The copying goes on.");
         kills::kill_actors(&self.stage.standby_chaos(), self.load_topic, &watch, narrator).await?;
         application.until_working().await?;
 
@@ -160,17 +162,17 @@ impl Story<'_> {
         let acknowledged = load.stop().await;
         let orders = u64::try_from(acknowledged.values().map(Vec::len).sum::<usize>())?;
         let disaster = match self.stage.has_primary() {
-            true => "All nodes of Kafka crash",
-            false => "The link to Kafka is cut",
+            true => "All nodes of Kafka crash under load",
+            false => "The link to Kafka is cut under load",
         };
         narrator
             .step(4, &format!("{disaster}. It has acknowledged {} orders.", thousands(orders)));
 
-        narrator.step(5, "The standby takes over: heliograph standby failover");
+        narrator.step(5, "The standby is told to take over: heliograph standby failover");
         let command = self.operator.run(&["failover", "--yes"]);
         let failover = failover::observe(command, &standby, &watch).await?;
         let progress =
-            narrator.during("Waiting for payments", application.until_working()).await?;
+            narrator.during("Waiting for the application", application.until_working()).await?;
         let findings = Findings { acknowledged, read_only, kept_up, failover };
         let (equal, mut checks) = narrator
             .during("Checking the standby", findings.check(self.stage, source, &standby))
@@ -210,15 +212,14 @@ impl Story<'_> {
     /// Brings the source back, and stops the application when the drain begins.
     async fn fail_back(&self, application: &Application<'_>) -> Result<()> {
         let narrator = self.narrator;
-        narrator
-            .step(6, "Kafka returns, and the applications go back: heliograph standby failback");
+        narrator.step(6, "Kafka returns, and takes over again: heliograph standby failback");
         narrator.detail("The command speaks to an operator, whose part the demo plays. The files");
         narrator.detail("that it names are deleted when the demo ends. Its counts of records");
         narrator.detail("include payments, and orders that Kafka stored but never acknowledged.");
         narrator.during("Waiting for Kafka", self.stage.restore_source()).await?;
         let on_phase = |phase| {
             if phase == Phase::Draining {
-                narrator.detail("The demo stops its producer and its consumer.");
+                narrator.detail("The demo stops its application.");
                 application.stop();
             }
         };
