@@ -136,8 +136,11 @@ fn readme_paths(text: &str) -> Vec<(usize, String)> {
             let span = captures.filter_map(|hit| hit.get(1).or(hit.get(2)));
             span.flat_map(|hit| hit.as_str().split_whitespace()).collect()
         };
-        // Kafka's own tools, such as kafka-topics.sh, are no files of ours.
-        let is_elsewhere = |span: &&str| span.contains("://") || span.starts_with("kafka-");
+        // Neither Kafka's own tools, such as kafka-topics.sh, nor what a command writes to the
+        // build directory are files of the repository.
+        let is_elsewhere = |span: &&str| {
+            span.contains("://") || span.starts_with("kafka-") || span.starts_with("target/")
+        };
         for span in spans.into_iter().filter(|span| !is_elsewhere(span)) {
             let span = span.trim_end_matches([',', '.', ';', ':', ')']);
             let span = span.split("::").next().unwrap_or(span);

@@ -15,6 +15,7 @@ from confluent_kafka import Consumer, KafkaException, Producer
 from harness.clients import transactions
 from harness.clients.confluent import commit, produce
 from harness.clusters.metrics import Scrape
+from harness.commands.guides import page
 from harness.hosts.distance import DistantKafka
 from harness.hosts.relay import WRITE_TXN_MARKERS, Relay
 from harness.mirroring.backfill import read
@@ -93,15 +94,15 @@ def operator(source, tmp_path, unique):
 
 
 @pytest.mark.long
-def test_commands_of_the_readme_make_a_round_trip_with_a_real_kafka(tmp_path):
-    readme = (harness.ROOT / "README.md").read_text()
+def test_commands_of_the_guide_make_a_round_trip_with_a_real_kafka(tmp_path):
+    guide = page("failover-by-hand")
     with harness.Kafka() as kafka, harness.Heliograph(1) as standby:
         operator = Operator(kafka, standby, tmp_path, "shop")
-        readme = readme.replace("127.0.0.1:9092", kafka.bootstrap)
-        readme = readme.replace("127.0.0.1:9191", standby.bootstrap).replace(" --yes", "")
+        guide = guide.replace("127.0.0.1:9092", kafka.bootstrap)
+        guide = guide.replace("127.0.0.1:9191", standby.bootstrap).replace(" --yes", "")
         create, status, failover, failback = (
             shlex.split(line, comments=True)
-            for line in re.findall("(?m)^heliograph standby (.*)", readme))
+            for line in re.findall("(?m)^heliograph standby (.*)", guide))
         operator.answer("y", *create)
         harness.eventually(lambda: operator.run(*status))
         operator.lose_link()
