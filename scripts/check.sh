@@ -4,11 +4,12 @@
 # depend on the failed one still runs. A slow machine is not a failure: compilation has no timeout,
 # and other steps are ended only if they print nothing for a long time (scripts/watchdog.sh).
 #
-#   scripts/check.sh            everything; under 40 minutes on two cores from a clean checkout
+#   scripts/check.sh            everything, with a debug build
 #   scripts/check.sh --rest     everything but `cargo test`, if you have just run that
 #   scripts/check.sh --lint     only the first steps: rustfmt, tidy, ruff, ShellCheck and Biome
-#   scripts/check.sh --quick    debug builds, and only the interop tests marked quick
-#   scripts/check.sh --long     only the tests too slow for the gate, several hours: those marked
+#   scripts/check.sh --quick    without Kafka's own tests, and only the interop tests marked quick
+#   scripts/check.sh --long     what is too slow for the gate, several hours: the gate's interop
+#                               tests with the release build (the step `clients`), the tests marked
 #                               long in pytest, those ignored in Rust with a reason that begins
 #                               "long:", the simulation with more seeds, Kafka's other tests, and
 #                               the build of the documentation
@@ -29,7 +30,7 @@ case "${1:-}" in
   --rest) rest=yes; shift ;;
   --quick) quick=yes; shift ;;
   --long) long=yes; shift ;;
-  --help | -h) sed -n '2,15s/^# \{0,1\}//p' "${BASH_SOURCE[0]}"; exit 0 ;;
+  --help | -h) sed -n '2,16s/^# \{0,1\}//p' "${BASH_SOURCE[0]}"; exit 0 ;;
 esac
 only=("$@")
 logs="$root/target/gate"
@@ -69,18 +70,25 @@ prerequisites() {
     rust | slow) echo build ;;
     sim) echo "${long:+sim}build" ;;
     java | kafka) echo build setup ;;
-    interop) echo build setup release ;;
+    interop | clients) echo build setup ${long:+release} ;;
   esac
 }
 
-# run NAME TIMEOUT COMMAND…: runs a step's command, and records its exit code and duration.
+# run NAME TIMEOUT COMMAND…: runs a step's command, and records its exit code, its duration, and
+# the processor time of all the processes that it has waited for.
 run() {
   local name=$1 started=$SECONDS status=0
   shift
   scripts/watchdog.sh "$@" >"$logs/$name.log" 2>&1 &
   trap 'kill $! 2>/dev/null' TERM INT HUP
   wait $! || status=$?
-  echo "$status $((SECONDS - started))" >"$logs/$name.result"
+  times >"$logs/$name.times"
+  echo "$status $((SECONDS - started)) $(cpu_seconds "$logs/$name.times")" >"$logs/$name.result"
+}
+
+# cpu_seconds FILE: adds up what `times` has written there, such as "1m2.5s 0m0.3s".
+cpu_seconds() {
+  awk -F '[ms ]' '{ sum += $1 * 60 + $2 + $4 * 60 + $5 } END { printf "%d", sum }' "$1"
 }
 
 # start NAME TIMEOUT COMMAND…: starts a step in the background, unless a prerequisite has failed.
@@ -101,7 +109,7 @@ start() {
 
 # finish NAME: waits for a step that was started, and prints its line.
 finish() {
-  local name=$1 job="job_$1" cause="cause_$1" status seconds
+  local name=$1 job="job_$1" cause="cause_$1" status seconds cpu
   wanted "$name" || return 0
   printf '%-8s ' "$name"
   if [ -z "${!job:-}" ]; then
@@ -110,10 +118,10 @@ finish() {
     return 0
   fi
   wait "${!job}"
-  read -r status seconds <"$logs/$name.result" || exit 1
+  read -r status seconds cpu <"$logs/$name.result" || exit 1
   if [ "$status" -eq 0 ]; then
     passed=$((passed + 1))
-    printf 'ok    %4d s   %s\n' "$seconds" "$(counts "$logs/$name.log")"
+    printf 'ok    %4d s  %4d CPU s   %s\n' "$seconds" "$cpu" "$(counts "$logs/$name.log")"
     return 0
   fi
   if [ "$status" -eq "$SKIPPED" ]; then
@@ -195,25 +203,18 @@ kafka() {
     "$root/.venv/bin/python" tests/interop/kafka_own.py ${long:+--long}
 }
 
+# interop [OPTION…]: runs the tests that these options of pytest select. The gate spares itself the
+# release build, which takes longer than all its other builds together.
 interop() {
-  local marked=()
-  if [ -n "$quick" ]; then
-    marked=(-m quick)
-    export HELIOGRAPH_BIN="$HELIOGRAPH_FAILPOINTS_BIN"
-  else
-    export INTEROP_SKIPS=fail
-    export HELIOGRAPH_BIN="$binaries/release/heliograph"
-  fi
-  [ -n "$long" ] && marked=(--long)
+  local marked=("$@")
+  export HELIOGRAPH_BIN="$HELIOGRAPH_FAILPOINTS_BIN"
+  [ -z "$long" ] || HELIOGRAPH_BIN="$binaries/release/heliograph"
+  [ -n "$quick" ] || export INTEROP_SKIPS=fail
   local suite=("$root/.venv/bin/pytest" tests/interop -o "cache_dir=$root/target/gate/pytest")
   local status=0
   # Tests mostly wait. Those of one file share clusters. The report has the duration of each.
   "${suite[@]}" "${marked[@]}" -n 3 --dist loadfile --junit-xml target/gate/interop.xml ||
     status=$?
-  if [ -n "$long" ] && [ "$status" -eq 5 ]; then
-    echo 'skipped: no test of tests/interop is marked long'
-    return "$SKIPPED"
-  fi
   # 10 (tests/interop/conftest.py): only tests marked client_timing failed, whose clients are known
   # to time out on a busy machine. They run once more, alone, and the step's line counts them. Any
   # other failure or error is final, and so is any skip in the full run.
@@ -251,7 +252,8 @@ if [ -n "$long" ]; then
   step rust $LONG_TIMEOUT bash -c 'ignored long'
   finish release
   start simbuild $NO_TIMEOUT nice -n 19 "${simulation[@]}" -q --no-run
-  step interop $LONG_TIMEOUT bash -c interop
+  step clients $LONG_TIMEOUT bash -c interop
+  step interop $LONG_TIMEOUT bash -c 'interop --long'
   step kafka $LONG_TIMEOUT bash -c kafka
   finish simbuild
   step sim $LONG_TIMEOUT "${simulation[@]}" -- --include-ignored
@@ -265,8 +267,6 @@ else
   step ruff $TIMEOUT target/linters/bin/ruff check --output-format concise
   step shell $TIMEOUT bash -c "sources '*.sh' .ci/run | xargs shellcheck --format gcc"
   step js $TIMEOUT target/linters/node_modules/.bin/biome lint --error-on-warnings --colors off
-  # At the lowest priority, it takes the processor time that the following steps leave.
-  [ -n "$quick" ] || start release $NO_TIMEOUT nice -n 19 cargo build --locked -q --release
   step clippy $NO_TIMEOUT cargo clippy --all-targets --all-features --locked -q -- -D warnings
   finish setup
   step deny $TIMEOUT bash -c deny
@@ -274,11 +274,10 @@ else
   [ -n "$rest" ] || step rust $TIMEOUT cargo test --no-fail-fast
   step slow $TIMEOUT bash -c 'ignored slow'
   step java $TIMEOUT bash -c 'ignored java'
-  [ -n "$quick" ] || step kafka $LONG_TIMEOUT bash -c kafka
-  [ -n "$quick" ] || finish release
   # The simulation runs in virtual time, so it can use the processors whenever other tests wait.
   start sim $LONG_TIMEOUT nice -n 19 bash -c 'ignored slow tests/sim'
-  step interop $LONG_TIMEOUT bash -c interop
+  [ -n "$quick" ] || step kafka $LONG_TIMEOUT bash -c kafka
+  step interop $LONG_TIMEOUT bash -c "interop ${quick:+-m quick}"
   finish sim
 fi
 

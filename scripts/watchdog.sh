@@ -54,7 +54,8 @@ while kill -0 "$job" 2>/dev/null; do
     end_job
     exit 124
   fi
-  sleep 0.2
+  # Each round starts three processes, so only a command's first seconds are watched closely.
+  if ((SECONDS < 5)); then sleep 0.2; else sleep 2; fi
 done
 cat <&3
 wait "$job"

@@ -1,5 +1,6 @@
 # Builds the packages on each platform, runs their examples, and keeps them as artifacts of the run.
-# A security advisory for one of our dependencies stops it. It publishes nothing.
+# A security advisory for one of our dependencies stops it, and so does a client that fails with the
+# release build. It publishes nothing.
 name: Release
 
 on:
@@ -28,8 +29,28 @@ jobs:
           pip install "$(grep cargo-deny== tests/interop/requirements.txt)"
           cargo deny --locked check advisories
 
+  # The gate runs these tests only with a debug build.
+  clients:
+    name: Real clients with the release build
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: '3.12'
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 22
+      - name: Install Kafka and the clients
+        run: scripts/setup.sh
+      - name: Run the clients
+        run: scripts/check.sh --long clients
+
   build:
-    needs: advisories
+    needs: [advisories, clients]
     name: ${{ matrix.platform }}
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 90

@@ -17,6 +17,7 @@ PROGRAMS = ["path/cargo", "path/shellcheck", "scripts/setup.sh", "target/linters
 STAND_IN = """#!/usr/bin/env bash
 call="${0##*/} $*"
 echo "$call" >>target/calls
+[[ $call != pytest* ]] || echo "${HELIOGRAPH_BIN#"$PWD/"} $call" >>target/clients
 [[ $call != *--list ]] || printf 'a::%s: test\\n' {java,long,slow}_{unit,sim}{,_and_more}
 [[ $call != "$WRITING" ]] || touch written
 [[ ! $call =~ $FAILING ]] || { echo "error: planted in $call"; exit 1; }
@@ -73,9 +74,9 @@ def test_one_run_names_the_failures_of_different_steps(tmp_path):
     ([], "-q --no-run", ["rust", "slow", "java", "kafka", "interop", "sim"]),
     ([], "setup.sh --check", ["setup", "deny", "java", "kafka", "interop"]),
     ([], "setup.sh linters", ["ruff", "shell", "js"]),
-    (["--long"], "--locked -q --no-run", ["rust", "interop", "kafka"]),
+    (["--long"], "--locked -q --no-run", ["rust", "clients", "interop", "kafka"]),
     (["--long"], "sim -q --no-run", ["sim"]),
-    (["--long"], "--release", ["interop"]),
+    (["--long"], "--release", ["clients", "interop"]),
 ])
 def test_only_steps_that_depend_on_a_failed_one_are_left_out(tmp_path, arguments, failing,
                                                              not_run):
@@ -91,8 +92,29 @@ def test_named_steps_run_alone_and_unknown_names_fail(tmp_path):
     assert run.code == 1 and "no step called 'tydi'" in run.output
 
 
-def test_named_step_is_built_first(tmp_path):
-    assert Run(tmp_path, "interop").steps("ok") == ["build", "release", "interop"]
+@pytest.mark.parametrize("arguments, builds", [(["interop"], ["build"]),
+                                               (["--long", "clients"], ["build", "release"])])
+def test_named_step_is_built_first(tmp_path, arguments, builds):
+    assert Run(tmp_path, *arguments).steps("ok") == [*builds, arguments[-1]]
+
+
+def test_long_run_repeats_the_gates_clients_with_the_release_build(tmp_path):
+    def binaries_and_commands(name, *arguments):
+        run = Run(tmp_path / name, *arguments)
+        assert any("--release" in call for call in run.calls) == bool(arguments)
+        text = (tmp_path / name / "target/clients").read_text().replace(str(tmp_path / name), "")
+        return [line.split(" ", 1) for line in text.splitlines()]
+    [(debug, clients)] = binaries_and_commands("gate")
+    assert debug == "target/gate/heliograph-failpoints" and "--long" not in clients
+    repeated, (binary, command) = binaries_and_commands("long", "--long")
+    assert repeated == ["target/release/heliograph", clients]
+    assert binary == repeated[0] and "--long" in command
+
+
+@pytest.mark.parametrize("workflow", ["long", "release"])
+def test_workflow_runs_the_clients_with_the_release_build(workflow):
+    text = (harness.ROOT / f".github/workflows/{workflow}.yml").read_text()
+    assert re.search(r"(?m)^ +(steps: \[|run: scripts/check.sh --long ).*\bclients\b", text)
 
 
 def test_ci_runs_cargo_test_and_then_the_rest_even_if_that_fails(tmp_path):

@@ -412,6 +412,7 @@ def test_process_exits_when_the_log_writer_of_its_only_node_fails(tmp_path):
         assert last.startswith("heliograph dev: all nodes have stopped: node 1 stops: "), last
 
 
+@pytest.mark.long
 @pytest.mark.skipif(not FAILPOINTS, reason="HELIOGRAPH_FAILPOINTS_BIN is not set")
 def test_only_a_debug_build_has_fail_points_and_says_that_it_is_unoptimised(tmp_path):
     release = harness.heliograph_binary()
