@@ -203,7 +203,7 @@ def test_mirror_from_follows_its_source_to_a_new_port_but_refuses_another_cluste
             cluster.arguments[1] = other.bootstrap
             with pytest.raises(RuntimeError, match=f"{other.cluster_id}.*choose another --dir"):
                 cluster.restart()
-            assert not (cluster.directory / "ready.json").exists(), "the cluster was never ready"
+            assert not (cluster.directory / "ready.json").exists(), "it was never ready"
 
             source.process.interrupt()
             source.ports = harness.free_ports(1)
@@ -213,7 +213,8 @@ def test_mirror_from_follows_its_source_to_a_new_port_but_refuses_another_cluste
             harness.eventually(lambda: "same cluster as before" in cluster.tail())
             source.restart()
             produce(source, topic, 5)
-            harness.eventually((cluster.directory / "ready.json").exists)
+            ready_file = cluster.directory / "ready.json"
+            cluster.ready = harness.eventually(lambda: json.loads(ready_file.read_text()))
             wait_equal(source, cluster, topic, 1)
             assert len(load.read_all(cluster.bootstrap, topic, 1)) == 10
 

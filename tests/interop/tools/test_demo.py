@@ -7,6 +7,7 @@ import subprocess
 
 import harness
 import pytest
+from harness.commands.dev_tool import assert_one_sentence, error_lines
 from harness.commands.terminal import Terminal, too_wide
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(300)]
@@ -86,9 +87,7 @@ def test_demo_with_an_unreachable_source_fails_and_leaves_no_files(tmp_path):
     for _ in range(6):
         done = subprocess.run(command, text=True, capture_output=True, timeout=60,
                               env=environment)
-        assert done.returncode == 1
-        lines = done.stderr.splitlines()
-        assert len(lines) == 1 and str(port) in lines[0], done.stderr
+        assert_one_sentence(done, str(port))
         assert os.listdir(tmp_path) == []
 
 
@@ -102,5 +101,5 @@ def test_interrupted_demo_fails_and_leaves_no_files(tmp_path, moment):
         running.send_signal(signal.SIGINT)
         _, errors = running.communicate(timeout=60)
     assert running.returncode == 1
-    assert errors == "heliograph demo: interrupted\n"
+    assert error_lines(errors) == ["heliograph demo: interrupted"]
     assert os.listdir(tmp_path) == []

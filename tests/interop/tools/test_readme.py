@@ -89,7 +89,7 @@ def test_local_cluster_prints_what_the_readme_shows(paste, ports):
 def test_block_runs_on_its_own_and_prints_what_the_readme_shows(paste, ports, use):
     block = USES[use]
     assert_shown_lines_are_printed(ports.replace(block), paste(block))
-    assert paste("jobs") == "the end of a block\n", "the block leaves nothing running"
+    assert paste("jobs -r") == "the end of a block\n", "the block leaves nothing running"
 
 
 def test_chaos_asks_which_of_two_clusters_is_meant(paste):
