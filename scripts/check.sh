@@ -163,8 +163,12 @@ build() {
   cargo test --locked -q --no-run && cp "$binaries/debug/heliograph" "$HELIOGRAPH_FAILPOINTS_BIN"
 }
 
-# Alone, tidy compiles in seconds.
+# Alone, tidy compiles in seconds. After `cargo test`, only its ignored tests are left to run.
 tidy() {
+  if [ -n "$rest" ]; then
+    scripts/watchdog.sh $TIMEOUT cargo test --locked --test tidy -- --ignored
+    return
+  fi
   cargo test -p heliograph-tidy --no-run --locked -q &&
     scripts/watchdog.sh $TIMEOUT cargo test -p heliograph-tidy -- --include-ignored
 }
@@ -234,7 +238,7 @@ deny() {
 }
 
 export -f build tidy sources ignored documentation kafka interop deny
-export root binaries quick long SKIPPED TIMEOUT
+export root binaries quick long rest SKIPPED TIMEOUT
 trap 'kill $(jobs -p) 2>/dev/null' EXIT
 
 # A caller that has run steps of its own passes the status from before them, which may be empty.

@@ -105,9 +105,10 @@ def pytest_collection_modifyitems(config, items):
                 item.add_marker(skip)
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def sut():
-    """The cluster under test: three nodes of Heliograph, or one real Kafka."""
+    """The cluster under test: three nodes of Heliograph, or one real Kafka. A debug build costs
+    more CPU time while it idles beside other files' tests than for a new start."""
     with cluster_under_test(1 if real_kafka_under_test() else 3) as cluster:
         yield cluster
 
