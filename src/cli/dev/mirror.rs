@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use client::admin::configs::{self, Resource};
-use client::mirrors::admin::{NOT_COMPARABLE_NOW, TopicOutcome};
+use client::mirrors::admin::{MirrorAdmin, NOT_COMPARABLE_NOW, TopicOutcome};
 use client::mirrors::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
-use client::mirrors::rows::PartitionRow;
+use client::mirrors::rows::{ListRow, PartitionRow};
 use client::mirrors::start::{self, Verdict};
 use client::settings::ClientSettings;
 use client::text::plural;
@@ -218,22 +218,31 @@ fn watch(cluster: &Cluster, bootstrap: &str) -> String {
 pub async fn create(cluster: &Cluster, bootstrap: &str, spec: &MirrorSpec) -> Result<()> {
     let (admin, source) = (cluster.mirror_admin(bootstrap, CLIENT_ID), &spec.source);
     let existing = admin.list().await.context("cannot list the mirrors")?;
-    let Some(earlier) = existing.iter().find(|row| row.mirror == MIRROR) else {
-        let created = admin.create(MIRROR, &spec.settings).await.map(|_problem| ());
-        return created
-            .with_context(|| format!("--mirror-from {source}: cannot create the mirror"));
-    };
-    // A mirror that has never reached its source has no cluster id, and has copied nothing.
-    let expected = &earlier.source_cluster_id;
-    if earlier.source_bootstrap != *source && !expected.is_empty() {
-        let found = Box::pin(source_cluster_id(spec)).await?;
-        ensure!(
-            found == *expected,
-            "--mirror-from {source} is cluster {found}, but this directory has a copy of cluster \
-             {expected}, which was at {}: name that cluster, or choose another --dir",
-            earlier.source_bootstrap
-        );
+    match existing.iter().find(|row| row.mirror == MIRROR) {
+        None => {}
+        Some(earlier) if earlier.source_bootstrap == *source => return update(&admin, spec).await,
+        // It has never reached its source, so it has copied nothing. Its login must not stay.
+        Some(earlier) if earlier.source_cluster_id.is_empty() => {
+            admin.delete(MIRROR).await.context("cannot replace the earlier mirror")?;
+        }
+        Some(earlier) => {
+            let found = Box::pin(source_cluster_id(spec)).await?;
+            let ListRow { source_cluster_id: expected, source_bootstrap: old_address, .. } =
+                earlier;
+            ensure!(
+                found == *expected,
+                "--mirror-from {source} is cluster {found}, but this directory has a copy of \
+                 cluster {expected}, which was at {old_address}: name that cluster, or choose \
+                 another --dir"
+            );
+            return update(&admin, spec).await;
+        }
     }
+    let created = admin.create(MIRROR, &spec.settings).await.map(|_problem| ());
+    created.with_context(|| format!("--mirror-from {source}: cannot create the mirror"))
+}
+
+async fn update(admin: &MirrorAdmin, spec: &MirrorSpec) -> Result<()> {
     let resource = Resource { kind: configs::MIRROR, name: MIRROR.to_owned() };
     let changes = spec.settings.clone().into_iter().map(|(key, value)| (key, Some(value)));
     admin.admin.ensure_configs(&[(resource, changes.collect())]).await.context("--mirror-config")
@@ -244,13 +253,19 @@ pub async fn create(cluster: &Cluster, bootstrap: &str, spec: &MirrorSpec) -> Re
 async fn source_cluster_id(spec: &MirrorSpec) -> Result<String> {
     let source = &spec.source;
     let security = config::client_security(&spec.settings).context("--mirror-config")?;
+    let hint = match security.has_login() {
+        true => "",
+        false => " (if it needs TLS or a login, add --mirror-config)",
+    };
     let client = ClientSettings { client_id: CLIENT_ID.to_owned(), security }.client(source);
     let mut last_problem = String::new();
     loop {
-        let problem = match client.refresh(RETRY_PAUSE).await {
+        let error = match client.refresh(RETRY_PAUSE).await {
             Ok(view) => return Ok(view.cluster_id.unwrap_or_default()),
-            Err(error) => format!("cannot check that this is the same cluster as before: {error}"),
+            Err(error) => client::Error::from(error),
         };
+        let problem = format!("cannot check that it is the same cluster as before{hint}: {error}");
+        ensure!(error.is_retriable(), "--mirror-from {source}: {problem}");
         pause_before_retry(source, problem, &mut last_problem).await;
     }
 }

@@ -176,9 +176,14 @@ def waiting(arguments, reason):
         yield cluster
 
 
-def test_mirror_from_waits_for_an_unresponsive_source():
-    port = harness.free_ports(1)[0]
-    arguments = ["--mirror-from", f"127.0.0.1:{port}", "--topics", "late-.*"]
+def test_mirror_from_waits_for_an_unresponsive_source_and_then_takes_another(tmp_path):
+    """The first source's login must not stay: the second source would refuse it."""
+    port, login = harness.free_ports(1)[0], tmp_path / "login.properties"
+    login.write_text("security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config="
+                     "org.apache.kafka.common.security.plain.PlainLoginModule required "
+                     'username="alice" password="secret";\n')
+    arguments = ["--mirror-from", f"127.0.0.1:{port}", "--topics", "late-.*",
+                 "--mirror-config", str(login)]
     with waiting(arguments, "retrying every 5 s") as cluster:
         assert cluster.alive()
         refused = harness.Heliograph(nodes=1, arguments=arguments[:3] + ["late-("])
@@ -187,7 +192,7 @@ def test_mirror_from_waits_for_an_unresponsive_source():
         refused.close()
         cluster.process.interrupt()
         with harness.Heliograph(nodes=1) as source:
-            cluster.arguments[1] = source.bootstrap
+            cluster.arguments = ["--mirror-from", source.bootstrap, "--topics", "late-.*"]
             cluster.restart()
             harness.eventually(lambda: "Mirroring 0 topics" in cluster.tail())
 
@@ -210,7 +215,7 @@ def test_mirror_from_follows_its_source_to_a_new_port_but_refuses_another_cluste
             cluster.arguments[1] = f"127.0.0.1:{source.ports[0]}"
             with pytest.raises(AssertionError, match="not ready"):
                 cluster.start(timeout=0)
-            harness.eventually(lambda: "same cluster as before" in cluster.tail())
+            harness.eventually(lambda: "add --mirror-config" in cluster.tail())
             source.restart()
             produce(source, topic, 5)
             ready_file = cluster.directory / "ready.json"
