@@ -88,8 +88,8 @@ def test_other_users_have_no_permissions(closed):
 def test_secrets_are_only_in_files_of_their_owner(closed):
     files = [closed.directory / "ready.json", *(closed.data() / "security").iterdir()]
     assert {file.stat().st_mode & 0o777 for file in files} == {0o600}
+    harness.eventually(lambda: "--command-config" in closed.tail(), what="the banner")
     logged = closed.process.log.read_text()
-    assert "--command-config" in logged
     assert "p:ä" not in logged and closed.ready["http_token"] not in logged
 
 

@@ -22,13 +22,19 @@ from harness.protocol import wire
 pytestmark = pytest.mark.mirroring
 
 
+def output_with_banner(process):
+    """The banner is printed only after the ready file has been written."""
+    harness.eventually(lambda: "Ctrl-C stops it" in process.log.read_text(), what="the banner")
+    return process.log.read_text()
+
+
 def test_ready_file_describes_the_cluster_and_ctrl_c_exits_cleanly(tmp_path):
     with harness.Heliograph(nodes=3) as cluster:
         ready = cluster.ready
         assert set(ready) >= {"bootstrap", "cluster_id", "nodes", "ready_ms"}
         assert len(ready["bootstrap"].split(",")) == 3 and len(ready["cluster_id"]) == 22
         assert {node["id"] for node in ready["nodes"]} and ready["ready_ms"] < 60_000
-        output = cluster.process.log.read_text()
+        output = output_with_banner(cluster.process)
         for node in ready["nodes"]:
             assert node["address"] in output
         assert cluster.process.interrupt(10) == 0
@@ -269,7 +275,7 @@ def test_topics_get_as_many_replicas_as_there_are_nodes_up_to_three(nodes, expec
         assert set(replicas(cluster.bootstrap, "automatic")) == {expected}
         create_now(cluster.bootstrap, "made")
         assert replicas(cluster.bootstrap, "made") == [expected]
-        assert re.search(rf"replication +{expected} ", cluster.process.log.read_text())
+        assert re.search(rf"replication +{expected} ", output_with_banner(cluster.process))
 
 
 def test_node_ids_may_count_from_zero():
@@ -372,8 +378,7 @@ def test_default_ports_match_kafka(tmp_path):
 
 def test_banner_lists_the_nodes_and_its_suggested_commands_work(tmp_path):
     with running(tmp_path, "--port", "0") as (ready, process):
-        harness.eventually(lambda: "Ctrl-C stops it." in process.tail(), 10, "the whole table")
-        printed = process.log.read_text()
+        printed = output_with_banner(process)
         for node in ready["nodes"]:
             assert f" {node['id']}  {node['address']} " in printed
         assert re.search(rf"cluster +{ready['cluster_id']} ", printed)
