@@ -29,7 +29,7 @@ CLASSES = ROOT / ".kafka" / "classes"
 JAVA_SOURCES = ROOT / "tests" / "interop" / "java"
 TOOLS = "org.apache.kafka.tools."
 
-# Speeds up the start of short-lived tools and small brokers; benchmarks use Java's defaults.
+# Speeds up the start of short-lived tools and small brokers. Benchmarks turn it off.
 QUICK_START = ["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]
 jvm_flags = QUICK_START
 
@@ -156,7 +156,7 @@ def java_command(*arguments, heap="256m", level="ERROR", libs=LIBS):
     if not config.exists():
         config.write_text(LOG4J.replace("{level}", level))
     flags = list(jvm_flags)
-    if flags and libs == LIBS and ARCHIVE.exists():
+    if libs == LIBS and ARCHIVE.exists():
         # Another Java cannot use the archive; without the log it does not say so in the output.
         flags += [f"-XX:SharedArchiveFile={ARCHIVE}", "-Xlog:disable"]
     return ["java", f"-Xmx{heap}", *flags, f"-Dlog4j2.configurationFile={config}",
@@ -266,6 +266,7 @@ class Kafka:
     name = "kafka"
     libs = LIBS
     heap = "512m"
+    tuning = {"num.network.threads": 2, "num.io.threads": 2}
 
     def __init__(self, nodes=1, overrides=None, directory=None, java_options=(), host="127.0.0.1"):
         self.host = host
@@ -315,8 +316,7 @@ class Kafka:
             "share.coordinator.state.topic.min.isr": 1,
             "group.initial.rebalance.delay.ms": 0,
             "controlled.shutdown.enable": "true",
-            "num.network.threads": 2,
-            "num.io.threads": 2,
+            **self.tuning,
         }
         settings.update(self.overrides)
         return "".join(f"{key}={value}\n" for key, value in settings.items())

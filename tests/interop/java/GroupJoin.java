@@ -11,6 +11,9 @@ import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 
 public final class GroupJoin {
+    // The members of an earlier run stay in their group until their sessions expire.
+    private static final String GROUP = "wide-" + ProcessHandle.current().pid();
+
     private GroupJoin() {}
 
     public static void main(String[] args) throws InterruptedException {
@@ -59,7 +62,7 @@ public final class GroupJoin {
 
         private void run(String servers) {
             Map<String, Object> settings = Map.of(
-                "bootstrap.servers", servers, "group.id", "wide", "group.protocol", "consumer",
+                "bootstrap.servers", servers, "group.id", GROUP, "group.protocol", "consumer",
                 "enable.auto.commit", false, "fetch.max.wait.ms", 10_000);
             var bytes = new ByteArrayDeserializer();
             try (var consumer = new KafkaConsumer<>(settings, bytes, bytes)) {

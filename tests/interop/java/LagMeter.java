@@ -40,7 +40,8 @@ public final class LagMeter {
         int rate = Integer.parseInt(args[3]) * 1_000_000 / RECORD_BYTES;
         int records = rate * Integer.parseInt(args[4]);
         LagMeter meter = new LagMeter(records);
-        Thread reader = new Thread(() -> meter.read(args[1], args[2], records));
+        var consumer = consumerAtEnd(args[1], args[2]);
+        Thread reader = new Thread(() -> meter.read(consumer, records));
         reader.start();
         meter.write(args[0], args[2], records, rate);
         reader.join();
@@ -88,13 +89,20 @@ public final class LagMeter {
         }
     }
 
-    private void read(String bootstrap, String topic, int records) {
+    private static KafkaConsumer<byte[], byte[]> consumerAtEnd(String bootstrap, String topic) {
         Map<String, Object> settings = Map.of("bootstrap.servers", bootstrap);
         var bytes = new ByteArrayDeserializer();
-        try (var consumer = new KafkaConsumer<byte[], byte[]>(settings, bytes, bytes)) {
-            TopicPartition partition = new TopicPartition(topic, 0);
-            consumer.assign(List.of(partition));
-            consumer.seekToBeginning(List.of(partition));
+        var consumer = new KafkaConsumer<byte[], byte[]>(settings, bytes, bytes);
+        TopicPartition partition = new TopicPartition(topic, 0);
+        consumer.assign(List.of(partition));
+        consumer.seekToEnd(List.of(partition));
+        // Seeking is lazy, and has to be complete before the first write.
+        consumer.position(partition);
+        return consumer;
+    }
+
+    private void read(KafkaConsumer<byte[], byte[]> consumer, int records) {
+        try (consumer) {
             for (int found = 0; found < records; ) {
                 var batch = consumer.poll(Duration.ofSeconds(30));
                 long now = System.nanoTime();
