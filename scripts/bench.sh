@@ -1,14 +1,17 @@
 #!/usr/bin/env bash
 # Measures a release build, with Apache Kafka beside it in the same run. Marks figures below 80 %
-# of their target as SHORT, and exits with 1 if one is below half of it. Takes over an hour.
+# of their target as SHORT, and exits with 1 if one is below half of it. Takes about two hours.
 #
 # Usage: scripts/bench.sh [--runs N] [--save] [PART...]
 #   --runs N  runs each part N times, and prints the medians and ranges
 #   --save    updates tests/bench/results.json and the README's chart
 #
+# Kafka and MirrorMaker are warmed up until Java's compilers are quiet, but for at most
+# BENCH_WARM_UP_SECONDS (300) for each JVM. Their settings are in tests/bench/rival.py.
+#
 # The parts:
 #   Brokers: start, chaos, spring, produce, compaction, processes, replication, security, attacks,
-#     transactions, share, groups, scale.
+#     first-transaction, share, groups, scale.
 #   Mirroring: latencies, mirroring, mirrormaker, distance, forwarding, commits, failback,
 #     round-trips, restore.
 #   A large, distant Kafka: break, first-copy, idle, failover, drill, large-failback. For a quick

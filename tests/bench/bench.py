@@ -30,12 +30,14 @@ import bench_scale
 import bench_security
 import bench_soak
 import bench_spring
+import bench_throughput
 import harness
 import results
+import rival
 import standard_case
 from confluent_kafka import Producer
 from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource, ResourceType
-from measure import RECORD_BYTES, Report, broker, cpu_seconds, create, perf
+from measure import RECORD_BYTES, Report, create, perf, temporary_topic
 
 WARM_UP_RECORDS = 100_000
 PRODUCE_RECORDS = int(os.environ.get("BENCH_PRODUCE_RECORDS", 1_000_000))
@@ -43,19 +45,9 @@ COMPACT_RECORDS = int(os.environ.get("BENCH_COMPACT_RECORDS", 500_000))
 RECORDS_PER_KEY = 10
 COMPACT_AT_ONCE = {"log.cleaner.backoff.ms": 200}
 COMPACT_SEGMENT_BYTES = 50_000_000
+COMPACT_LATER = {"cleanup.policy": "compact", "min.compaction.lag.ms": "86400000",
+                 "segment.bytes": str(COMPACT_SEGMENT_BYTES)}
 STARTS = 5
-
-
-def produce(cluster):
-    """(MB/s, MB per broker CPU second) at 1 KiB, RF 1, after a warm-up."""
-    create(cluster, "warm-up", 1)
-    create(cluster, "measured", 1)
-    perf(cluster, "warm-up", WARM_UP_RECORDS)
-    before = cpu_seconds(broker(cluster))
-    seconds = perf(cluster, "measured", PRODUCE_RECORDS)
-    used = cpu_seconds(broker(cluster)) - before
-    megabytes = PRODUCE_RECORDS * RECORD_BYTES / 1e6
-    return megabytes / seconds, megabytes / used
 
 
 class TemporaryCluster(harness.Heliograph):
@@ -89,17 +81,14 @@ def starts(kind):
 def kafka_start():
     """(ms from spawn to a Metadata response with three nodes, idle bytes), format included."""
     began = time.monotonic()
-    with harness.Kafka(nodes=3) as kafka:
+    with rival.Kafka(nodes=3) as kafka:
         wall = (time.monotonic() - began) * 1000
         time.sleep(1)
         return wall, kafka.memory()
 
 
 def fill_keyed(cluster, topic, records=COMPACT_RECORDS):
-    """A compacted topic with several records of each key. Its compaction has to wait."""
-    create(cluster, topic, 1, **{
-        "cleanup.policy": "compact", "min.compaction.lag.ms": "86400000",
-        "segment.bytes": str(COMPACT_SEGMENT_BYTES)})
+    """Writes several records of each key."""
     client = Producer({"bootstrap.servers": cluster.bootstrap, "acks": "1", "linger.ms": 5,
                        "batch.size": 131072, "queue.buffering.max.kbytes": 65536})
     value, keys = b"v" * (RECORD_BYTES - 20), records // RECORDS_PER_KEY
@@ -136,15 +125,16 @@ def is_compacted(cluster, topic, records=COMPACT_RECORDS):
 
 def compact(cluster, records=COMPACT_RECORDS):
     """(MB/s, MB of memory that a compaction took)"""
-    fill_keyed(cluster, "compacted", records)
-    before = most = cluster.memory()
-    start_compaction(cluster, "compacted")
-    began = time.monotonic()
-    while not is_compacted(cluster, "compacted", records):
-        most = max(most, cluster.memory())
-        time.sleep(0.01)
-        assert time.monotonic() - began < 600, "the topic is not compacted"
-    seconds = time.monotonic() - began
+    with temporary_topic(cluster, 1, **COMPACT_LATER) as topic:
+        fill_keyed(cluster, topic, records)
+        before = most = cluster.memory()
+        start_compaction(cluster, topic)
+        began = time.monotonic()
+        while not is_compacted(cluster, topic, records):
+            most = max(most, cluster.memory())
+            time.sleep(0.01)
+            assert time.monotonic() - began < 600, "the topic is not compacted"
+        seconds = time.monotonic() - began
     return records * RECORD_BYTES / 1e6 / seconds, (most - before) / 1e6
 
 
@@ -152,6 +142,7 @@ def produce_while_compacting(cluster):
     """Produce throughput while compactions run, in percent of that without."""
     topics = [f"busy-{at}" for at in range(12)]
     for topic in topics:
+        create(cluster, topic, 1, **COMPACT_LATER)
         fill_keyed(cluster, topic)
     create(cluster, "alone", 1)
     create(cluster, "beside", 1)
@@ -177,23 +168,14 @@ def measure_start(report):
     report.line("the same, without the program's files", anonymous / 1e6, "MB")
 
 
-def measure_produce(report):
-    with harness.Kafka(nodes=1) as kafka:
-        kafka_rate, kafka_cpu = produce(kafka)
-    with harness.Heliograph(nodes=1) as cluster:
-        rate, per_cpu = produce(cluster)
-    report.line("produce 1 KiB, acks=all, RF 1", rate, "MB/s", kafka_rate)
-    report.line("produce, per broker CPU second", per_cpu, "MB/CPU s", kafka_cpu, 7 * kafka_cpu)
-
-
 def measure_compaction(report):
-    with harness.Kafka(nodes=1, overrides=COMPACT_AT_ONCE) as kafka:
-        kafka_rate, kafka_memory = compact(kafka)
+    with rival.Kafka(overrides=COMPACT_AT_ONCE) as kafka:
+        [(kafka_rate, _)] = rival.warm_runs(lambda: compact(kafka), rival.jvms(kafka))
     with harness.Heliograph(nodes=1, overrides=COMPACT_AT_ONCE) as cluster:
         rate, memory = compact(cluster)
         beside = produce_while_compacting(cluster)
     report.line("compaction, 10 records per key", rate, "MB/s", kafka_rate)
-    report.line("compaction: memory it took", memory, "MB", kafka_memory)
+    report.line("compaction: memory it took", memory, "MB")
     report.line("produce while compacting, of that without", beside, "%")
 
 
@@ -209,27 +191,30 @@ STANDARD = {
 # Latencies come early: a large copy leaves the disk busy for a while.
 PARTS = {"start": measure_start, "latencies": bench_mirroring.measure_latencies,
          "chaos": bench_chaos.measure, "spring": bench_spring.measure,
-         "produce": measure_produce, "mirroring": bench_mirroring.measure,
+         "produce": bench_throughput.measure_produce, "mirroring": bench_mirroring.measure,
          "compaction": measure_compaction, "processes": bench_processes.measure,
-         "replication": bench_processes.measure_replication,
+         "replication": bench_throughput.measure_replication,
          "mirrormaker": bench_mirrormaker.measure, "security": bench_security.measure,
          "distance": bench_distance.measure, "attacks": bench_attacks.measure,
          "forwarding": bench_forwarding.measure, "failback": bench_distance.measure_failback,
          "commits": bench_commits.measure,
-         "transactions": bench_coordinators.measure_transactions,
+         "first-transaction": bench_coordinators.measure_first_transaction,
          "share": bench_coordinators.measure_share, "round-trips": bench_round_trips.measure,
          "groups": bench_coordinators.measure_groups, "scale": bench_scale.measure,
          "restore": bench_restore.measure, **STANDARD, "soak": bench_soak.measure}
+# These parts take all their runs from the same JVMs, because a warm-up takes minutes.
+SELF_REPEATING = {"produce", "replication", "mirrormaker"}
 
 
 def repeat(part, runs, report):
     """Returns the figures of all runs of a part."""
-    all_rows = []
-    for _ in range(runs):
-        report.rows = []
-        PARTS[part](report)
-        all_rows.append(report.rows)
-    rows = results.combine(all_rows)
+    report.rows = []
+    if part in SELF_REPEATING:
+        PARTS[part](report, runs)
+    else:
+        for _ in range(runs):
+            PARTS[part](report)
+    rows = results.combine(report.rows, runs)
     if runs > 1:
         print(f"The median and the range of {runs} runs:")
         for row in rows:
@@ -253,6 +238,7 @@ def main():
         print(f"unknown: {', '.join(unknown)}; known: {', '.join(PARTS)}", file=sys.stderr)
         return 2
     harness.compile_java()
+    harness.archive_classes()
     harness.jvm_flags = []
     report = Report()
     print(f"{'':<44} {'Heliograph':>10} {'Kafka 4.4':>10}")

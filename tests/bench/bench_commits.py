@@ -14,9 +14,9 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 import harness
+import rival
 from harness.protocol.group_offsets import stored_offsets
 from harness.clients import confluent
-from harness.hosts.distance import DistantKafka
 from harness.protocol.wire import TAGS, Connection, compact_array, compact_string
 from standard_case import Standby
 
@@ -80,15 +80,16 @@ def measure(report):
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
     patterns = {"in turn": False, "at once": True}
-    with DistantKafka(ROUND_TRIP_MS / 1000) as kafka:
+    with rival.DistantKafka(ROUND_TRIP_MS / 1000) as kafka:
         confluent.produce(kafka, harness.create_topic(kafka, TOPIC, 1), 2 * SECONDS)
         confluent.commit(kafka, "first", TOPIC, [0])
+        rival.warm_up(lambda: percentiles(kafka, kafka.far, "warm-up", False), rival.jvms(kafka))
         with Standby(1) as standby:
             standby.run("create", "--from", kafka.far, "--forward", "--yes")
             confluent.commit(standby, "first", TOPIC, [0])
             forwarded = [percentiles(kafka, standby.bootstrap, "forwarded", it)
                          for it in patterns.values()]
-        # These come last, so that Kafka is warm and no standby competes for the processor.
+        # These come last, so that no standby competes for the processor.
         direct = [percentiles(kafka, kafka.far, "direct", it) for it in patterns.values()]
     for pattern, ours, theirs in zip(patterns, forwarded, direct, strict=True):
         report.line(f"commit, {ROUND_TRIP_MS} ms: {GROUPS} groups {pattern}", ours[50], "ms",

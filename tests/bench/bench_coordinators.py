@@ -1,16 +1,19 @@
-"""Measures transactions, share groups and the groups of KIP-848 with Java clients: three server
-processes beside three of Kafka, with three replicas of everything."""
+"""Measures a first transaction, share groups and the groups of KIP-848 with Java clients.
+
+The groups run on three server processes beside three of Kafka, with three replicas of everything.
+"""
 
 import contextlib
+import itertools
 import os
 import statistics
 
 import harness
+import rival
 from harness.clients import queues
 from harness.clusters import servers
-from measure import cpu_seconds, perf
+from measure import cluster_cpu_seconds, perf
 
-SECONDS = int(os.environ.get("BENCH_TRANSACTION_SECONDS", 15))
 MEMBERS = int(os.environ.get("BENCH_GROUP_MEMBERS", 100))
 JOINS = int(os.environ.get("BENCH_GROUP_JOINS", 9))
 JOBS = int(os.environ.get("BENCH_SHARE_RECORDS", 4_000_000))
@@ -19,13 +22,13 @@ NEW_CLUSTERS = 5
 # With the default of 5 s, a join would measure little but the wait for the next heartbeats.
 SETTINGS = {"group.consumer.heartbeat.interval.ms": 500,
             "group.consumer.min.heartbeat.interval.ms": 500,
-            "transaction.state.log.min.isr": 2, "min.insync.replicas": 2}
+            "min.insync.replicas": 2}
 
 
 def on_both(measure, more_settings=None):
     """(our figure, Kafka's)"""
     settings = SETTINGS | (more_settings or {})
-    with harness.Kafka(nodes=3, overrides=settings) as kafka:
+    with rival.Kafka(nodes=3, overrides=settings) as kafka:
         theirs = measure(kafka)
     with servers.Cluster(overrides=settings, timeouts=servers.DEFAULT_TIMEOUTS) as cluster:
         return measure(cluster), theirs
@@ -33,11 +36,6 @@ def on_both(measure, more_settings=None):
 
 def figures(*arguments):
     return [float(line) for line in harness.java(*arguments, timeout=600).split()]
-
-
-def transaction_rate(cluster):
-    harness.create_topic(cluster, "orders", 1)
-    return figures("TransactionRate", "rate", cluster.bootstrap, SECONDS)[0]
 
 
 def first_transaction_ms():
@@ -51,12 +49,13 @@ def first_transaction_ms():
 
 def join_ms(cluster):
     harness.create_topic(cluster, "wide", PARTITIONS)
-    return statistics.median(figures("GroupJoin", cluster.bootstrap, PARTITIONS, MEMBERS, JOINS))
+    [times] = rival.warm_runs(
+        lambda: figures("GroupJoin", cluster.bootstrap, PARTITIONS, MEMBERS, JOINS),
+        rival.jvms(cluster))
+    return statistics.median(times)
 
 
-def measure_transactions(report):
-    ours, theirs = on_both(transaction_rate)
-    report.line("small transactions, one producer, RF 3", ours, "per s", theirs, 2 * theirs)
+def measure_first_transaction(report):
     report.line("first transaction on a new dev cluster", first_transaction_ms(), "ms", None, 300,
                 True)
 
@@ -69,14 +68,16 @@ def measure_groups(report):
 
 
 def acknowledged_per_cpu_second(cluster):
-    """In thousands. Another group works through the queue first, to warm up Kafka's JVMs."""
-    topic = harness.create_topic(cluster, "jobs", 3)
-    perf(cluster, topic, JOBS, 100, **{"batch.size": 16384})
-    for group in ("first", "second"):
+    """In thousands. For the warm-up, other groups work through the same queue."""
+    def workload():
+        group = f"workers-{next(numbers)}"
         queues.configure(cluster, group)
-        before = sum(map(cpu_seconds, cluster.processes.values()))
+        before = cluster_cpu_seconds(cluster)
         figures("QueueRate", cluster.bootstrap, group, topic, JOBS)
-    return JOBS / 1000 / (sum(map(cpu_seconds, cluster.processes.values())) - before)
+        return JOBS / 1000 / (cluster_cpu_seconds(cluster) - before)
+    topic, numbers = harness.create_topic(cluster, "jobs", 3), itertools.count()
+    perf(cluster, topic, JOBS, 100, **{"batch.size": 16384})
+    return rival.warm_runs(workload, rival.jvms(cluster))[0]
 
 
 def measure_share(report):

@@ -2,7 +2,7 @@
 
 The delay comes from a relay that limits no bandwidth and shares the machine. That leaves out TCP's
 own window, so the figures presume large socket buffers. MirrorMaker runs beside its target. Rates
-count from the first copied record, so no start is included, but the JVMs' warm-up is.
+count from the first copied record, so no start is included.
 """
 
 import contextlib
@@ -10,12 +10,11 @@ import os
 import time
 
 import harness
-from bench_mirroring import LAG_METER_FLAGS
-from bench_mirrormaker import SAME_NAMES, TUNING, mirrormaker
+import rival
+from bench_mirrormaker import lag, their_rate
 from harness.clients import confluent, load, transactions
-from harness.hosts.distance import DistantKafka
 from harness.mirroring.backfill import RoundTrip, assert_ends, ends, output
-from measure import RECORD_BYTES, create, perf
+from measure import RECORD_BYTES, WarmClient, temporary_topic
 
 ROUND_TRIP_MS = 80
 RECORDS = int(float(os.environ.get("BENCH_DISTANCE_GB", 2)) * 1e9 / RECORD_BYTES)
@@ -30,7 +29,7 @@ FAILBACK_TRANSACTIONS = 1000
 OUTAGES_MB = (20, 200)
 OUTAGE_PARTITIONS = 4
 LINK_MB_PER_S = 4
-TUNED = {**TUNING, "from.consumer.max.partition.fetch.bytes": 50 << 20}
+LARGE_FETCHES = {"from.consumer.max.partition.fetch.bytes": 50 << 20}
 
 
 @contextlib.contextmanager
@@ -41,19 +40,18 @@ def ours(source, topic, settings):
         yield standby
 
 
-@contextlib.contextmanager
-def theirs(source, topic, tuning):
-    with (harness.Kafka() as standby,
-          mirrormaker(source, standby, topic, tuning, "1g", **SAME_NAMES,
-                      **{"from.bootstrap.servers": source.far})):
-        yield standby
+def theirs(source, topic, measure_once):
+    """Calls `measure_once` with MirrorMaker's process and its target until both are warm."""
+    with (rival.Kafka() as standby,
+          rival.mirrormaker(source.far, standby.bootstrap, topic, **LARGE_FETCHES) as process):
+        jvms = [process, *rival.jvms(source), *rival.jvms(standby)]
+        return rival.warm_runs(lambda: measure_once(process, standby), jvms)[0]
 
 
-def catch_up(copier, source, partitions, settings):
+def catch_up(source, topic, partitions, settings):
     """MB/s"""
-    topic = f"history-{partitions}"
     os.sync()
-    with copier(source, topic, settings) as standby:
+    with ours(source, topic, settings) as standby:
         harness.eventually(lambda: sum(ends(standby, topic, partitions)) > 0, 120)
         first = copied = sum(ends(standby, topic, partitions))
         began = time.monotonic()
@@ -63,48 +61,40 @@ def catch_up(copier, source, partitions, settings):
         return (copied - first) * RECORD_BYTES / 1e6 / (time.monotonic() - began)
 
 
-def lag(copier, source, settings):
-    """The median and the 99th percentile in ms, with one partition."""
-    topic = f"live-{copier.__name__}"
-    create(source, topic, 1)
-    os.sync()
-    with copier(source, topic, settings) as standby:
-        harness.eventually(lambda: ends(standby, topic, 1) == [0], 120)
-        text = harness.java(*LAG_METER_FLAGS, "LagMeter", source.bootstrap, standby.bootstrap,
-                            topic, LAG_MB_PER_S, LAG_SECONDS)
-    return [int(number) / 1000 for number in text.split()[:2]]
-
-
-def measure_catch_up(report, source, partitions):
-    create(source, f"history-{partitions}", partitions)
-    perf(source, f"history-{partitions}", RECORDS)
-    fixed, rate, default, tuned = (
-        catch_up(copier, source, partitions, settings)
-        for copier, settings in ((ours, FIXED_SIZES), (ours, {}), (theirs, {}), (theirs, TUNED)))
+def measure_catch_up(report, client, source, partitions):
+    with temporary_topic(source, partitions) as topic:
+        other = theirs(source, topic, lambda process, standby: their_rate(
+            client, process, source, standby, topic, RECORDS, partitions))
+    with temporary_topic(source, partitions) as topic:
+        client.produce(source, topic, RECORDS)
+        fixed, rate = (catch_up(source, topic, partitions, it) for it in (FIXED_SIZES, {}))
     what = "one partition" if partitions == 1 else f"{partitions} partitions"
-    report.line(f"catch-up of {what}, defaults", rate, "MB/s", default, GAINS[partitions] * fixed)
-    report.line("the same, MirrorMaker tuned", rate, "MB/s", tuned)
+    report.line(f"catch-up of {what}", rate, "MB/s", other, GAINS[partitions] * fixed)
     report.line("the same, with fetches of fixed sizes", fixed, "MB/s")
 
 
 def measure_lag(report, source):
-    """With its defaults, MirrorMaker falls ever further behind at this rate."""
-    (median, rare), tuned = lag(ours, source, {}), lag(theirs, source, TUNED)
-    report.line(f"lag at {LAG_MB_PER_S} MB/s, MirrorMaker tuned, median", median, "ms", tuned[0])
-    report.line("the same, 99th percentile", rare, "ms", tuned[1], 2 * ROUND_TRIP_MS, True)
+    with temporary_topic(source, 1) as topic:
+        other = theirs(source, topic, lambda _, standby: lag(source, standby, topic, LAG_MB_PER_S,
+                                                             LAG_SECONDS))
+    os.sync()
+    with temporary_topic(source, 1) as topic, ours(source, topic, {}) as standby:
+        median, rare = lag(source, standby, topic, LAG_MB_PER_S, LAG_SECONDS)
+    report.line(f"lag at {LAG_MB_PER_S} MB/s, median", median, "ms", other[0])
+    report.line("the same, 99th percentile", rare, "ms", other[1], 2 * ROUND_TRIP_MS, True)
 
 
 def measure(report):
     print(f"At {ROUND_TRIP_MS} ms without TCP's window, beside Kafka with MirrorMaker 2:")
-    with DistantKafka(ROUND_TRIP_MS / 1000, {"socket.send.buffer.bytes": -1}) as source:
+    with WarmClient() as client, rival.DistantKafka(ROUND_TRIP_MS / 1000) as source:
         for partitions in GAINS:
-            measure_catch_up(report, source, partitions)
+            measure_catch_up(report, client, source, partitions)
         measure_lag(report, source)
 
 
 def measure_backfill(report):
     """The time is that of the whole backfill, including its start and its checks."""
-    with DistantKafka(ROUND_TRIP_MS / 1000) as kafka, harness.Heliograph(nodes=1) as standby:
+    with rival.DistantKafka(ROUND_TRIP_MS / 1000) as kafka, harness.Heliograph(nodes=1) as standby:
         trip = RoundTrip(kafka, standby, "failback", standby.directory)
         trip.fail_over()
         producer = transactions.producer(standby, trip.topic)
@@ -129,7 +119,8 @@ def failback_pause(megabytes):
         harness.eventually(lambda: text in output(run) or not run.alive(), 600, text)
         assert text in output(run), run.tail()
 
-    with (DistantKafka(ROUND_TRIP_MS / 1000) as kafka, harness.Heliograph(nodes=1) as standby,
+    with (rival.DistantKafka(ROUND_TRIP_MS / 1000) as kafka,
+          harness.Heliograph(nodes=1) as standby,
           contextlib.closing(RoundTrip(kafka, standby, "pause", standby.directory)) as trip):
         kafka.relay.bandwidth = LINK_MB_PER_S * 1e6
         trip.connect(kafka.far)

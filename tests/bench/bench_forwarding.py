@@ -13,8 +13,8 @@ import time
 from types import SimpleNamespace
 
 import harness
+import rival
 from harness.clients import steady_producers
-from harness.hosts.distance import DistantKafka
 from measure import RECORD_BYTES, perf
 
 ROUND_TRIPS_MS = (0, 10)
@@ -36,8 +36,8 @@ def throughput(bootstrap, topic, records=RECORDS):
 
 
 def transaction_ms(bootstrap, topic, producers):
-    """(median, mean). They differ, because Kafka pauses for 20 ms whenever a transaction begins
-    before the markers of the previous one are written."""
+    """(median, mean). They differ, because Kafka pauses whenever a transaction begins before
+    the markers of the previous one are written."""
     printed = harness.java("TransactionLatency", bootstrap, topic, producers, SECONDS)
     return [int(micros) / 1000 for micros in printed.split()]
 
@@ -57,11 +57,12 @@ def forwarding(kafka, source, topic):
 def warm_up(kafka):
     """Goes through a standby, so that Java compiles Kafka's code for fetches too. It would
     otherwise do that during the first measurement of forwarded writes."""
-    with forwarding(kafka, kafka.bootstrap, "warm-up") as standby:
+    def workload():
         throughput(standby, "warm-up", RECORDS // 5)
         transaction_ms(standby, "warm-up", 10)
-        for _ in range(2):
-            latency_us(standby, "warm-up")
+        latency_us(standby, "warm-up")
+    with forwarding(kafka, kafka.bootstrap, "warm-up") as standby:
+        rival.warm_up(workload, rival.jvms(kafka))
 
 
 def measure_link(report, kafka, round_trip_ms):
@@ -141,7 +142,7 @@ def measure_failover(report, kafka, standby):
 
 def measure(report):
     # The idle standby is created first, because it has to watch Kafka for a while to be armed.
-    with DistantKafka() as kafka, automatic_standby(kafka) as standby:
+    with rival.DistantKafka() as kafka, automatic_standby(kafka) as standby:
         warm_up(kafka)
         for round_trip_ms in ROUND_TRIPS_MS:
             measure_link(report, kafka, round_trip_ms)

@@ -8,7 +8,7 @@ import os
 import time
 
 import standard_case
-from measure import broker, cpu_seconds
+from measure import cluster_cpu_seconds
 
 SECONDS = float(os.environ.get("BENCH_IDLE_SECONDS", 300))
 KB_PER_S_MAX = 100
@@ -16,9 +16,9 @@ KB_PER_S_MAX = 100
 
 def processor_share(kafka, seconds):
     """Waits, and returns how much of one core Kafka has used meanwhile, in percent."""
-    before = cpu_seconds(broker(kafka))
+    before = cluster_cpu_seconds(kafka)
     time.sleep(seconds)
-    return 100 * (cpu_seconds(broker(kafka)) - before) / seconds
+    return 100 * (cluster_cpu_seconds(kafka) - before) / seconds
 
 
 def measure(report):

@@ -13,10 +13,11 @@ import time
 from pathlib import Path
 
 import harness
+import rival
 from confluent_kafka import Producer
 from confluent_kafka.admin import NewTopic
 from harness.clients.running_clients import Failover
-from measure import cpu_seconds, create, perf
+from measure import cpu_seconds, create, delete, perf
 
 GIGABYTES = float(os.environ.get("BENCH_MIRROR_GB", 2))
 # The best of some rounds counts: on a virtual machine, memory that the host has yet to provide
@@ -58,9 +59,7 @@ def copy(source, record_bytes, compression):
     create(source, topic, 4)
     perf(source, topic, records, record_bytes, **{"compression.type": compression})
     rounds = [copy_once(source, topic, records) for _ in range(ROUNDS)]
-    # A client that is not kept ends before the response comes.
-    admin = harness.admin(source.bootstrap)
-    admin.delete_topics([topic])[topic].result(20)
+    delete(source, topic)
     return [max(figures) for figures in zip(*rounds)]
 
 
@@ -123,7 +122,7 @@ def fail_over(count, destination):
 def first_writes(rows):
     """For each running producer: ms from the stop until each of its partitions has acknowledged a
     write. The source has refused connections for five seconds by the time of the stop."""
-    with (tempfile.TemporaryDirectory() as directory, harness.Kafka(nodes=1) as source,
+    with (tempfile.TemporaryDirectory() as directory, rival.Kafka() as source,
           harness.Heliograph(nodes=1) as standby,
           Failover(source, standby, rows, Path(directory)) as failover):
         failover.start()
@@ -236,7 +235,7 @@ def measure_latencies(report):
 
 
 def measure(report):
-    with harness.Kafka(nodes=1) as source:
+    with rival.Kafka() as source:
         for record_bytes, compression, target in LOADS:
             rate, per_cpu = copy(source, record_bytes, compression)
             what = f"mirroring {record_bytes} B, {compression}"

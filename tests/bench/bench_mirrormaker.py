@@ -1,184 +1,141 @@
 """Compares a mirror and a backfill with MirrorMaker 2, whose figures are in the second column.
 
-Each cluster has one node, and both copy the same topics from the same source. MirrorMaker is
-tuned. It warms up by copying as much data as is then measured. Our commands count in full.
+Each cluster has one node. MirrorMaker is warmed up once for each direction, and then serves all
+runs. Each of our runs has a new standby, and our commands count in full. The Kafka that both tools
+copy from and back to becomes warm during MirrorMaker's first warm-up.
 """
 
-import contextlib
 import os
 import signal
-import tempfile
 import time
-from pathlib import Path
 
 import harness
+import rival
 from bench_mirroring import LAG_METER_FLAGS
-from harness.clients import confluent
-from harness.mirroring.mirror_sync import committed
+from confluent_kafka import OFFSET_END, TopicPartition
 from harness.mirroring.backfill import ends, write_properties
-from measure import RECORD_BYTES, create, perf
+from measure import RECORD_BYTES, Comparison, WarmClient, create, temporary_topic
 
 GIGABYTES = float(os.environ.get("BENCH_MIRRORMAKER_GB", 1))
 RECORDS = int(GIGABYTES * 1e9 / RECORD_BYTES)
 PARTITIONS = 4
 LAG_MB_PER_S = 5
-LAG_SECONDS = 12
-# How many records the groups have left to read. They are idle, so only the translation of offsets
-# is measured. With either tool, a running group also repeats what it has read since the last sync.
-BEHIND = (100, 10_000)
-SETTLE_SECONDS = 3
+LAG_SECONDS = 9
+# Frees the disk space of deleted records within a run.
+PROMPT_RETENTION = {"log.retention.check.interval.ms": 1000}
 
-SETTINGS = {
-    "clusters": "from,to", "from->to.enabled": "true",
-    "emit.heartbeats.enabled": "false", "sync.topic.acls.enabled": "false",
-    "offset.storage.partitions": 1, "status.storage.partitions": 1,
-    **{f"{kind}replication.factor": 1 for kind in (
-        "", "checkpoints.topic.", "heartbeats.topic.", "offset-syncs.topic.", "offset.storage.",
-        "status.storage.", "config.storage.")},
-}
-TUNING = {
-    "tasks.max": 2,
-    # Large batches and buffers, and no waiting for them to fill.
-    "from.consumer.max.poll.records": 2000, "from.consumer.receive.buffer.bytes": -1,
-    "to.producer.batch.size": 524288, "to.producer.send.buffer.bytes": -1,
-    "to.producer.linger.ms": 0,
-    # As often as a mirror. By default it is every minute.
-    "sync.group.offsets.enabled": "true", "sync.group.offsets.interval.seconds": 1,
-    "emit.checkpoints.interval.seconds": 1, "to.offset.flush.interval.ms": 1000,
-}
-# So that its worker keeps its tasks while it is frozen.
-LONG_SESSION = {"to.session.timeout.ms": 120_000, "to.rebalance.timeout.ms": 120_000}
-SAME_NAMES = {
-    "replication.policy.class": "org.apache.kafka.connect.mirror.IdentityReplicationPolicy"}
+ROWS = [
+    Comparison(f"catch-up of {GIGABYTES:g} GB", "MB/s"),
+    Comparison("memory of the standby after it", "MB"),
+    Comparison(f"lag at {LAG_MB_PER_S} MB/s, median", "ms"),
+    Comparison(f"lag at {LAG_MB_PER_S} MB/s, 99th percentile", "ms"),
+    Comparison(f"backfill {GIGABYTES:g} GB", "MB/s", 2),
+]
 
 
-@contextlib.contextmanager
-def mirrormaker(source, target, topics, tuning=TUNING, heap="512m", **settings):
-    with tempfile.TemporaryDirectory() as directory:
-        file = Path(directory) / "mm2.properties"
-        write_properties(file, {**SETTINGS, **tuning, "from->to.topics": topics,
-                                "from.bootstrap.servers": source.bootstrap,
-                                "to.bootstrap.servers": target.bootstrap, **settings})
-        command = harness.java_command(
-            "org.apache.kafka.connect.mirror.MirrorMaker", file, "--clusters", "to", heap=heap,
-            level="INFO", libs=harness.download("mirrormaker"))
-        process = harness.Process(command, file.with_suffix(".log"))
-        try:
-            yield process
-        except AssertionError as error:
-            error.add_note(process.tail())
-            raise
-        finally:
-            process.kill()
-
-
-def wait_records(cluster, topic, count):
-    """Returns the time at which the topic has that many offsets."""
-    harness.eventually(lambda: sum(ends(cluster, topic, PARTITIONS)) >= count, 240,
+def wait_records(cluster, topic, count, partitions=PARTITIONS):
+    """Returns the time at which the topic exists and has that many offsets."""
+    harness.eventually(lambda: sum(ends(cluster, topic, partitions)) >= count, 240,
                        f"{count} records in {topic}")
     return time.monotonic()
 
 
-def rate(cluster, topic, began=None):
-    """MB/s until all records are there, by default from the first one on."""
-    began = began or wait_records(cluster, topic, 1)
-    return GIGABYTES * 1000 / (wait_records(cluster, topic, RECORDS) - began)
+def our_rate(target, topic, began):
+    return GIGABYTES * 1000 / (wait_records(target, topic, RECORDS) - began)
 
 
-def warm_rate(process, source, topic, target, copy):
-    """MB/s of a running MirrorMaker, which is frozen while the empty `topic` is filled."""
+def delete_records(cluster, topic, partitions):
+    """Otherwise a long warm-up could fill the disk."""
+    admin = harness.admin(cluster.bootstrap)
+    everything = [TopicPartition(topic, index, OFFSET_END) for index in range(partitions)]
+    for deleted in admin.delete_records(everything).values():
+        deleted.result(30)
+
+
+def their_rate(client, process, source, target, topic, records=RECORDS, partitions=PARTITIONS):
+    """MB/s from the first copied record on. MirrorMaker is frozen while its source is filled."""
+    # A first record in each partition shows that all of its tasks run.
+    client.produce(source, topic, partitions)
+    before = sum(ends(source, topic, partitions))
+    wait_records(target, topic, before, partitions)
+    for cluster in (source, target):
+        delete_records(cluster, topic, partitions)
     os.kill(process.pid, signal.SIGSTOP)
-    perf(source, topic, RECORDS)
+    client.produce(source, topic, records)
     os.sync()
     os.kill(process.pid, signal.SIGCONT)
-    return rate(target, copy)
+    began = wait_records(target, topic, before + 1, partitions)
+    ended = wait_records(target, topic, before + records, partitions)
+    return records * RECORD_BYTES / 1e6 / (ended - began)
 
 
-def create_live(source, topic):
-    create(source, topic, 1)
-    for behind in BEHIND:
-        confluent.commit(source, f"{topic}-{behind}", topic, [0])
-
-
-def follow_live(source, standby, topic):
-    """The median and 99th percentile of the lag in ms; then what each group would read again."""
+def lag(source, standby, topic, mb_per_s, seconds):
+    """The median and the 99th percentile in ms, for a topic of one partition."""
+    wait_records(standby, topic, 0, partitions=1)
     text = harness.java(*LAG_METER_FLAGS, "LagMeter", source.bootstrap, standby.bootstrap, topic,
-                        LAG_MB_PER_S, LAG_SECONDS)
-    groups = {f"{topic}-{behind}": behind for behind in BEHIND}
-    for group, behind in groups.items():
-        confluent.commit(source, group, topic, [ends(source, topic, 1)[0] - behind])
-    harness.eventually(lambda: all(committed(standby, topic, it) > 0 for it in groups), 60,
-                       "synced offsets", interval=0.5)
-    time.sleep(SETTLE_SECONDS)
-    (end,) = ends(standby, topic, 1)
-    return [*(int(number) / 1000 for number in text.split()[:2]),
-            *(end - committed(standby, topic, it) - behind for it, behind in groups.items())]
+                        mb_per_s, seconds)
+    return [int(number) / 1000 for number in text.split()[:2]]
 
 
-def our_standby(source):
-    create_live(source, "ours")
-    with harness.Heliograph(nodes=1) as standby:
+def their_copies(client, source, runs):
+    """For each run: MB/s, MB of memory, and the lag."""
+    def workload():
+        return (their_rate(client, process, source, standby, "theirs"),
+                (standby.memory() + process.memory()) / 1e6,
+                *lag(source, standby, "live", LAG_MB_PER_S, LAG_SECONDS))
+    create(source, "theirs", PARTITIONS)
+    create(source, "live", 1)
+    with (rival.Kafka(overrides=PROMPT_RETENTION) as standby,
+          rival.mirrormaker(source.bootstrap, standby.bootstrap, "theirs,live") as process):
+        return rival.warm_runs(workload, [process, *rival.jvms(standby)], runs)
+
+
+def our_copy(source, topic):
+    """MB/s, MB of memory, and the lag."""
+    with temporary_topic(source, 1) as live, harness.Heliograph(nodes=1) as standby:
         standby.mirrors().create("bench", source.bootstrap)
         os.sync()
         began = time.monotonic()
-        standby.mirrors().start("bench", "history", "ours")
-        return (rate(standby, "history", began), standby.memory() / 1e6,
-                *follow_live(source, standby, "ours"))
+        standby.mirrors().start("bench", topic, live)
+        return (our_rate(standby, topic, began), standby.memory() / 1e6,
+                *lag(source, standby, live, LAG_MB_PER_S, LAG_SECONDS))
 
 
-def their_standby(source):
-    create_live(source, "theirs")
-    with (harness.Kafka() as standby,
-          mirrormaker(source, standby, "warm-up,history,theirs", **SAME_NAMES,
-                      **LONG_SESSION) as process):
-        wait_records(standby, "warm-up", RECORDS)
-        return (warm_rate(process, source, "history", standby, "history"),
-                (standby.memory() + process.memory()) / 1e6,
-                *follow_live(source, standby, "theirs"))
+def our_copies(client, source, runs):
+    with temporary_topic(source, PARTITIONS) as topic:
+        client.produce(source, topic, RECORDS)
+        return [our_copy(source, topic) for _ in range(runs)]
 
 
-def delete(kafka, topic):
-    admin = harness.admin(kafka.bootstrap)
-    admin.delete_topics([topic])[topic].result(20)
+def their_backfills(client, kafka, runs):
+    """MB/s from Heliograph to Kafka in each run."""
+    with harness.Heliograph(nodes=1, overrides=PROMPT_RETENTION) as standby:
+        create(standby, "back", PARTITIONS)
+        with rival.mirrormaker(standby.bootstrap, kafka.bootstrap, "back") as process:
+            return rival.warm_runs(lambda: their_rate(client, process, standby, kafka, "back"),
+                                   [process], runs)
 
 
-def backfill(kafka):
-    """MB/s of both from Heliograph to Kafka. There is no history, which MirrorMaker would copy."""
-    create(kafka, "back", PARTITIONS)
-    with harness.Heliograph(nodes=1) as standby:
+def our_backfill(client, kafka):
+    """MB/s from Heliograph to Kafka."""
+    with temporary_topic(kafka, PARTITIONS) as topic, harness.Heliograph(nodes=1) as standby:
         cli, config = standby.mirrors(), standby.directory / "kafka.properties"
         write_properties(config, {"bootstrap.servers": kafka.bootstrap})
         cli.create("bench", kafka.bootstrap)
         for action in ("--start", "--stop"):
-            cli.must(action, "--mirror", "bench", "--topics", "back", "--wait")
-        perf(standby, "back", RECORDS)
+            cli.must(action, "--mirror", "bench", "--topics", topic, "--wait")
+        client.produce(standby, topic, RECORDS)
         os.sync()
         began = time.monotonic()
         cli.fail_back("bench", config, "--until", "copied", timeout=240)
-        ours = rate(kafka, "back", began)
-        delete(kafka, "back")
-        os.sync()
-        create(standby, "again", PARTITIONS)
-        with mirrormaker(standby, kafka, "back,again", **LONG_SESSION) as process:
-            wait_records(kafka, "from.back", RECORDS)
-            return ours, warm_rate(process, standby, "again", kafka, "from.again")
+        return our_rate(kafka, topic, began)
 
 
-def measure(report):
-    rows = [(f"catch-up of {GIGABYTES:g} GB", "MB/s"), ("memory of the standby after it", "MB"),
-            (f"lag at {LAG_MB_PER_S} MB/s, median", "ms"),
-            (f"lag at {LAG_MB_PER_S} MB/s, 99th percentile", "ms"),
-            *((f"read again by an idle group {it:,} behind", "records") for it in BEHIND)]
+def measure(report, runs):
     print("Beside Kafka with MirrorMaker 2:")
-    with harness.Kafka(overrides={"log.segment.delete.delay.ms": 0}) as kafka:
-        create(kafka, "history", PARTITIONS)
-        create(kafka, "warm-up", PARTITIONS)
-        perf(kafka, "warm-up", RECORDS)
-        # MirrorMaker comes first, because its measurement fills the history.
-        figures = zip(rows, their_standby(kafka), our_standby(kafka), strict=True)
-        for (what, unit), theirs, ours in figures:
-            report.line(what, ours, unit, theirs)
-        delete(kafka, "warm-up")
-        delete(kafka, "history")
-        ours, theirs = backfill(kafka)
-    report.line(f"backfill {GIGABYTES:g} GB", ours, "MB/s", theirs, 2 * theirs)
+    with WarmClient() as client, rival.Kafka(overrides=PROMPT_RETENTION) as kafka:
+        theirs = their_copies(client, kafka, runs)
+        ours = our_copies(client, kafka, runs)
+        theirs = [(*run, rate) for run, rate in zip(theirs, their_backfills(client, kafka, runs))]
+        ours = [(*run, our_backfill(client, kafka)) for run in ours]
+    report.compare(ROWS, ours, theirs)

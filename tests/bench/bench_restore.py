@@ -1,7 +1,7 @@
 """Deletes topics on a real Kafka, and measures `standby restore` from its start to its end.
 
-That includes the plan, and the standby's new copy of the topic. MirrorMaker 2 is tuned, only
-copies the records, and is measured from its first record on.
+That includes the plan, and the standby's new copy of the topic. MirrorMaker 2 only copies the
+records, and is measured from its first record on.
 """
 
 import contextlib
@@ -9,10 +9,11 @@ import os
 import time
 
 import harness
-from bench_mirrormaker import GIGABYTES, PARTITIONS, RECORDS, delete, mirrormaker, rate
+import rival
+from bench_mirrormaker import GIGABYTES, PARTITIONS, PROMPT_RETENTION, RECORDS, their_backfills
 from harness.clients import transactions
 from harness.mirroring.backfill import RoundTrip, ends
-from measure import create, perf
+from measure import WarmClient, create, delete, perf
 
 LOG_START = int(os.environ.get("BENCH_RESTORE_START", 1_000_000_000))
 TRANSACTIONS = int(os.environ.get("BENCH_RESTORE_TRANSACTIONS", 100_000))
@@ -46,16 +47,14 @@ def restore(trip):
 
 
 def measure_size(report, trip):
+    with WarmClient() as client:
+        theirs = GIGABYTES * 1000 / their_backfills(client, trip.kafka, runs=1)[0]
     trip.partitions = PARTITIONS
     create(trip.kafka, trip.topic, PARTITIONS)
     perf(trip.kafka, trip.topic, RECORDS)
     protect(trip)
     seconds, memory = restore(trip)
     delete(trip.kafka, trip.topic)
-    os.sync()
-    with mirrormaker(trip.standby, trip.kafka, trip.topic):
-        theirs = GIGABYTES * 1000 / rate(trip.kafka, f"from.{trip.topic}")
-    delete(trip.kafka, f"from.{trip.topic}")
     report.line(f"restore {GIGABYTES:g} GB", seconds, "s", theirs, theirs, at_most=True)
     report.line("memory of that command", memory, "MB", target=MEMORY_MB_MAX, at_most=True)
 
@@ -87,7 +86,7 @@ def measure_transactions(report, trip):
 
 def measure(report):
     print("Beside MirrorMaker 2:")
-    with harness.Kafka(overrides={"log.segment.delete.delay.ms": 0}) as kafka:
+    with rival.Kafka(overrides=PROMPT_RETENTION) as kafka:
         for number, part in enumerate((measure_size, measure_padding, measure_transactions)):
             with harness.Heliograph(nodes=1) as standby:
                 trip = RoundTrip(kafka, standby, f"deleted{number}", standby.directory)

@@ -7,7 +7,7 @@ import os
 import time
 
 import harness
-from harness.hosts.distance import DistantKafka
+import rival
 from harness.mirroring import many_topics
 
 COUNT = int(os.environ.get("BENCH_TOPICS", 1000))
@@ -20,6 +20,6 @@ def measure(report):
         yield
         report.line(f"80 ms, {COUNT} topics: {name}", time.monotonic() - began, "s")
 
-    with (DistantKafka(0.08, many_topics.KAFKA) as kafka,
+    with (rival.DistantKafka(0.08, many_topics.KAFKA) as kafka,
           harness.Heliograph(nodes=1, overrides=many_topics.STANDBY) as standby):
         many_topics.there_and_back(kafka, standby, COUNT, timed)

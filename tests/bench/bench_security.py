@@ -9,10 +9,11 @@ import subprocess
 import time
 
 import harness
+import rival
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AclBinding, AclBindingFilter
 from harness.security.certificates import Issuer
-from measure import RECORD_BYTES, cpu_seconds, create
+from measure import RECORD_BYTES, cpu_seconds, create, temporary_topic
 
 RECORDS = int(os.environ.get("BENCH_PRODUCE_RECORDS", 1_000_000))
 QUOTA_SECONDS = int(os.environ.get("BENCH_QUOTA_SECONDS", 60))
@@ -23,7 +24,7 @@ ACL_ROUNDS = 5
 SMALL_BATCHES = {"batch.size": 16384}
 
 
-class Broker(harness.Kafka):
+class Broker(rival.Kafka):
     """Apache Kafka with an authorizer, under which no client is a super user."""
 
     def __init__(self):
@@ -57,6 +58,9 @@ class Broker(harness.Kafka):
 
 
 class OurBroker(Broker):
+    name = "heliograph-server"
+    tuning = rival.PROMPT_DELETION
+
     def start(self):
         file = self.directory / "server.properties"
         file.write_text(self._settings(1))
@@ -95,9 +99,10 @@ def fetch(settings, topic, records):
 
 def over_tls(broker):
     """MB per broker CPU second for produce and for fetch, after a warm-up."""
-    for topic, records in (("warm-up", RECORDS // 4), ("tls", RECORDS)):
-        create(broker, topic, 1)
-        used = [broker.cpu_for(work, broker.tls, topic, records) for work in (produce, fetch)]
+    def workload():
+        with temporary_topic(broker, 1) as topic:
+            return [broker.cpu_for(work, broker.tls, topic, RECORDS) for work in (produce, fetch)]
+    [used] = rival.warm_runs(workload, rival.jvms(broker))
     return [RECORDS * RECORD_BYTES / 1e6 / seconds for seconds in used]
 
 
@@ -116,17 +121,17 @@ def with_acls(broker):
         harness.eventually(lambda: len(admin.describe_acls(every).result(60)) == count)
         return broker.cpu_for(*load)
 
-    shares = []
-    for _ in range(ACL_ROUNDS):
+    def workload():
         without = cpu_with(0)
         for first in range(0, ACLS, 1000):
             for created in admin.create_acls(acls[first:first + 1000]).values():
                 created.result(60)
-        shares.append(100 * cpu_with(ACLS) / without)
+        share = 100 * cpu_with(ACLS) / without
         for pattern in ("LITERAL", "PREFIXED"):
             half = AclBindingFilter("TOPIC", None, pattern, None, None, "ANY", "ANY")
             assert admin.delete_acls([half])[half].result(60)
-    return statistics.median(shares)
+        return share
+    return statistics.median(rival.warm_runs(workload, rival.jvms(broker), ACL_ROUNDS))
 
 
 def under_quota(broker):

@@ -1,12 +1,16 @@
-"""What the benchmarks share: a load from Kafka's own tool, CPU time, and the report.
+"""What the benchmarks share: loads from Kafka's own clients, CPU time, and the report.
 
 A figure below 80 % of its target is marked SHORT; one below half of it fails the run. MB is a
 million bytes.
 """
 
+import contextlib
+import itertools
 import os
 import re
+import subprocess
 from collections import namedtuple
+from pathlib import Path
 
 import harness
 from confluent_kafka.admin import NewTopic
@@ -15,21 +19,57 @@ RECORD_BYTES = 1024
 TICKS = os.sysconf("SC_CLK_TCK")
 
 Row = namedtuple("Row", "what value unit other")
+# A row whose target, if it has one, is `factor` times the rival's figure.
+Comparison = namedtuple("Comparison", "what unit factor at_most", defaults=(None, False))
+
+topic_numbers = itertools.count()
 
 
-def cpu_seconds(process):
-    """User and system time of a process so far."""
-    fields = open(f"/proc/{process.pid}/stat").read().rsplit(")", 1)[1].split()
+def user_and_system_seconds(stat):
+    """Takes the text of a process's or a thread's stat file."""
+    fields = stat.rsplit(")", 1)[1].split()
     return (int(fields[11]) + int(fields[12])) / TICKS
 
 
-def broker(cluster):
-    return cluster.process if cluster.name == "heliograph" else cluster.processes[1]
+def compiler_seconds(process):
+    """The CPU time of a JVM's JIT compilers so far. It is 0 for any other process."""
+    stats = []
+    for thread in Path(f"/proc/{process.pid}/task").iterdir():
+        # Other threads may end at any moment.
+        with contextlib.suppress(OSError):
+            stats.append((thread / "stat").read_text())
+    return sum(user_and_system_seconds(it) for it in stats if re.search(r"\(C[12] Compiler", it))
+
+
+def cpu_seconds(process):
+    """The CPU time of a process so far, without that of Java's JIT compilers."""
+    total = user_and_system_seconds(Path(f"/proc/{process.pid}/stat").read_text())
+    return total - compiler_seconds(process)
+
+
+def cluster_cpu_seconds(cluster):
+    processes = [cluster.process] if cluster.name == "heliograph" else cluster.processes.values()
+    return sum(map(cpu_seconds, processes))
 
 
 def create(cluster, topic, partitions, **config):
     admin = harness.admin(cluster.bootstrap)
     admin.create_topics([NewTopic(topic, partitions, 1, config=config)])[topic].result(30)
+
+
+def delete(cluster, topic):
+    admin = harness.admin(cluster.bootstrap)
+    admin.delete_topics([topic])[topic].result(30)
+
+
+@contextlib.contextmanager
+def temporary_topic(cluster, partitions, **config):
+    """Yields a new topic. Waits for the removal of its files, which would disturb what follows."""
+    topic = harness.create_topic(cluster, f"temporary{next(topic_numbers)}", partitions, **config)
+    yield topic
+    delete(cluster, topic)
+    harness.eventually(lambda: not any(cluster.directory.rglob(f"{topic}-*")), 90,
+                       f"the removal of {topic}", interval=0.2)
 
 
 def perf(cluster, topic, records, record_bytes=RECORD_BYTES, **settings):
@@ -44,6 +84,38 @@ def perf(cluster, topic, records, record_bytes=RECORD_BYTES, **settings):
     last = [line for line in text.splitlines() if "records sent" in line][-1]
     rate = float(re.search(r"([\d.]+) records/sec", last).group(1))
     return records / rate
+
+
+class WarmClient:
+    """Runs Java programs one after another in the same JVM. A new JVM for each would spend much of
+    a short measurement on compiling, and take that CPU time from the brokers."""
+
+    def __enter__(self):
+        # The serial collector has no threads that would compete with the brokers.
+        command = harness.java_command("-XX:+UseSerialGC", "-Xms512m", "WarmClient", heap="512m",
+                                       level="OFF")
+        self.jvm = subprocess.Popen(command, text=True, bufsize=1, stdin=subprocess.PIPE,
+                                    stdout=subprocess.PIPE)
+        return self
+
+    def __exit__(self, *_):
+        self.jvm.kill()
+        self.jvm.wait()
+
+    def run(self, *arguments):
+        """Takes a class and its arguments, and returns the numbers in the line that it prints."""
+        print(*arguments, file=self.jvm.stdin)
+        line = self.jvm.stdout.readline()
+        assert line, f"{arguments} failed"
+        return [float(number) for number in line.split()]
+
+    def produce(self, cluster, topic, records):
+        """Returns the seconds."""
+        return self.run("Throughput", "produce", cluster.bootstrap, topic, records)[0]
+
+    def fetch(self, cluster, topic, records, passes):
+        """Returns the seconds."""
+        return self.run("Throughput", "fetch", cluster.bootstrap, topic, records, passes)[0]
 
 
 class Report:
@@ -64,3 +136,10 @@ class Report:
                 self.broken = True
         beside = "" if kafka is None else f"{kafka:10.1f}"
         print(f"{what:<44} {value:10.1f} {beside:>10} {unit:<14} {verdict}", flush=True)
+
+    def compare(self, comparisons, our_runs, their_runs):
+        """Prints the rows of each run. A run has one figure for each comparison."""
+        for run in zip(our_runs, their_runs, strict=True):
+            for row, ours, theirs in zip(comparisons, *run, strict=True):
+                target = row.factor and row.factor * theirs
+                self.line(row.what, ours, row.unit, theirs, target, row.at_most)

@@ -18,19 +18,24 @@ PANELS = [
     ("Lag of the copy, 99th percentile (less is better)", "MirrorMaker 2", "mirrormaker",
      "lag at 5 MB/s, 99th percentile"),
     ("Producing to three replicas (more is better)", "Kafka 4.4", "replication",
-     "3 processes: produce 1 KiB, acks=all, RF 3"),
+     "produce 1 KiB, acks=all, RF 3"),
+    ("The same, per CPU second of the brokers (more is better)", "Kafka 4.4", "replication",
+     "produce, per broker CPU second"),
+    ("Fetching, per CPU second of the brokers (more is better)", "Kafka 4.4", "replication",
+     "fetch, per broker CPU second"),
     ("Starting three nodes (less is better)", "Kafka 4.4", "start", "the same, seen from outside"),
 ]
 # In pixels.
-MARGIN, PANEL_WIDTH, PANEL_HEIGHT, NAME_WIDTH, BAR_WIDTH, BAR_HEIGHT = 16, 440, 84, 100, 140, 16
+MARGIN, PANEL_WIDTH, PANEL_HEIGHT, NAME_WIDTH, BAR_WIDTH, BAR_HEIGHT = 16, 460, 84, 100, 125, 16
 
 
-def combine(runs):
-    """Turns the rows of several runs of a part into rows that list the figures of all runs."""
-    return [{"what": rows[0].what, "unit": rows[0].unit,
-             "heliograph": [round(row.value, 3) for row in rows],
-             "other": [round(row.other, 3) for row in rows if row.other is not None]}
-            for rows in zip(*runs, strict=True)]
+def combine(rows, runs):
+    """Takes the rows of one run after another, and returns rows with the figures of all runs."""
+    count = len(rows) // runs
+    return [{"what": same[0].what, "unit": same[0].unit,
+             "heliograph": [round(row.value, 3) for row in same],
+             "other": [round(row.other, 3) for row in same if row.other is not None]}
+            for same in (rows[index::count] for index in range(count))]
 
 
 def summary(figures, unit):

@@ -13,9 +13,9 @@ import struct
 import subprocess
 
 import harness
+import rival
 from confluent_kafka import Producer
 from confluent_kafka.admin import NewTopic
-from harness.hosts.distance import DistantKafka
 from harness.hosts.link import Link
 from harness.hosts.relay import OFFSET_COMMIT
 from harness.mirroring import many_topics
@@ -29,7 +29,6 @@ PARTITIONS_PER_TOPIC = 5
 RECORDS_PER_PARTITION = 3
 ROUND_TRIP = 0.08
 CONNECTION_BYTES_PER_S = 2e6
-KAFKA_DEFAULT_HEAP = "1g"
 MIRROR = "standard"
 # Seconds for each step. Only a hang should exceed it.
 TIMEOUT = 1200
@@ -124,8 +123,7 @@ _running = contextlib.ExitStack()
 def shared():
     """The case, which is set up once for all rows. A row may add records and cut the link, but it
     must leave Kafka running, and delete any topics of its own."""
-    kafka = DistantKafka(ROUND_TRIP, many_topics.KAFKA, Link)
-    kafka.heap = KAFKA_DEFAULT_HEAP
+    kafka = rival.DistantKafka(ROUND_TRIP, many_topics.KAFKA, Link)
     return StandardCase(_running.enter_context(kafka))
 
 
