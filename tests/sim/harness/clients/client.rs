@@ -191,9 +191,10 @@ impl Client {
     pub async fn producer_id(&self) -> ProducerId {
         loop {
             let node = self.any_node().await;
-            match node.producer_ids.next().await {
-                Ok(id) => return id,
-                Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
+            // A real client loses its connection when the node is killed, and asks another node.
+            match node.host.stopped.run_until_cancelled(node.producer_ids.next()).await {
+                Some(Ok(id)) => return id,
+                Some(Err(_)) | None => tokio::time::sleep(Duration::from_millis(50)).await,
             }
         }
     }
