@@ -148,6 +148,10 @@ impl<'a> Scan<'a> {
         }
         let left = usize::try_from(self.end - position).unwrap_or(usize::MAX);
         let bytes = wanted.max(self.window_bytes).min(left);
+        if self.window.capacity() < bytes {
+            // Unlike `resize`, this neither copies the old window nor zeroes byte by byte.
+            self.window = vec![0; bytes];
+        }
         self.window.resize(bytes, 0);
         self.window_at = position;
         let filled = self.segment.read_at(self.files, position, &mut self.window, self.mode)?;

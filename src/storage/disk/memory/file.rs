@@ -38,7 +38,7 @@ impl MemoryFile {
         parts: &mut [IoSlice<'_>],
     ) -> io::Result<()> {
         let position = in_memory(position)?;
-        let bytes = parts.iter().flat_map(|part| part.iter().copied()).collect::<Vec<u8>>();
+        let bytes = Vec::from_iter(parts.iter().map(|part| &**part)).concat();
         let mut state = self.state()?;
         state.check_running()?;
         state.writes += 1;
@@ -107,12 +107,13 @@ impl MemoryFile {
 
 impl FileBytes {
     fn write(&mut self, position: usize, bytes: &[u8]) {
-        let end = position + bytes.len();
-        if self.live.len() < end {
+        if self.live.len() < position {
             self.dirty_from = self.dirty_from.min(self.live.len());
-            self.live.resize(end, 0);
+            self.live.resize(position, 0);
         }
-        self.live[position..end].copy_from_slice(bytes);
+        let (replacing, appended) = bytes.split_at(bytes.len().min(self.live.len() - position));
+        self.live[position..][..replacing.len()].copy_from_slice(replacing);
+        self.live.extend_from_slice(appended);
         self.dirty_from = self.dirty_from.min(position);
         self.lost_from = self.lost_from.filter(|lost| *lost < position);
     }
