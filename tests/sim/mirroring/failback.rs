@@ -96,9 +96,14 @@ fn standby_keeps_its_records_if_kafka_is_lost_as_its_log_changes() {
 #[test]
 #[ignore = "slow: seconds of processor time"]
 fn failover_during_a_failback_has_every_record_and_position() {
-    // The high seeds have found faults.
-    let high = [520, 10_270, 10_296, 10_112, 10_518, 10_543, 11_485, 21_454];
-    check_seeds((1..7).chain(high), |seed| drop(run(seed)));
+    check_seeds(1..7, |seed| drop(run(seed)));
+}
+
+#[test]
+#[ignore = "long: more than a minute of processor time in a debug build"]
+fn seeds_that_have_found_faults_in_failbacks_pass() {
+    let seeds = [520, 10_270, 10_296, 10_112, 10_518, 10_543, 11_485, 21_454];
+    check_seeds(seeds, |seed| drop(run(seed)));
 }
 
 #[test]

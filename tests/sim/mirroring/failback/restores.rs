@@ -168,10 +168,16 @@ fn lost_value_does_not_replace_one_that_was_written_after_the_plan() {
 #[test]
 #[ignore = "slow: seconds of processor time"]
 fn restores_with_incidents_keep_every_record_offset_and_position() {
+    check_seeds(1..5, |seed| drop(run(seed)));
+}
+
+#[test]
+#[ignore = "long: a minute of processor time in a debug build"]
+fn seeds_that_have_found_faults_in_restores_pass() {
     // In 59, the restore begins before the standby has noticed the loss. In 542 and 525, a crash
     // of Kafka brings the padding back, before and after the swap. In 1229 and 905, Kafka loses
     // only the restored commits, also before and after the swap.
-    check_seeds((1..5).chain([59, 542, 525, 1229, 905]), |seed| drop(run(seed)));
+    check_seeds([59, 542, 525, 1229, 905], |seed| drop(run(seed)));
 }
 
 #[test]

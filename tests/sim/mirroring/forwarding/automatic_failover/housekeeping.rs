@@ -167,7 +167,7 @@ fn run(seed: u64, nodes: [usize; 2], days: usize) {
 }
 
 #[test]
-#[ignore = "slow: seconds of processor time"]
+#[ignore = "long: more than a minute of processor time in a debug build"]
 fn standby_stays_armed_through_a_day_of_housekeeping_and_then_fails_over() {
     check_seeds(seeds(1), |seed| run(seed, [1, 3], 1));
 }
