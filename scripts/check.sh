@@ -217,7 +217,9 @@ interop() {
   local suite=("$root/.venv/bin/pytest" tests/interop -o "cache_dir=$root/target/gate/pytest")
   local status=0
   # Tests mostly wait. Those of one file share clusters. The report has the duration of each.
-  "${suite[@]}" "${marked[@]}" -n 3 --dist loadfile --junit-xml target/gate/interop.xml ||
+  local report=interop.xml
+  [ "${1:-}" != --long ] || report=interop-long.xml
+  "${suite[@]}" "${marked[@]}" -n 3 --dist loadfile --junit-xml "target/gate/$report" ||
     status=$?
   # 10 (tests/interop/conftest.py): only tests marked client_timing failed, whose clients are known
   # to time out on a busy machine. They run once more, alone, and the step's line counts them. Any
