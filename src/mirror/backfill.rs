@@ -17,11 +17,9 @@ pub enum BackfillPhase {
     Writable = 1,
     /// Clients may no longer write here, so that the last records can be backfilled.
     ReadOnly = 2,
-    /// The source has all records and the groups' offsets. The partition stays read-only.
-    Finished = 3,
     /// The operator has stopped the partition again, so clients write here. A later backfill
     /// continues from the checkpoint.
-    Abandoned = 4,
+    Abandoned = 3,
 }
 
 impl BackfillPhase {
@@ -33,14 +31,14 @@ impl BackfillPhase {
     /// Parses a phase's number. Returns `None` for any other number, such as that of a partition
     /// which is not being backfilled.
     pub fn from_code(code: i8) -> Option<Self> {
-        [Self::Writable, Self::ReadOnly, Self::Finished, Self::Abandoned]
+        [Self::Writable, Self::ReadOnly, Self::Abandoned]
             .into_iter()
             .find(|phase| phase.code() == code)
     }
 
     /// Whether the leader refuses records.
     pub fn is_read_only(self) -> bool {
-        matches!(self, Self::ReadOnly | Self::Finished)
+        self == Self::ReadOnly
     }
 
     /// Whether the partition is still on its way back to the source.

@@ -86,9 +86,8 @@ pub enum Cause {
     Paused,
     PartlyStopped,
     CatchingUp,
-    /// This cause and the next occur only when all topics are stopped.
+    /// This cause occurs only when all topics are stopped.
     SourceInUse,
-    Backfilled,
 }
 
 /// The state of a mirror, with its reason.

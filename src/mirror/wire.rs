@@ -67,8 +67,7 @@ codes!(Cause {
     PartlyStopped = 7,
     CatchingUp = 8,
     SourceInUse = 9,
-    Backfilled = 10,
-    DiskFull = 11,
+    DiskFull = 10,
 });
 
 impl Protection {

@@ -58,14 +58,7 @@ pub fn forecast(standby: &Standby, assessment: &Assessment) -> Vec<Line> {
         lines.push(Line::Item(format!("Working: {}", partition_list(working))));
         lines.push(Line::Item(format!("Not working: {}", partition_list(unavailable))));
     }
-    if standby.has_handed_back() {
-        lines.push(Line::Warning(
-            "a failback has moved the applications to Kafka. The standby lacks \
-             everything that the applications have written to Kafka since that failback. If you \
-             fail over, consumer groups go back to the offsets that they had at the failback."
-                .to_owned(),
-        ));
-    } else if standby.rows.iter().any(|row| row.is_failing_back()) {
+    if standby.rows.iter().any(|row| row.is_failing_back()) {
         lines.push(Line::Plain(
             "This cancels the unfinished failback. Its topics keep the records and the offsets \
              that they have on the standby. A later failback copies no record twice."

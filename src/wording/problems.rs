@@ -152,10 +152,6 @@ fn backfills(rows: &[PartitionRow]) -> impl Iterator<Item = String> {
             "read-only for a backfill that is not complete; `standby failback` completes it, \
              and --stop makes the topics writable again",
         ),
-        (
-            BackfillPhase::Finished,
-            "backfilled, and read-only; `standby failback` makes this cluster the standby again",
-        ),
     ];
     texts.into_iter().filter_map(|(phase, text)| {
         let affected = Vec::from_iter(rows.iter().filter(|row| row.backfill == Some(phase)));

@@ -4,7 +4,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mirror::backfill::BackfillPhase;
 use mirror::problem::Problem;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{NodeId, TopicId, TopicIdPartition};
@@ -54,18 +53,9 @@ pub(crate) async fn predict(
         for (&id, &current) in offsets {
             let Some(topic) = image.topics.by_id(id.topic_id) else { continue };
             let is_active = topic.is_active_in(context.mirror());
-            let backfilled_from = first_backfilled_offset(&image, id).filter(|_| !is_active);
             let truncated = start.truncations.get(&id).map_or(current, |end| current.min(*end));
             let predicted = match source.get(group).and_then(|offsets| offsets.get(&id)) {
                 None => truncated,
-                // The backfill has translated the offset, so it stands for the same record.
-                Some(at_source)
-                    if backfilled_from.is_some_and(|first| at_source.offset >= first) =>
-                {
-                    current
-                }
-                // Below the backfilled records, offsets mean the same on both clusters.
-                Some(at_source) if backfilled_from.is_some() => at_source.offset,
                 // The sync keeps any progress that the group made locally during mirroring.
                 Some(at_source)
                     if is_active || (forwards_writes && origins.has_local_progress(group, id)) =>
@@ -83,14 +73,6 @@ pub(crate) async fn predict(
         }
     }
     Ok(rewinds)
-}
-
-/// The first offset that a finished backfill has sent to the source. Below it, both logs have the
-/// same records at the same offsets.
-fn first_backfilled_offset(image: &MetadataImage, id: TopicIdPartition) -> Option<i64> {
-    let stop = image.topics.partition(id)?.stop.last()?;
-    let phase = image.mirror_of(id.topic_id, id.partition)?.backfill_phase()?;
-    (phase == BackfillPhase::Finished).then(|| stop.last_mirrored_offset.next().0)
 }
 
 /// The offsets of all groups of this cluster.

@@ -105,7 +105,7 @@ pub fn add(families: &mut Families, mirror: &str, readiness: &Readiness) {
     }
     let lacks_controllers = readiness.lacks_source_controllers();
     families.add(&SOURCE_CONTROLLERS_DOWN, &[mirror], f64::from(lacks_controllers));
-    let is_in_use = matches!(protection.cause, Some(Cause::SourceInUse | Cause::Backfilled));
+    let is_in_use = protection.cause == Some(Cause::SourceInUse);
     families.add(&SOURCE_IN_USE, &[mirror], f64::from(u8::from(is_in_use)));
     if let Some(forwarding) = &protection.forwarding
         && !verdict.is_stopped()

@@ -24,7 +24,7 @@ const CHECKPOINT_BYTES_MAX: usize = 16 << 10;
 const PARTITIONS_MAX: usize = 256;
 
 impl Backfill {
-    fn parse(update: &BackfillUpdate, previous: Option<&Backfill>) -> Result<Backfill, Error> {
+    fn parse(update: &BackfillUpdate) -> Result<Backfill, Error> {
         let phase = BackfillPhase::from_code(update.phase);
         let Some(phase) = phase.filter(|_| update.checkpoint.len() <= CHECKPOINT_BYTES_MAX) else {
             let reason = "a backfill has an unknown phase, or too long a checkpoint".to_owned();
@@ -40,8 +40,6 @@ impl Backfill {
         Ok(Backfill {
             version: update.version,
             phase,
-            was_finished: phase == BackfillPhase::Finished
-                || (phase.is_read_only() && previous.is_some_and(|it| it.was_finished)),
             backfilled,
             checkpoint: update.checkpoint.clone(),
         })
@@ -60,12 +58,7 @@ impl Backfill {
     /// the new version fences any run of the tool that is still alive.
     pub(super) fn reopened(&self) -> Box<Backfill> {
         let version = self.version.saturating_add(1);
-        Box::new(Backfill {
-            version,
-            phase: BackfillPhase::Abandoned,
-            was_finished: false,
-            ..self.clone()
-        })
+        Box::new(Backfill { version, phase: BackfillPhase::Abandoned, ..self.clone() })
     }
 }
 
@@ -94,17 +87,9 @@ impl TopicImage {
 
     /// The records that end the backfill of each partition that has one.
     pub(super) fn reopening_records(&self) -> impl Iterator<Item = MetadataRecord> {
-        self.reopening_records_if(|_| true)
-    }
-
-    /// The same, but only for the selected backfills.
-    pub(super) fn reopening_records_if(
-        &self,
-        selects: fn(&Backfill) -> bool,
-    ) -> impl Iterator<Item = MetadataRecord> {
         self.partitions.iter().filter_map(move |(partition, image)| {
             let StopState::Stopped(stop) = &image.stop else { return None };
-            let backfill = stop.backfill.as_ref().filter(|it| selects(it))?;
+            let backfill = stop.backfill.as_ref()?;
             Some(backfill_record(self.id, *partition, stop, backfill.reopened()))
         })
     }
@@ -162,7 +147,7 @@ impl MetadataImage {
             if update.is_restore && !topic.is_frozen() {
                 return Err(Error::StagingFenced);
             }
-            let updated = Box::new(Backfill::parse(update, current)?);
+            let updated = Box::new(Backfill::parse(update)?);
             stored.push(updated.describe(partition));
             if let StopState::Stopped(stop) = &image.stop {
                 // A partition that was added after the stop has no source cluster id yet.

@@ -20,7 +20,6 @@ use crate::metadata::records::{Backfill, MetadataRecord, MirrorDesired, MirrorPa
 const NOT_BEGUN: Backfill = Backfill {
     version: 0,
     phase: BackfillPhase::ReadOnly,
-    was_finished: false,
     backfilled: BackfilledRange {
         start: Offset::ZERO,
         end: Offset::ZERO,

@@ -109,13 +109,11 @@ impl MetadataImage {
         Some(MetadataRecord::RemoveTopic(RemoveTopic { topic_id }))
     }
 
-    /// Like [`Self::staging_removal`], and makes the live topic writable again. A finished
-    /// backfill stays read-only, because its applications may be running at the source.
+    /// Like [`Self::staging_removal`], and makes the live topic writable again.
     pub(crate) fn abandon_staging(&self, live_id: TopicId) -> Vec<MetadataRecord> {
         let Some(removal) = self.staging_removal(live_id) else { return Vec::new() };
         let live = self.topics.by_id(live_id).expect("a staging topic has a live topic");
-        let reopened = live.reopening_records_if(|backfill| !backfill.was_finished);
-        std::iter::once(removal).chain(reopened).collect()
+        std::iter::once(removal).chain(live.reopening_records()).collect()
     }
 
     /// Checks that the run still has its staging topics, and returns one. All those of a mirror

@@ -106,9 +106,6 @@ pub struct Backfill {
     pub version: i32,
     /// Whether clients may still write.
     pub phase: BackfillPhase,
-    /// Whether it has been finished since clients last could write. A run that repairs a loss at
-    /// the source goes back to an earlier phase, although the applications may have moved there.
-    pub was_finished: bool,
     /// The records that a start may discard without consent.
     pub backfilled: BackfilledRange,
     /// What else the tool needs to continue.

@@ -36,9 +36,8 @@ mod settings;
 mod staging;
 mod topics;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use mirror::backfill::BackfillPhase;
 pub use mirror::problem::{Blocker, FailbackPermission as Permission};
 use protocol::api::ApiKey;
 use protocol::ids::{TimestampMs, TopicId, TopicPartition};
@@ -95,20 +94,15 @@ pub struct Backfill<'a> {
     source: Admin,
     destination_groups: GroupHandles,
     source_groups: GroupHandles,
-    /// The selected topics, including those that an earlier run has finished.
     topic_names: Vec<String>,
     /// The partitions to backfill, sorted by topic and index.
     partitions: Vec<Partition>,
-    /// The partitions of the selected topics that an earlier run has finished.
-    finished: Vec<Partition>,
-    /// The stopped partitions of the mirror that are neither selected nor finished, each with the
-    /// end of its log at the failover.
+    /// The stopped partitions of the mirror that are not selected, each with the end of its log
+    /// at the failover.
     unselected: BTreeMap<TopicPartition, i64>,
     /// For each topic of the destination, whether it is in any mirror.
     is_mirrored: BTreeMap<TopicId, bool>,
     groups: Vec<Group>,
-    /// The groups whose offsets in finished topics the source has forgotten.
-    fallen_groups: Vec<Group>,
     groups_beyond_end: GroupsBeyondEnd,
     offset_conflicts: Vec<OffsetConflict>,
     forwards_transactions: bool,
@@ -128,8 +122,6 @@ impl<'a> Backfill<'a> {
     ) -> Result<Backfill<'a>> {
         let opening = Backfill::open_topics(admin, source, options, now, on_event);
         let mut backfill = Box::pin(opening).await?;
-        Box::pin(backfill.reopen_topics_with_losses()).await?;
-        backfill.set_finished_topics_aside();
         Box::pin(backfill.check_logs_at_destination(|_| true)).await?;
         backfill.warn_of_unmirrored_topics().await?;
         backfill.warn_of_expired_tombstones().await?;
@@ -175,22 +167,15 @@ impl<'a> Backfill<'a> {
             source,
             topic_names: topic_names(partitions.iter().map(|partition| &partition.id)),
             partitions,
-            finished: Vec::new(),
             unselected: unmirrored::unselected(&all_rows, &rows),
             is_mirrored: BTreeMap::new(),
             groups: Vec::new(),
-            fallen_groups: Vec::new(),
             groups_beyond_end: GroupsBeyondEnd::default(),
             offset_conflicts: Vec::new(),
             forwards_transactions: !config::transactional_ids(&settings).is_empty(),
             records_exported: 0,
             warnings: Vec::new(),
         })
-    }
-
-    /// Whether earlier runs have finished all selected topics. Only their swap is left then.
-    pub fn is_finished(&self) -> bool {
-        self.partitions.is_empty()
     }
 
     /// The number of records that [`Backfill::begin`] has saved.
@@ -202,18 +187,6 @@ impl<'a> Backfill<'a> {
     pub async fn dry_run(mut self) -> Report {
         let result = Box::pin(self.preview()).await;
         self.report(result)
-    }
-
-    /// Finished topics must be left alone, because their applications may run on the source again.
-    fn set_finished_topics_aside(&mut self) {
-        let selected = std::mem::take(&mut self.partitions);
-        let unfinished: BTreeSet<_> = selected
-            .iter()
-            .filter(|partition| partition.phase != BackfillPhase::Finished)
-            .map(|partition| partition.id.topic.clone())
-            .collect();
-        (self.partitions, self.finished) =
-            selected.into_iter().partition(|partition| unfinished.contains(&partition.id.topic));
     }
 
     async fn warn_of_expired_tombstones(&mut self) -> Result<()> {
@@ -230,11 +203,7 @@ impl<'a> Backfill<'a> {
     }
 
     async fn preview(&mut self) -> Result<()> {
-        self.fallen_groups = Box::pin(self.find_fallen_groups()).await?;
         let mut plan = self.plan_dry_run().await?;
-        if self.is_finished() && plan.refusals().is_empty() {
-            return Ok(());
-        }
         // An open transaction is only a warning here, because the real run waits for it.
         self.warnings.extend(plan.open_transaction.take().map(Warning::OpenTransaction));
         let refusals = plan.refusals();
@@ -269,9 +238,6 @@ impl<'a> Backfill<'a> {
             plan = Box::pin(self.export_and_abort(plan, open_sink)).await?;
         }
         let refusals = plan.refusals();
-        if self.is_finished() && refusals.is_empty() {
-            return Ok(());
-        }
         plan.apply_to(&mut self.partitions);
         let mut groups = self.find_groups(PendingOffsets::Ignore).await?;
         self.compare_offsets(&mut groups).await?;
@@ -327,12 +293,8 @@ impl<'a> Backfill<'a> {
         self.store.save(&mut self.partitions).await
     }
 
-    /// Moves the groups once the records are backfilled, and finishes a drain.
+    /// Moves the groups once the records are backfilled.
     pub async fn hand_over(&mut self) -> Result<()> {
-        Box::pin(self.restore_fallen_groups()).await?;
-        if self.is_finished() {
-            return Ok(());
-        }
         // A pass compares only the ends of idle partitions, and leaves their content to the swap.
         if !self.is_staged() {
             Box::pin(losses::check_all(&self.partitions)).await?;
@@ -354,10 +316,7 @@ impl<'a> Backfill<'a> {
         moved?;
         self.save_moved_offsets().await?;
         if is_drained {
-            if !self.is_staged() {
-                Box::pin(self.finish_settings()).await?;
-            }
-            self.finish_drain().await?;
+            self.check_still_drained().await?;
         }
         Ok(())
     }
@@ -365,21 +324,19 @@ impl<'a> Backfill<'a> {
     /// Sums up the run. `result` is that of its last step.
     pub fn report(&self, result: Result<()>) -> Report {
         let ending = match result {
-            Ok(()) if self.options.drain.is_some() || self.is_finished() => Ending::Complete,
+            Ok(()) if self.options.drain.is_some() => Ending::Complete,
             Ok(()) => Ending::Undrained,
             Err(Error::Refused(refusals)) => Ending::Refused(refusals),
             Err(error) => Ending::Failed(error),
         };
         let lacks_filler_permission = topics::of(&self.partitions)
-            .chain(topics::of(&self.finished))
             .any(|topic| topic.fillers == Fillers::Never(Shift::NoPermission));
         Report {
             ending,
             lacks_filler_permission,
             topics: topics::of(&self.partitions).map(TopicReport::new).collect(),
             partitions: self.partitions.iter().map(PartitionReport::new).collect(),
-            finished: self.finished.iter().map(PartitionReport::new).collect(),
-            groups: self.groups.iter().chain(&self.fallen_groups).cloned().collect(),
+            groups: self.groups.clone(),
             offset_conflicts: self.offset_conflicts.clone(),
             records_exported: self.records_exported,
             warnings: [self.warnings.clone(), self.lost_offset_warnings()].concat(),

@@ -20,7 +20,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use mirror::MirroringState;
-use mirror::backfill::BackfillPhase;
 use mirror::problem::Problem;
 use protocol::ids::TopicPartition;
 use tokio::time::Instant;
@@ -142,8 +141,7 @@ pub async fn start(
             return Err(StartError::NotSavedAfterRedirect(cause));
         }
         Err(cause) => {
-            let topics = started().filter(|topic| before.was_writable(topic));
-            let topics = topics.filter(|topic| !before.was_backfilled(topic)).collect();
+            let topics = started().filter(|topic| before.was_writable(topic)).collect();
             let rollback = Box::new(roll_back(admin, mirror, topics).await);
             return Err(StartError::NotSaved { cause, rollback });
         }
@@ -195,12 +193,6 @@ impl Before {
     fn was_writable(&self, topic: &str) -> bool {
         let was_ordinary = !self.was_in_mirror(topic) && self.existing.contains(topic);
         was_ordinary || self.rows_of(topic).any(|row| row.is(MirroringState::Stopped))
-    }
-
-    /// Whether the topic's applications may be running on the source again. It must then stay
-    /// read-only here.
-    fn was_backfilled(&self, topic: &str) -> bool {
-        self.rows_of(topic).any(|row| row.backfill == Some(BackfillPhase::Finished))
     }
 
     /// Whether the topic can have records that the source lacks.

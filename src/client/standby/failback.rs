@@ -39,7 +39,7 @@ use self::operator::{Event, Operator};
 use self::options::Options;
 use self::phase::{Goal, Phase, PhaseOutcome};
 use self::rebinding::Rebinding;
-use self::scope::{BackfillState, Scope};
+use self::scope::Scope;
 use crate::admin::Admin;
 use crate::mirrors::admin::MirrorAdmin;
 use crate::mirrors::backfill::{self, Backfill, Report};
@@ -51,8 +51,6 @@ pub enum Ending {
     Reached(Goal),
     /// The standby mirrors the source, but the operator has not waited for it to catch up.
     StillCatchingUp,
-    /// The records are copied, but an interrupted drain has left topics read-only.
-    ReadOnlyButIncomplete,
 }
 
 /// What the operator is asked to agree to.
@@ -90,7 +88,7 @@ struct Failback<'a, O> {
     /// These replace `backfill_options` if the operator lets lost records follow newer ones.
     forced_options: &'a backfill::Options,
     on_progress: &'a dyn Fn(backfill::Event<'_>),
-    /// Set by Planning, if there is anything to copy.
+    /// Set by Planning.
     plan: Option<Plan>,
     /// Open from Exporting to Swapping.
     backfill: Option<Backfill<'a>>,
@@ -122,7 +120,7 @@ pub async fn run<O: Operator>(
     let forced_options = &backfill::Options { is_forced: true, ..backfill_options.clone() };
     let on_progress = &|event: backfill::Event<'_>| operator.show(Event::BackfillProgress(event));
     // An earlier run's staging topics must last until this one has taken them over.
-    let continues = options.goal == Goal::Mirroring && scope.backfill != BackfillState::NotBegun;
+    let continues = options.goal == Goal::Mirroring && scope.has_begun;
     let lease = &Cell::new((continues && !options.is_dry_run).then_some(swapping::ANY_RUN));
     let mut failback = Failback {
         admin,
@@ -176,7 +174,8 @@ impl<O: Operator> Failback<'_, O> {
                 Phase::Done => return Ok(ending),
             };
             ending = outcome.ending(ending);
-            let may_start = outcome.releases_applications(phase, self.scope.route, goal);
+            let may_start = outcome != PhaseOutcome::NotAwaited
+                && phase.releases_applications(self.scope.route);
             if may_start && !std::mem::replace(&mut are_applications_released, true) {
                 operator.show(Event::ApplicationsMayStart);
             }

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use mirror::MirroringState;
-use mirror::backfill::BackfillPhase;
 use mirror::bootstrap::BootstrapTarget;
 use mirror::loss::TopicLoss;
 use mirror::problem::{Notice, Problem};
@@ -111,11 +110,6 @@ impl Standby {
     /// Whether a stop of all topics is recorded, and no failback has begun since.
     pub fn has_stopped(&self) -> bool {
         self.changed_by_stop().all(|row| row.is(MirroringState::Stopping))
-    }
-
-    /// Whether a failback has told the operator to start the applications on the source.
-    pub fn has_handed_back(&self) -> bool {
-        self.rows.iter().any(|row| row.backfill == Some(BackfillPhase::Finished))
     }
 
     /// Whether there is a bootstrap port that no stop has turned to the standby.

@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mirror::MirroringState;
-use mirror::backfill::BackfillPhase;
 use mirror::problem::{Notice, Problem};
 
 use super::writers::Writers;
@@ -51,7 +50,6 @@ impl Surplus {
     fn of(row: &PartitionRow) -> Surplus {
         let PartitionRow { destination, stop, .. } = row;
         let is_written = row.is(MirroringState::Stopped)
-            && row.backfill != Some(BackfillPhase::Finished)
             && destination.end_offset > stop.failover.log_end_offset;
         let has_own_records = matches!(
             row.reason,

@@ -38,7 +38,6 @@ codes! {
         AllStopped = "all-stopped",
         SourceInUse = "source-in-use",
         SourceTopicsInUse { topics: List<String> } = "source-topics-in-use",
-        Backfilled = "backfilled",
         CopyInterrupted { cause: Box<Problem>, topics: List<String> } = "copy-interrupted",
 
         // Outages of the source.
@@ -434,7 +433,7 @@ codes! {
         MirrorCannotRead { topics: Vec<String> } = "mirror-cannot-read",
         /// Both clusters have registered schemas, so two schemas may have the same id.
         ConflictingSchemas = "conflicting-schemas",
-        /// The source has lost records of finished topics, and has newer ones in their place.
+        /// The source has lost records of a copy, and has newer ones in their place.
         LostRecordsOvertaken { topics: Vec<String> } = "lost-records-overtaken",
         /// The same in compacted topics.
         LostValuesOvertaken { topics: Vec<String> } = "lost-values-overtaken",

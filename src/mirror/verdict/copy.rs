@@ -152,13 +152,7 @@ fn failed_over(facts: &Facts<'_>) -> CopyState {
     let stopped_ms = partitions.iter().filter_map(|partition| partition.stopped_ms).max();
     let recent_write_ms =
         timeline.source_written_ms.filter(|written_ms| now_ms - written_ms < IN_USE_FOR_MS);
-    let cause = if partitions.iter().all(PartitionFacts::is_backfilled) {
-        Some(Cause::Backfilled)
-    } else if recent_write_ms > stopped_ms {
-        Some(Cause::SourceInUse)
-    } else {
-        None
-    };
+    let cause = (recent_write_ms > stopped_ms).then_some(Cause::SourceInUse);
     let is_failing_back = partitions.iter().any(PartitionFacts::is_failing_back);
     let phase = if is_failing_back { Phase::FailingBack } else { Phase::FailedOver };
     let state = CopyState::new(facts, phase, cause, vec![Problem::AllStopped.into()]);
@@ -184,7 +178,6 @@ fn problem_of(cause: Cause, facts: &Facts<'_>) -> Problem {
         Cause::PartlyStopped => Problem::PartlyStopped,
         Cause::CatchingUp => Problem::CatchingUp,
         Cause::SourceInUse => Problem::SourceInUse,
-        Cause::Backfilled => Problem::Backfilled,
     }
 }
 
@@ -212,10 +205,6 @@ impl PartitionFacts<'_> {
 
     fn is_writable(&self) -> bool {
         self.desired == DesiredState::Stopped && self.is_in_state(MirroringState::Stopped)
-    }
-
-    fn is_backfilled(&self) -> bool {
-        self.progress.backfill == Some(BackfillPhase::Finished)
     }
 
     fn is_failing_back(&self) -> bool {
@@ -398,9 +387,6 @@ mod tests {
         let written = Timeline::default().after(&over, true, NOW);
         assert_eq!(at(written, NOW).cause, Some(Cause::SourceInUse));
         assert_eq!(at(written, NOW + IN_USE_FOR_MS).cause, None);
-        let back = Row { backfill_phase: BackfillPhase::Finished.code(), ..row("STOPPED") };
-        let found = assess(&[facts(Stopped, &back)], None, written, NOW);
-        assert_eq!(found.cause, Some(Cause::Backfilled), "applications are meant to write there");
     }
 
     #[test]
@@ -413,7 +399,7 @@ mod tests {
     #[test]
     fn backfill_of_one_partition_is_a_failback_until_the_next_start() {
         let stopped = row("STOPPED");
-        for phase in [BackfillPhase::Writable, BackfillPhase::ReadOnly, BackfillPhase::Finished] {
+        for phase in [BackfillPhase::Writable, BackfillPhase::ReadOnly] {
             let backfilled = Row { backfill_phase: phase.code(), ..stopped.clone() };
             let state = |desired| {
                 let partitions = [facts(desired, &backfilled), facts(desired, &stopped)];

@@ -66,8 +66,7 @@ pub struct Arguments {
     /// `create`
     #[arg(long, value_name = "LIST")]
     take_along: Option<String>,
-    /// End early: when the records so far are copied, while applications keep running, or when the
-    /// standby is read-only after step 3
+    /// End early, when the records so far are copied. Applications keep running on the standby
     #[arg(long, value_name = "STATE")]
     until: Option<Until>,
     #[command(flatten)]
@@ -77,7 +76,6 @@ pub struct Arguments {
 #[derive(clap::ValueEnum, Clone, Copy)]
 enum Until {
     Copied,
-    ReadOnly,
 }
 
 /// A line that `--json-phases` prints.
@@ -91,7 +89,6 @@ pub async fn run(machine: Arc<dyn Machine>, arguments: &Arguments) -> ExitCode {
     let Arguments { topics, leave_behind, take_along, until, common } = arguments;
     let (goal, until) = match until {
         Some(Until::Copied) => (Goal::Copied, Some("copied")),
-        Some(Until::ReadOnly) => (Goal::ReadOnly, Some("read-only")),
         None => (Goal::Mirroring, None),
     };
     let own = [

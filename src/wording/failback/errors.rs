@@ -14,15 +14,6 @@ pub fn blocker_text(blocker: &Blocker, options: &Options) -> String {
     let mut text = blocker.text(Clusters::STANDBY);
     text.extend(blocker.advice(Clusters::STANDBY).map(|advice| format!(" {advice}")));
     match blocker {
-        // The steps of a restore replace the table's advice.
-        Blocker::LostValuesOvertaken { .. } if options.is_restore => {
-            blocker.text(Clusters::STANDBY)
-        }
-        Blocker::LostRecordsOvertaken { .. } if options.is_restore => format!(
-            "{} The lost records can only be added behind the newer ones. To accept that, add \
-             --force.",
-            blocker.text(Clusters::STANDBY)
-        ),
         Blocker::StagingLacksSpace { .. } | Blocker::StagingDiskFull { .. }
             if options.is_restore =>
         {

@@ -18,7 +18,6 @@ use client::mirrors::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
 use client::mirrors::wait::WaitOptions;
 use client::mirrors::{start, stop};
 use client::standby::failback::error::Error;
-use client::standby::failback::phase::Goal;
 use config::StartPosition;
 use protocol::batch::BatchBuilder;
 use protocol::ids::TopicPartition;
@@ -261,9 +260,9 @@ impl Story<'_> {
         join!(Box::pin(backfilling), Box::pin(stray_writer));
     }
 
-    /// A run with `--until read-only`, which begins while the applications still run.
+    /// A run up to the swap, which begins while the applications still run.
     async fn backfill_and_drain(&mut self) -> Report {
-        self.command.options.goal = Goal::ReadOnly;
+        self.command.end_before_swap();
         let backfilling = self.command.repeat(self.pair.below(FAULTS_MAX + 1));
         // An application that pauses for too long finds the topic read-only, and gives up.
         let pause_max = if self.pair.below(4) == 0 { QUIET_PERIOD * 3 } else { QUIET_PERIOD / 2 };
@@ -373,7 +372,7 @@ async fn lose_backfilled_records(pair: &mut Pair, rewritten: u64) {
     restore(&mut story.pair.standby, &backup).await;
     write(story.pair, 4..4 + rewritten).await;
 
-    story.command.options.goal = Goal::ReadOnly;
+    story.command.end_before_swap();
     let cause = Box::pin(story.command.failure_in_partition()).await;
     assert!(matches!(cause, backfill::Error::StandbyLostRecords), "{cause:?}");
     let unsaved = story.pair.standby.preview_start().await.records_to_truncate;

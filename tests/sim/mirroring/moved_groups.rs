@@ -2,18 +2,15 @@
 
 use std::time::Duration;
 
-use mirror::backfill::BackfillPhase;
 use mirror::problem::Problem;
 use protocol::ids::{NodeId, TopicPartition};
-use protocol::messages::update_backfill_request::{BackfillTopic, BackfillUpdate};
-use protocol::messages::{UpdateBackfillRequest, UpdateBackfillResponse};
 use tokio::time::{sleep, timeout};
 
 use crate::harness::mirroring::clients::{Consumer, GROUP, Producer};
 use crate::harness::mirroring::connection::Connection;
 use crate::harness::mirroring::operator::{MIRROR, MIRROR_RESOURCE, Start};
 use crate::harness::mirroring::pair::{self, Pair, restart};
-use crate::harness::mirroring::site::{Site, TOPIC, accepted, retry};
+use crate::harness::mirroring::site::{Site, TOPIC, retry};
 use crate::harness::seeds::seeds;
 use crate::harness::simulation::Crash;
 
@@ -240,32 +237,5 @@ fn group_reads_the_records_that_replace_those_which_the_source_has_lost() {
         assert_eq!(position(&pair.standby).await, 23);
         pair.source.commit(0, 25).await;
         wait_for_offset(&pair.standby, 25).await;
-    });
-}
-
-/// Records that a backfill has ended, as the tool does after it has moved the groups.
-async fn finish_backfill(site: &Site) {
-    let update = BackfillUpdate {
-        version: 1,
-        phase: BackfillPhase::Finished.code(),
-        source_epoch: -1,
-        ..Default::default()
-    };
-    let topics = vec![BackfillTopic { topic_name: TOPIC.to_owned(), partitions: vec![update] }];
-    let request = UpdateBackfillRequest { mirror_name: MIRROR.to_owned(), topics };
-    retry("the end of the backfill", async || {
-        let response: UpdateBackfillResponse = site.call_any(request.clone()).await?;
-        accepted(response.error_code)
-    })
-    .await;
-}
-
-#[test]
-fn start_after_a_backfill_announces_the_rewind_to_an_offset_that_was_not_moved() {
-    run(1, async |pair| {
-        commit_before_forwarding(pair, 20).await;
-        fail_over(pair).await;
-        finish_backfill(&pair.standby).await;
-        assert_eq!(announced_rewind(&pair.standby).await, Some(10));
     });
 }

@@ -249,25 +249,6 @@ fn group_resumes_on_a_forwarding_standby_before_any_sync_and_no_sync_rewinds_it(
 }
 
 #[test]
-fn swap_of_a_finished_topic_takes_the_progress_on_kafka_with_its_records() {
-    run(async |trip| {
-        let Trip { kafka, standby, .. } = trip;
-        trip.fail_over().await;
-        kafka.write(50..53).await;
-        standby.write(100..110).await;
-        for group in ["g", "h"] {
-            standby.consume(group, 103).await;
-        }
-        trip.run("failback --until read-only").await;
-        kafka.write(200..205).await;
-        kafka.consume("g", 202).await;
-        trip.swap("").await;
-        trip.fail_over().await;
-        trip.expect_on_both(&[("g", 203), ("h", 104), ("idle", 6)]).await;
-    });
-}
-
-#[test]
 fn groups_skip_no_retried_write_and_those_that_repeat_a_record_are_named() {
     run(async |trip| {
         let Trip { kafka, standby, .. } = trip;
@@ -345,21 +326,6 @@ fn standby_keeps_a_swapped_offset_that_kafka_forgets_and_the_next_failback_resto
             kafka.consume("g", last).await;
             sleep(SOME_SYNCS).await;
             standby.expect(&[("g", last + 1)]).await;
-        }
-    });
-}
-
-#[test]
-fn offset_that_kafka_forgets_in_a_finished_topic_is_restored() {
-    run(async |trip| {
-        trip.fail_over().await;
-        trip.standby.write(100..110).await;
-        trip.standby.consume("g", 103).await;
-        trip.run("failback --until read-only").await;
-        for command in ["failback --until read-only", "failback"] {
-            trip.kafka.consume("g", 2).await;
-            assert_eq!(named_by(&trip.run(command).await, "groups-restored"), json!(["g"]));
-            trip.expect_on_both(&[("g", 104)]).await;
         }
     });
 }

@@ -77,11 +77,9 @@ cases! {
     topic_recreated: Plain, advice::stop_recreated_topic;
     start_would_remove_records: Plain, advice::stop_topic_with_own_records;
     uncopied_records: Plain, advice::fail_back_topic_with_own_records;
-    backfilled: Plain, advice::finish_failback;
     restore_after_failover: Plain, advice::fail_back_instead_of_restoring;
     copies_other_cluster: Plain, advice::fill_rebuilt_kafka;
     no_running_topic: Plain, advice::resume_before_failback;
-    lost_values_overtaken: Plain, advice::export_overtaken_values;
     transaction_version_too_low: Plain, advice::upgrade_transactions;
     port_still_leads_to_source: Plain, advice::redirect_clients_both_ways;
     port_still_leads_to_destination: Plain, advice::redirect_clients_both_ways;

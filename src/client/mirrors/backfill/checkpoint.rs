@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 
 use self::known_offsets::KnownOffsets;
 use self::restoration::{SettingChanges, SourceIdentity};
-use self::rewind::{Fingerprint, HandBack};
+use self::rewind::Fingerprint;
 use crate::topic::LogMark;
 
 /// The number of fillers that [`Fillers::Limited`] allows in any case.
@@ -193,8 +193,6 @@ pub struct Checkpoint {
     pub last_seen: Fingerprint,
     /// The source's log when the backfill began, or when records of its own were last exported.
     pub baseline: Option<Fingerprint>,
-    /// Set if the topic was finished, and has been taken up again after a loss.
-    pub hand_back: Option<HandBack>,
     pub known_offsets: KnownOffsets,
     /// The offsets of the records that may be in flight, as half-open ranges. These are pairs
     /// because the JSON of a `Range` is much longer, and a stored checkpoint has a size limit.

@@ -1,7 +1,6 @@
 //! What a backfill knows about a group that reads the backfilled topics. No I/O.
 
 mod counts;
-mod finished;
 pub(super) mod lost_offsets;
 pub(super) mod moves;
 pub(super) mod placement;

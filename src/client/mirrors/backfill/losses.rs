@@ -6,15 +6,12 @@
 
 mod search;
 
-use std::collections::BTreeSet;
-
-use mirror::backfill::BackfillPhase;
 use mirror::staging::RecordDigest;
 use protocol::batch::{BatchHeader, RecordBatch};
 use protocol::error_code::ErrorCode;
 
 use super::Backfill;
-use super::checkpoint::rewind::{Fingerprint, HandBack, IntactRecords};
+use super::checkpoint::rewind::{Fingerprint, IntactRecords};
 use super::checkpoint::{Checkpoint, Verified, records_between};
 use super::concurrency::{COMPARISONS_MAX, concurrently_up_to};
 use super::error::{Error, Result};
@@ -25,13 +22,9 @@ impl Backfill<'_> {
     /// Compares all logs with the source's again, and stores the checkpoints. Returns whether any
     /// was rewound. What needs the operator, such as another export, is left to the next run.
     pub(crate) async fn recheck_source(&mut self) -> Result<bool> {
-        check_all(&self.finished).await?;
         let losses = |partitions: &[Partition]| {
             Vec::from_iter(partitions.iter().map(|it| it.checkpoint.known_offsets.losses()))
         };
-        if self.is_finished() {
-            return Ok(false);
-        }
         let losses_before = losses(&self.partitions);
         let plan = Box::pin(self.plan(&[])).await?;
         let is_rewound = losses(&self.partitions) != losses_before;
@@ -45,34 +38,6 @@ impl Backfill<'_> {
         self.save_first_checkpoints(self.run_id, producer_ids).await?;
         Box::pin(self.lower_lost_offsets()).await?;
         Ok(is_rewound)
-    }
-
-    /// Takes up the finished topics again in which the source has lost records since.
-    pub(super) async fn reopen_topics_with_losses(&mut self) -> Result<()> {
-        let is_finished = |partition: &Partition| partition.phase == BackfillPhase::Finished;
-        let checks = self.partitions.iter().filter(|it| is_finished(it)).map(async |partition| {
-            // A snapshot may be older than the partition.
-            if !partition.existed_at_source() {
-                return Ok(Some(partition.id.topic.clone()));
-            }
-            match Box::pin(check(partition)).await {
-                Ok(()) => Ok(None),
-                Err(Error::SourceLostRecords) => Ok(Some(partition.id.topic.clone())),
-                Err(error) => Err(error.in_partition(&partition.id)),
-            }
-        });
-        let topics = BTreeSet::from_iter(
-            concurrently_up_to(COMPARISONS_MAX, checks).await?.into_iter().flatten(),
-        );
-        for partition in &mut self.partitions {
-            if is_finished(partition) && topics.contains(&partition.id.topic) {
-                partition.phase = BackfillPhase::ReadOnly;
-                let intact_end = partition.checkpoint.source_end;
-                partition.checkpoint.hand_back =
-                    Some(HandBack { intact_end, has_lost_records: false });
-            }
-        }
-        Ok(())
     }
 }
 

@@ -109,9 +109,6 @@ impl Backfill<'_> {
     async fn plan_after(&mut self, settlement: Settlement) -> Result<Plan> {
         let Settlement { ends, hanging, missing_permission } = settlement;
         let mut blockers = Vec::from_iter(missing_permission);
-        if self.is_finished() {
-            return Ok(Plan { hanging, blockers, ..Plan::default() });
-        }
         blockers.extend(Box::pin(self.missing_permissions()).await?);
         let stage = self.events.begin(Stage::ReadingSource);
         Box::pin(self.compare_logs(&ends.offsets, &hanging)).await?;

@@ -25,8 +25,6 @@ pub struct Report {
     pub topics: Vec<TopicReport>,
     /// The partitions of those topics, sorted by topic and index.
     pub partitions: Vec<PartitionReport>,
-    /// The partitions of the selected topics that an earlier run has finished.
-    pub finished: Vec<PartitionReport>,
     /// Empty if the run ended before it began to move the groups.
     pub groups: Vec<Group>,
     /// One example for each group that has committed on both clusters.
@@ -38,11 +36,10 @@ pub struct Report {
 }
 
 impl Report {
-    /// How positions change in each partition. Finished topics are included, so that a repeated
-    /// run reports their mapping again.
+    /// How positions change in each partition.
     pub fn mapping(&self) -> Vec<(&TopicPartition, MappedRange)> {
         let mut ranges = Vec::new();
-        for partition in self.finished.iter().chain(&self.partitions) {
+        for partition in &self.partitions {
             ranges.extend(partition.mapping.iter().map(|range| (&partition.id, *range)));
         }
         ranges

@@ -85,12 +85,12 @@ impl<'a> Backfill<'a> {
 
     /// Gives every selected topic a staging topic. Those of an earlier run are kept if they fit.
     pub async fn stage(&mut self) -> Result<()> {
-        let starts = self.selected_offsets_here(OffsetSpec::Earliest).await?;
+        let starts = self.log_offsets_here(OffsetSpec::Earliest).await?;
         let (source_starts, source_ends) = tokio::try_join!(
-            Box::pin(self.selected_offsets_at_source(OffsetSpec::Earliest)),
-            Box::pin(self.selected_offsets_at_source(OffsetSpec::Latest(Isolation::Uncommitted)))
+            Box::pin(self.log_offsets_at_source(OffsetSpec::Earliest)),
+            Box::pin(self.log_offsets_at_source(OffsetSpec::Latest(Isolation::Uncommitted)))
         )?;
-        let seed_ends = self.selected().map(async |partition| {
+        let seed_ends = self.partitions.iter().map(async |partition| {
             let id = &partition.id;
             Ok((id.clone(), seed_end(partition, source_starts[id]..source_ends[id]).await?))
         });
@@ -113,17 +113,17 @@ impl<'a> Backfill<'a> {
                     || (origin == first_new && partition.topic.has_tombstones_since(began_ms)),
             }
         };
-        let selected = Vec::from_iter(self.selected());
-        let topics = selected.chunk_by(|a, b| a.id.topic == b.id.topic).map(|all| StagingTopic {
+        let topics = self.partitions.chunk_by(|a, b| a.id.topic == b.id.topic);
+        let topics = topics.map(|all| StagingTopic {
             name: all[0].topic.name().to_owned(),
             source_id: all[0].topic.source.id(),
             must_recreate: all.iter().any(|partition| partition.checkpoint.is_staging_stale),
-            partitions: all.iter().copied().map(start).collect(),
+            partitions: all.iter().map(start).collect(),
         });
         let topics = Vec::from_iter(topics);
         self.staging().stage(&topics).await.map_err(staging_error)?;
         self.staged.divergences = self.divergences();
-        for partition in self.partitions.iter_mut().chain(&mut self.finished) {
+        for partition in &mut self.partitions {
             partition.checkpoint.is_staging_stale = false;
         }
         Ok(())
@@ -145,7 +145,8 @@ impl<'a> Backfill<'a> {
             Err(error) if error.is_loss_at_source() => return Ok(false),
             result => result?,
         }
-        let ends = self.selected().map(|it| (it.id.clone(), it.checkpoint.source_end)).collect();
+        let ends =
+            self.partitions.iter().map(|it| (it.id.clone(), it.checkpoint.source_end)).collect();
         if !Box::pin(self.wait_for_staging(&ends)).await? {
             return Ok(false);
         }
@@ -158,7 +159,7 @@ impl<'a> Backfill<'a> {
     async fn wait_for_staging(&mut self, ends: &Offsets) -> Result<bool> {
         // The source may have lost records that the staging logs took from the live ones.
         if self.divergences() != self.staged.divergences
-            || self.selected().any(|partition| partition.checkpoint.is_staging_stale)
+            || self.partitions.iter().any(|partition| partition.checkpoint.is_staging_stale)
         {
             Box::pin(self.stage()).await?;
         }
@@ -171,7 +172,7 @@ impl<'a> Backfill<'a> {
         loop {
             if source_check_at <= Instant::now() {
                 let latest = OffsetSpec::Latest(Isolation::Uncommitted);
-                let source_ends = self.selected_offsets_at_source(latest).await?;
+                let source_ends = self.log_offsets_at_source(latest).await?;
                 if ends.iter().any(|(id, end)| source_ends[id] < *end) {
                     Box::pin(self.recheck_source()).await?;
                     return Ok(false);
@@ -215,28 +216,19 @@ impl<'a> Backfill<'a> {
     }
 
     fn divergences(&self) -> Vec<i64> {
-        self.selected().map(|partition| partition.checkpoint.start).collect()
+        self.partitions.iter().map(|partition| partition.checkpoint.start).collect()
     }
 
     fn staging(&self) -> Staging<'a> {
         Staging::new(self.admin, &self.options.mirror, self.run_id)
     }
 
-    /// The partitions of all selected topics, including those that an earlier run has finished.
-    fn selected(&self) -> impl Iterator<Item = &Partition> {
-        self.partitions.iter().chain(&self.finished)
+    async fn log_offsets_here(&self, spec: OffsetSpec) -> Result<Offsets> {
+        log_offsets(&self.destination, &self.ids(), spec).await
     }
 
-    fn selected_ids(&self) -> Vec<TopicPartition> {
-        self.selected().map(|partition| partition.id.clone()).collect()
-    }
-
-    async fn selected_offsets_here(&self, spec: OffsetSpec) -> Result<Offsets> {
-        log_offsets(&self.destination, &self.selected_ids(), spec).await
-    }
-
-    async fn selected_offsets_at_source(&self, spec: OffsetSpec) -> Result<Offsets> {
-        log_offsets(&self.source, &self.selected_ids(), spec).await.map_err(Error::at_source)
+    async fn log_offsets_at_source(&self, spec: OffsetSpec) -> Result<Offsets> {
+        log_offsets(&self.source, &self.ids(), spec).await.map_err(Error::at_source)
     }
 }
 

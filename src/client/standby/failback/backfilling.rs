@@ -9,8 +9,7 @@ use crate::mirrors::backfill::{self, Backfill, Cluster};
 impl<'a, O: Operator> Failback<'a, O> {
     pub(super) async fn export(&mut self) -> PhaseResult<O> {
         let Failback { admin, operator, backfill_options, on_progress, .. } = *self;
-        let swaps = self.options.goal == Goal::Mirroring;
-        if !swaps {
+        if self.options.goal == Goal::Copied {
             // The staging topics of an earlier run would only take space.
             self.staging().stage(&[]).await?;
         }
@@ -34,7 +33,7 @@ impl<'a, O: Operator> Failback<'a, O> {
         }
         let padded = Box::pin(self.backfill().pad()).await;
         self.checked(padded)?;
-        if swaps { Ok(PhaseOutcome::Completed) } else { self.skip_drain_if_finished().await }
+        Ok(PhaseOutcome::Completed)
     }
 
     pub(super) async fn relax_settings(&mut self) -> Result<(), Error<O::Error>> {
@@ -61,15 +60,6 @@ impl<'a, O: Operator> Failback<'a, O> {
                 Box::pin(self.copy_backlog()).await?;
             }
         }
-        self.skip_drain_if_finished().await
-    }
-
-    async fn skip_drain_if_finished(&mut self) -> PhaseResult<O> {
-        if self.backfill().is_finished() {
-            // This only restores the offsets that the source has forgotten since.
-            Box::pin(self.move_groups()).await?;
-            return Ok(PhaseOutcome::NothingToCopy);
-        }
         Ok(PhaseOutcome::Completed)
     }
 
@@ -91,7 +81,10 @@ impl<'a, O: Operator> Failback<'a, O> {
     pub(super) async fn move_groups(&mut self) -> PhaseResult<O> {
         let result = Box::pin(self.backfill().hand_over()).await;
         self.checked(result)?;
-        Ok(self.end_backfill())
+        // The report comes before the swap, because no later run could repeat its offsets.
+        let report = self.backfill().report(Ok(()));
+        self.operator.show(Event::BackfillEnded(&report));
+        Ok(PhaseOutcome::Completed)
     }
 
     pub(super) fn backfill(&mut self) -> &mut Backfill<'a> {
@@ -114,18 +107,5 @@ impl<'a, O: Operator> Failback<'a, O> {
                 }
             }
         })
-    }
-
-    /// The report comes before the swap, because no later run could repeat its table of offsets.
-    fn end_backfill(&mut self) -> PhaseOutcome {
-        let report = self.backfill().report(Ok(()));
-        self.operator.show(Event::BackfillEnded(&report));
-        let is_read_only =
-            report.partitions.iter().any(|partition| partition.phase.is_read_only());
-        if is_read_only && matches!(report.ending, backfill::Ending::Undrained) {
-            PhaseOutcome::LeftReadOnly
-        } else {
-            PhaseOutcome::Completed
-        }
     }
 }

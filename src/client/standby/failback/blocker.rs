@@ -86,7 +86,6 @@ mod tests {
             ending: Ending::Complete,
             topics: Vec::new(),
             partitions: vec![partition],
-            finished: Vec::new(),
             groups: Vec::new(),
             records_exported: 0,
             offset_conflicts: Vec::new(),

@@ -1,27 +1,23 @@
 //! The phases of a failback, and the transitions between them. No I/O.
 //!
-//! | From         | Outcome           | Goal                | To           |
-//! |--------------|-------------------|---------------------|--------------|
-//! | Planning     | Completed         | any                 | Binding      |
-//! | Planning     | NothingToCopy     | Copied, ReadOnly    | Done         |
-//! | Planning     | NothingToCopy     | Mirroring           | Resuming     |
-//! | Planning     | NothingFailedOver | any                 | CatchingUp   |
-//! | Binding      | Completed         | any                 | Exporting    |
-//! | Exporting    | Completed         | Copied, ReadOnly    | Copying      |
-//! | Exporting    | Completed         | Mirroring           | Staging      |
-//! | Exporting    | NothingToCopy     | Copied, ReadOnly    | Done         |
-//! | Staging      | Completed         | any                 | Copying      |
-//! | Copying      | Completed         | Copied              | MovingGroups |
-//! | Copying      | Completed         | ReadOnly, Mirroring | Draining     |
-//! | Copying      | NothingToCopy     | Mirroring           | Swapping     |
-//! | Draining     | Completed         | any                 | MovingGroups |
-//! | MovingGroups | Completed         | Copied, ReadOnly    | Done         |
-//! | MovingGroups | Completed         | Mirroring           | Swapping     |
-//! | MovingGroups | LeftReadOnly      | any                 | Done         |
-//! | Swapping     | Completed         | any                 | Resuming     |
-//! | Resuming     | Completed         | any                 | CatchingUp   |
-//! | CatchingUp   | Completed         | any                 | Done         |
-//! | CatchingUp   | NotAwaited        | any                 | Done         |
+//! | From         | Outcome           | Goal      | To           |
+//! |--------------|-------------------|-----------|--------------|
+//! | Planning     | Completed         | any       | Binding      |
+//! | Planning     | NothingToCopy     | any       | Resuming     |
+//! | Planning     | NothingFailedOver | any       | CatchingUp   |
+//! | Binding      | Completed         | any       | Exporting    |
+//! | Exporting    | Completed         | Copied    | Copying      |
+//! | Exporting    | Completed         | Mirroring | Staging      |
+//! | Staging      | Completed         | any       | Copying      |
+//! | Copying      | Completed         | Copied    | MovingGroups |
+//! | Copying      | Completed         | Mirroring | Draining     |
+//! | Draining     | Completed         | any       | MovingGroups |
+//! | MovingGroups | Completed         | Copied    | Done         |
+//! | MovingGroups | Completed         | Mirroring | Swapping     |
+//! | Swapping     | Completed         | any       | Resuming     |
+//! | Resuming     | Completed         | any       | CatchingUp   |
+//! | CatchingUp   | Completed         | any       | Done         |
+//! | CatchingUp   | NotAwaited        | any       | Done         |
 //!
 //! An error ends the run in any phase. The next run begins with Planning again, so that it repeats
 //! every check, and each phase skips the work that the clusters show to be done.
@@ -63,12 +59,10 @@ pub enum Phase {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PhaseOutcome {
     Completed,
-    /// The source has all records and offsets already.
+    /// An earlier run has swapped the logs, so only the mirror's settings are left to change.
     NothingToCopy,
     /// The selected topics are mirrored already.
     NothingFailedOver,
-    /// This run has not drained, but an interrupted one has made topics read-only.
-    LeftReadOnly,
     /// The operator has not waited for the standby to catch up.
     NotAwaited,
 }
@@ -77,26 +71,11 @@ impl PhaseOutcome {
     /// How a run ends after this outcome, if it was `expected` to end so before.
     pub(super) fn ending(self, expected: Ending) -> Ending {
         match self {
-            // Another run has gone beyond this run's goal.
-            PhaseOutcome::NothingToCopy if expected == Ending::Reached(Goal::Copied) => {
-                Ending::Reached(Goal::ReadOnly)
+            PhaseOutcome::Completed => expected,
+            PhaseOutcome::NothingToCopy | PhaseOutcome::NothingFailedOver => {
+                Ending::Reached(Goal::Mirroring)
             }
-            PhaseOutcome::Completed | PhaseOutcome::NothingToCopy => expected,
-            PhaseOutcome::NothingFailedOver => Ending::Reached(Goal::Mirroring),
-            PhaseOutcome::LeftReadOnly => Ending::ReadOnlyButIncomplete,
             PhaseOutcome::NotAwaited => Ending::StillCatchingUp,
-        }
-    }
-
-    /// Whether the applications may run again once `phase` has ended with this outcome.
-    pub(super) fn releases_applications(self, phase: Phase, route: Route, goal: Goal) -> bool {
-        match self {
-            PhaseOutcome::LeftReadOnly | PhaseOutcome::NotAwaited => false,
-            // The run that finished the backfill may have been killed before it could say so.
-            PhaseOutcome::NothingToCopy if goal != Goal::Mirroring => route == Route::Direct,
-            PhaseOutcome::Completed
-            | PhaseOutcome::NothingToCopy
-            | PhaseOutcome::NothingFailedOver => phase.releases_applications(route, goal),
         }
     }
 }
@@ -107,8 +86,6 @@ pub enum Goal {
     /// The source has the records so far, and the offsets of groups without members. The
     /// applications keep running on the standby.
     Copied,
-    /// The source has all records and offsets. The standby is read-only, and keeps its own logs.
-    ReadOnly,
     /// The standby mirrors the source again.
     Mirroring,
 }
@@ -144,17 +121,8 @@ impl Phase {
                 Phase::MovingGroups | Phase::CatchingUp => Some(Phase::Done),
                 Phase::Done => None,
             },
-            PhaseOutcome::LeftReadOnly => (self == Phase::MovingGroups).then_some(Phase::Done),
+            PhaseOutcome::NothingToCopy => (self == Phase::Planning).then_some(Phase::Resuming),
             PhaseOutcome::NotAwaited => (self == Phase::CatchingUp).then_some(Phase::Done),
-            PhaseOutcome::NothingToCopy if swaps && self == Phase::Copying => {
-                Some(Phase::Swapping)
-            }
-            PhaseOutcome::NothingToCopy if swaps => {
-                (self == Phase::Planning).then_some(Phase::Resuming)
-            }
-            PhaseOutcome::NothingToCopy => {
-                matches!(self, Phase::Planning | Phase::Exporting).then_some(Phase::Done)
-            }
             PhaseOutcome::NothingFailedOver => {
                 (self == Phase::Planning).then_some(Phase::CatchingUp)
             }
@@ -162,9 +130,8 @@ impl Phase {
     }
 
     /// Whether the applications may run again once this phase has ended.
-    fn releases_applications(self, route: Route, goal: Goal) -> bool {
+    pub(super) fn releases_applications(self, route: Route) -> bool {
         let earliest = match route {
-            Route::Direct if goal == Goal::ReadOnly => Phase::MovingGroups,
             Route::Direct => Phase::Swapping,
             Route::BootstrapPort | Route::Forwarded { .. } => Phase::Resuming,
         };
@@ -184,12 +151,11 @@ mod tests {
 
     use super::*;
 
-    const GOALS: [Goal; 3] = [Goal::Copied, Goal::ReadOnly, Goal::Mirroring];
-    const OUTCOMES: [PhaseOutcome; 5] = [
+    const GOALS: [Goal; 2] = [Goal::Copied, Goal::Mirroring];
+    const OUTCOMES: [PhaseOutcome; 4] = [
         PhaseOutcome::Completed,
         PhaseOutcome::NothingToCopy,
         PhaseOutcome::NothingFailedOver,
-        PhaseOutcome::LeftReadOnly,
         PhaseOutcome::NotAwaited,
     ];
 
@@ -199,32 +165,13 @@ mod tests {
     }
 
     #[test]
-    fn early_copy_reports_how_far_an_earlier_run_has_come() {
-        for (phase, outcome, ending, may_start) in [
-            (Phase::Planning, PhaseOutcome::NothingToCopy, Ending::Reached(Goal::ReadOnly), true),
-            (
-                Phase::MovingGroups,
-                PhaseOutcome::LeftReadOnly,
-                Ending::ReadOnlyButIncomplete,
-                false,
-            ),
-        ] {
-            assert_eq!(outcome.ending(Ending::Reached(Goal::Copied)), ending);
-            assert_eq!(
-                outcome.releases_applications(phase, Route::Direct, Goal::Copied),
-                may_start
-            );
-        }
-    }
-
-    #[test]
     fn transitions_are_those_of_the_documented_table_and_never_lead_back() {
         let mut documented = BTreeSet::new();
         let rows = include_str!("phase.rs").lines().filter_map(|line| line.strip_prefix("//! |"));
         for row in rows.skip(2) {
             let cells = Vec::from_iter(row.split('|').map(str::trim));
             let [from, outcome, goals, to, ""] = cells[..] else { panic!("{row}") };
-            for goal in goals.replace("any", "Copied, ReadOnly, Mirroring").split(", ") {
+            for goal in goals.replace("any", "Copied, Mirroring").split(", ") {
                 documented.insert(format!("{from} {outcome} {goal} {to}"));
             }
         }
@@ -245,13 +192,13 @@ mod tests {
     fn applications_start_only_when_their_route_leads_to_all_records() {
         let forwarded = Route::Forwarded { with_transactions: true };
         for (route, expected) in [
-            (Route::Direct, [None, Some(Phase::MovingGroups), Some(Phase::Swapping)]),
-            (Route::BootstrapPort, [None, None, Some(Phase::Resuming)]),
-            (forwarded, [None, None, Some(Phase::Resuming)]),
+            (Route::Direct, [None, Some(Phase::Swapping)]),
+            (Route::BootstrapPort, [None, Some(Phase::Resuming)]),
+            (forwarded, [None, Some(Phase::Resuming)]),
         ] {
             let first_release = |goal| {
                 let mut working = longest_run(goal).filter(|phase| *phase != Phase::Done);
-                working.find(|phase| phase.releases_applications(route, goal))
+                working.find(|phase| phase.releases_applications(route))
             };
             assert_eq!(GOALS.map(first_release), expected, "{route:?}");
         }

@@ -16,7 +16,6 @@ use super::rebinding::Rebinding;
 use super::scope::Scope;
 use super::{Failback, PhaseResult, Plan, compaction, connect_to_source};
 use crate::admin::Admin;
-use crate::admin::topics::find;
 use crate::mirrors::admin::TopicPreview;
 use crate::mirrors::backfill::{self, Backfill, Report};
 use crate::mirrors::check::Cause;
@@ -32,9 +31,7 @@ impl<O: Operator> Failback<'_, O> {
             refuse_if_any(Blocker::uncopied_records(&scope.blocked_topics))?;
             if scope.has_only_settings_left() {
                 refuse_if_any(scope.settings_blocker(self.options.goal))?;
-                if self.options.goal == Goal::Mirroring {
-                    self.operator.confirm(Question::Resume).await.map_err(Error::Operator)?;
-                }
+                self.operator.confirm(Question::Resume).await.map_err(Error::Operator)?;
                 return Ok(PhaseOutcome::NothingToCopy);
             }
             self.operator.show(Event::NothingFailedOver);
@@ -43,9 +40,7 @@ impl<O: Operator> Failback<'_, O> {
         let mut topics = self.options.shifted_topics.clone();
         topics.retain(|name| !scope.returning_topics().contains(name));
         refuse_if_any((!topics.is_empty()).then_some(Blocker::UnknownTopics { topics }))?;
-        let Some(mut plan) = Box::pin(self.compare()).await? else {
-            return Ok(PhaseOutcome::NothingToCopy);
-        };
+        let mut plan = Box::pin(self.compare()).await?;
         Box::pin(self.check_plan(&mut plan)).await?;
         self.operator.show(Event::TopicsRemain(&scope.new_topics.unmatched));
         Box::pin(self.ask(&plan)).await?;
@@ -53,8 +48,8 @@ impl<O: Operator> Failback<'_, O> {
         Ok(PhaseOutcome::Completed)
     }
 
-    /// Compares the clusters. Returns `None` if earlier runs have reached this run's goal.
-    async fn compare(&self) -> Result<Option<Plan>, Error<O::Error>> {
+    /// Compares the clusters.
+    async fn compare(&self) -> Result<Plan, Error<O::Error>> {
         let Failback { admin, options, scope, .. } = *self;
         let source = Box::pin(connect_to_source(self.operator)).await?;
         let lost = Box::pin(LostTopics::find(admin, &source, &scope.rows)).await?;
@@ -79,27 +74,19 @@ impl<O: Operator> Failback<'_, O> {
         }
         let preview = Box::pin(self.preview_backfill(&source, rebinding.is_some())).await?;
         self.operator.show(Event::Previewed(&preview));
-        let is_finished = preview.partitions.is_empty() && scope.new_topics.returning.is_empty();
-        // The source may have crashed again since the run that finished these topics.
-        let needs_repair = preview.groups.iter().any(backfill::Group::is_restored)
-            || !preview.hanging_transactions().is_empty();
-        if is_finished && !needs_repair && options.goal != Goal::Mirroring {
-            self.operator.show(Event::BackfillEnded(&preview));
-            return Ok(None);
-        }
         let has_lost_data = lost.were_mirrored
             || scope.rows.iter().any(|row| row.loss.is_some_and(TopicLoss::is_disaster))
             || preview.partitions.iter().any(|it| it.source_lost_mirrored_records);
         let follows_source = rebinding.is_none() && self.is_mere_deletion().await?;
         let mut access = None;
-        if has_lost_data && !follows_source && !is_finished {
+        if has_lost_data && !follows_source {
             let planned = Box::pin(Access::plan(admin, &source, &options.mirror)).await;
             access = Some(planned.map_err(access::explain::<O::Error>)?);
         }
         let swaps = options.goal == Goal::Mirroring;
         let shortened =
             previews.into_iter().filter(|it| swaps && it.deleted_at_source.minimum() > 0);
-        Ok(Some(Plan {
+        Ok(Plan {
             shortened_topics: shortened.map(|preview| preview.outcome.topic).collect(),
             is_source_in_use: !options.is_restore && self.is_source_in_use(&preview).await?,
             groups_at_source: groups_with_members(&source, &preview).await?,
@@ -111,7 +98,7 @@ impl<O: Operator> Failback<'_, O> {
             lost_topics,
             rebinding,
             access,
-        }))
+        })
     }
 
     /// Whether the topics were only deleted, so that the standby has kept following the source's
@@ -181,15 +168,10 @@ impl<O: Operator> Failback<'_, O> {
         source: &Admin,
         lost: &[String],
     ) -> crate::Result<Creation> {
-        let Scope { mirrored_topics, unfinished_topics, running_topics, new_topics, .. } =
-            self.scope;
-        let existing = if lost.is_empty() { Vec::new() } else { source.all_topics().await? };
-        // Applications may use a finished topic again, and change its settings.
-        let needs_check =
-            |name: &&String| unfinished_topics.contains(name) || find(&existing, name).is_none();
+        let Scope { mirrored_topics, running_topics, new_topics, .. } = self.scope;
         let topics = Topics {
             new: &new_topics.names(),
-            lost: &Vec::from_iter(lost.iter().filter(needs_check).cloned()),
+            lost,
             mirrored: &[&mirrored_topics[..], running_topics].concat(),
         };
         Box::pin(Creation::plan(self.admin, &self.options.mirror, source, topics)).await
@@ -280,8 +262,8 @@ fn staging_topics(preview: &Report, creation: &Creation) -> Vec<StagingTopic> {
             must_recreate: false,
         }
     };
-    let partitions = Vec::from_iter(preview.partitions.iter().chain(&preview.finished));
-    let stopped = partitions
+    let stopped = preview
+        .partitions
         .chunk_by(|a, b| a.id.topic == b.id.topic)
         .map(|all| topic(all[0].id.topic.as_str(), all.iter().map(|it| it.divergence).collect()));
     let new = creation.new_partitions.iter().map(|(name, count)| topic(name, vec![0; *count]));

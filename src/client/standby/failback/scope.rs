@@ -36,15 +36,14 @@ pub struct Scope {
     pub mirrored_topics: Vec<String>,
     /// The topics that exist only on the standby.
     pub new_topics: NewTopics,
-    pub backfill: BackfillState,
+    /// Whether an earlier run has begun to copy these topics.
+    pub has_begun: bool,
     pub route: Route,
-    /// The stopped topics that are neither selected nor backfilled, and can fail back later.
+    /// The stopped topics that are not selected, and can fail back later.
     pub postponed_topics: Vec<String>,
-    /// Those of `mirrored_topics` whose backfill has not finished.
-    pub unfinished_topics: Vec<String>,
     /// The topics that Resuming excludes from the mirror for good.
     pub abandoned_topics: Vec<String>,
-    /// Whether some topics are mirrored or backfilled, so that applications may use the source.
+    /// Whether some topics are mirrored, so that applications may use the source.
     pub has_other_topics_at_source: bool,
     /// Whether the bootstrap port leads to the standby until a later run.
     pub postpones_port: bool,
@@ -71,28 +70,6 @@ pub struct Scope {
     grown_topics: BTreeSet<String>,
     /// The patterns that Resuming adds to the mirror's exclusions.
     newly_excluded: Vec<String>,
-}
-
-/// How far earlier runs have taken the stopped topics.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum BackfillState {
-    #[default]
-    NotBegun,
-    Begun,
-    /// The source has all their records, and the groups' offsets.
-    Finished,
-}
-
-impl BackfillState {
-    fn of(rows: &[PartitionRow]) -> BackfillState {
-        if rows.iter().all(|row| row.backfill == Some(BackfillPhase::Finished)) {
-            BackfillState::Finished
-        } else if rows.iter().any(|row| row.backfill.is_some()) {
-            BackfillState::Begun
-        } else {
-            BackfillState::NotBegun
-        }
-    }
 }
 
 /// What the standby reports, before the operator's selection is applied.
@@ -230,9 +207,8 @@ impl Scope {
         Ok(Scope {
             mirror: options.mirror.clone(),
             topics: TopicSelector::names(topics.clone()),
-            unfinished_topics: topics.clone(),
             mirrored_topics: topics,
-            backfill: if has_begun { BackfillState::Begun } else { BackfillState::NotBegun },
+            has_begun,
             route: forwarding(&settings).unwrap_or(Route::Direct),
             has_other_topics_at_source: true,
             running_topics,
@@ -267,9 +243,7 @@ impl Scope {
         });
         let returning = Vec::from_iter(returning.cloned());
         let mirrored_topics = topics_where(&returning, |_| true);
-        let unfinished = topics_where(&rows, |row| {
-            row.has_left_source() && row.backfill != Some(BackfillPhase::Finished)
-        });
+        let stopped = topics_where(&rows, PartitionRow::has_left_source);
 
         // The patterns and the port concern all topics, so they wait for the last of them.
         let is_last = postponed.is_empty();
@@ -284,16 +258,15 @@ impl Scope {
                 literals: mirrored_topics.iter().cloned().collect(),
                 patterns: stopped_patterns,
             },
-            has_other_topics_at_source: rows.iter().any(|row| !unfinished.contains(&row.topic)),
-            unfinished_topics: Vec::from_iter(&mirrored_topics & &unfinished),
+            has_other_topics_at_source: rows.iter().any(|row| !stopped.contains(&row.topic)),
             mirrored_topics: Vec::from_iter(mirrored_topics),
             running_topics: Vec::from_iter(topics_where(&rows, |row| {
                 row.is(MirroringState::Mirroring)
             })),
             new_topics,
-            backfill: BackfillState::of(&returning),
+            has_begun: returning.iter().any(|row| row.backfill.is_some()),
             route: forwarding.or(turns_port.then_some(Route::BootstrapPort)).unwrap_or_default(),
-            postponed_topics: Vec::from_iter(&postponed & &unfinished),
+            postponed_topics: Vec::from_iter(postponed),
             left_behind: Vec::from_iter(staying),
             blocked_topics: Vec::from_iter(blocked),
             turns_port,
@@ -323,10 +296,10 @@ impl Scope {
     /// Why a run that has only settings left cannot change them. That takes the start of a running
     /// topic, and only Resuming makes one.
     pub(super) fn settings_blocker(&self, goal: Goal) -> Option<Blocker> {
-        if goal != Goal::Mirroring {
-            // A run that was killed after its swap has gone beyond this goal already.
-            let is_reached = self.abandoned_topics.is_empty() && self.has_other_topics_at_source;
-            return (!is_reached).then_some(Blocker::NoTopicSelected);
+        // A run that was killed after its swap has gone beyond an earlier goal already.
+        let is_swapped = self.abandoned_topics.is_empty() && self.has_other_topics_at_source;
+        if goal == Goal::Copied && !is_swapped {
+            return Some(Blocker::NoTopicSelected);
         }
         self.running_topics.is_empty().then_some(Blocker::NoRunningTopic)
     }
@@ -542,21 +515,10 @@ mod tests {
     }
 
     #[test]
-    fn backfilled_topic_is_not_said_to_stay_on_the_standby() {
-        let mut standby = standby();
-        standby.rows.truncate(2);
-        standby.rows[0].backfill = Some(BackfillPhase::Finished);
-        let scope = scope(standby, "b", "");
-        assert!(scope.postponed_topics.is_empty() && scope.has_other_topics_at_source);
-    }
-
-    #[test]
     fn run_with_only_settings_left_must_go_on_to_mirroring() {
         let scope = scope(standby(), "", "a,b");
         assert_eq!(scope.settings_blocker(Goal::Mirroring), None);
-        for goal in [Goal::Copied, Goal::ReadOnly] {
-            assert_eq!(scope.settings_blocker(goal), Some(Blocker::NoTopicSelected));
-        }
+        assert_eq!(scope.settings_blocker(Goal::Copied), Some(Blocker::NoTopicSelected));
     }
 
     #[test]

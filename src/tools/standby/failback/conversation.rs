@@ -17,7 +17,7 @@ use client::standby::failback::error::Error;
 use client::standby::failback::operator::{Event, Operator, Question};
 use client::standby::failback::options::Options;
 use client::standby::failback::phase::{Goal, Phase, Route};
-use client::standby::failback::scope::{BackfillState, Scope};
+use client::standby::failback::scope::Scope;
 use client::standby::failback::{Ending, Plan};
 use client::text::plural;
 use mirror::problem::{Clusters, FailbackFailure};
@@ -66,8 +66,8 @@ pub struct Conversation<'a> {
     route: Cell<Route>,
     /// This run's topics, if other topics are in use on Kafka.
     stage: OnceCell<Vec<String>>,
-    /// What earlier runs have done; `None` if nothing has failed over.
-    earlier_runs: Cell<Option<BackfillState>>,
+    continues_earlier_run: Cell<bool>,
+    has_nothing_to_do: Cell<bool>,
     /// Instructions that belong below the final status, where the operator cannot overlook them.
     last_lines: RefCell<Vec<String>>,
 }
@@ -126,7 +126,8 @@ impl Operator for Conversation<'_> {
             Event::Found(scope) => self.show_scope(scope),
             Event::Entered(phase) => self.show_phase(phase),
             Event::NothingFailedOver => {
-                self.earlier_runs.set(None);
+                self.has_nothing_to_do.set(true);
+                self.continues_earlier_run.set(false);
                 self.dialog.say(match self.options.is_restore {
                     true => "The standby has found nothing to restore.",
                     false => "No topic has failed over, so there is nothing to fail back.",
@@ -189,7 +190,8 @@ impl<'a> Conversation<'a> {
             phase: Cell::new(Phase::Planning),
             route: Cell::new(Route::Direct),
             stage: OnceCell::new(),
-            earlier_runs: Cell::new(None),
+            continues_earlier_run: Cell::new(false),
+            has_nothing_to_do: Cell::new(false),
             last_lines: RefCell::default(),
         }
     }
@@ -242,8 +244,6 @@ impl<'a> Conversation<'a> {
             repetition: self.repetition.to_owned(),
             stage: self.stage.get(),
             discard_path: self.discard_path(),
-            has_handed_back: self.earlier_runs.get() == Some(BackfillState::Finished)
-                && self.route.get() == Route::Direct,
         }
     }
 
@@ -284,11 +284,6 @@ impl<'a> Conversation<'a> {
         let kafka = self.kafka().await?;
         json::set_plan(dialog, plan, self.options);
         dialog.say_all(plan.rebinding.iter().flat_map(losses::rebinding_lines));
-        if plan.preview.partitions.is_empty() && scope.new_topics.returning.is_empty() {
-            dialog.say_all(wording::failback::plan::early_notes(&plan.preview));
-            dialog.say_all(wording::failback::plan::discard_line(plan));
-            return self.confirm_resume().await;
-        }
         if self.options.is_dry_run {
             dialog.say(&tables::topics(&plan.preview));
             dialog.say_all(plan.preview.notes());
@@ -330,10 +325,10 @@ impl<'a> Conversation<'a> {
 
     fn show_scope(&self, scope: &Scope) {
         self.route.set(scope.route);
-        self.earlier_runs.set(Some(scope.backfill));
+        self.continues_earlier_run.set(scope.has_begun);
         if scope.has_other_topics_at_source {
             self.stage.get_or_init(|| {
-                [scope.unfinished_topics.clone(), scope.new_topics.names()].concat()
+                [scope.mirrored_topics.clone(), scope.new_topics.names()].concat()
             });
         }
         if !scope.abandoned_topics.is_empty() && self.options.goal == Goal::Mirroring {
@@ -401,16 +396,12 @@ impl<'a> Conversation<'a> {
         }
     }
 
-    fn continues_earlier_run(&self) -> bool {
-        self.earlier_runs.get().is_some_and(|state| state != BackfillState::NotBegun)
-    }
-
     fn show_export(&self, records: u64) {
         let path = self.export_path.display();
         if records > 0 {
             self.dialog.set("exportFile", path.to_string());
             self.dialog.say(&format!("1/4  Saved the records that only Kafka has to {path}."));
-        } else if self.continues_earlier_run() {
+        } else if self.continues_earlier_run.get() {
             self.dialog.say("1/4  An earlier run has saved any records that only Kafka has.");
         } else {
             self.dialog.say("1/4  Kafka has no records that the standby lacks.");
@@ -431,7 +422,7 @@ impl<'a> Conversation<'a> {
             self.dialog.say_all(state_advice(report));
             self.dialog.say("");
         }
-        let noun = if self.continues_earlier_run() { "more record" } else { "record" };
+        let noun = if self.continues_earlier_run.get() { "more record" } else { "record" };
         self.dialog.say(&format!(
             "{step}  Copied {} to Kafka, and moved {}.",
             plural(report.records(), noun),
@@ -459,7 +450,7 @@ impl<'a> Conversation<'a> {
         let kafka = self.new_address.get().map_or(self.connection.kafka_servers(), String::as_str);
         let instruction = start_applications(self.route.get(), &self.connection.servers, kafka);
         let mut last_lines = self.last_lines.borrow_mut();
-        if self.earlier_runs.get().is_none() {
+        if self.has_nothing_to_do.get() {
             // An earlier run may have been killed before it could say so.
             let run = if self.options.is_restore { "restore" } else { "failback" };
             last_lines.push(format!(
@@ -478,10 +469,6 @@ impl<'a> Conversation<'a> {
             Ending::Reached(Goal::Copied) => dialog.say(&format!(
                 "The failback is not complete, so keep your applications on the standby. {next}"
             )),
-            Ending::Reached(Goal::ReadOnly) => dialog.say(&format!(
-                "Kafka has all records. The standby is read-only, and does not protect Kafka yet. \
-                 {next}"
-            )),
             Ending::Reached(Goal::Mirroring) => {
                 dialog.say("");
                 // The mirror's source may have changed since the command began.
@@ -494,11 +481,6 @@ impl<'a> Conversation<'a> {
                 let connection = &Connection { listed, ..connection.clone() };
                 Status::check(connection, CHECK_TIMEOUT).await?.show(dialog, false)?;
             }
-            Ending::ReadOnlyButIncomplete => dialog.say(&format!(
-                "The failback is not complete, but an earlier run has made the standby read-only. \
-                 {next} To cancel the failback, and stay on the standby, run:\n{}",
-                self.ended_run().stop_command(self.stage.get().map(Vec::as_slice))
-            )),
             Ending::StillCatchingUp => dialog.say(&format!(
                 "The standby keeps copying. To follow its progress, run:\n{}",
                 connection.command("status --watch")
@@ -512,7 +494,7 @@ impl<'a> Conversation<'a> {
         let path = self.export_path.display();
         let earlier = "any only-on-kafka-*.jsonl that an earlier run has left in its directory \
                        (or the file that you gave it with --export)";
-        let files = match (self.export_path.exists(), self.continues_earlier_run()) {
+        let files = match (self.export_path.exists(), self.continues_earlier_run.get()) {
             (true, true) => format!("{path}, and {earlier}"),
             (true, false) => path.to_string(),
             (false, true) => earlier.to_owned(),

@@ -23,8 +23,6 @@ pub struct EndedRun<'a> {
     pub kafka: Option<&'a Kafka>,
     pub options: &'a Options,
     pub phase: Phase,
-    /// Whether an earlier run has let the applications start on Kafka.
-    pub has_handed_back: bool,
     /// The arguments that repeat the run.
     pub repetition: String,
     /// The topics to stop if the failback is cancelled; `None` for all.
@@ -44,9 +42,7 @@ impl EndedRun<'_> {
             {
                 return Halt::Refused(self.unfinished_restore());
             }
-            Error::Operator(Halt::Refused(_))
-                if self.phase.is_backfilling() && !self.has_handed_back =>
-            {
+            Error::Operator(Halt::Refused(_)) if self.phase.is_backfilling() => {
                 let text = "The failback is cancelled, and the standby accepts writes. Run your \
                     applications there, and not on Kafka.";
                 return Halt::Refused(text.to_owned());
@@ -63,14 +59,6 @@ impl EndedRun<'_> {
         };
         if self.options.is_restore && self.phase > Phase::Planning {
             lines.push(self.unfinished_restore());
-        } else if self.phase.is_backfilling() && self.has_handed_back {
-            lines.push(format!(
-                "The standby does not protect Kafka yet. To continue, run this again:\n{}\nTo \
-                 cancel the failback, although the standby lacks the newer writes to \
-                 Kafka, run:\n{}",
-                self.connection.command(&self.repetition),
-                self.stop_command(self.stage.map(Vec::as_slice))
-            ));
         } else if self.phase.is_backfilling() {
             lines.push(format!(
                 "The failback is not complete, so do not start applications on Kafka. To continue \
@@ -102,7 +90,7 @@ impl EndedRun<'_> {
     }
 
     /// The command that makes these topics writable on the standby, or all topics.
-    pub fn stop_command(&self, topics: Option<&[String]>) -> String {
+    fn stop_command(&self, topics: Option<&[String]>) -> String {
         let Some(topics) = topics else { return self.connection.command("failover --force") };
         let stop = Command::new(Side::Standby, "kafka-mirrors --stop")
             .with("--mirror", &self.connection.mirror)
@@ -144,7 +132,7 @@ impl EndedRun<'_> {
         Some(match blocker {
             Blocker::UncopiedRecords { topics } => self.choices_for_uncopied_records(topics),
             Blocker::TopicNamesTaken { topics } => self.steps_for_taken_names(topics),
-            Blocker::LostValuesOvertaken { topics } if self.options.is_restore => format!(
+            Blocker::LostValuesOvertaken { topics } => format!(
                 "1. Save the lost records to a file:\n{}\n2. Send those that you still need to \
                  Kafka.\n3. Let the standby give them up, and follow Kafka again:\n{}",
                 self.save_command(),

@@ -47,7 +47,7 @@ pub fn set_result(dialog: &Dialog, report: &Report) {
 }
 
 fn set_details(dialog: &Dialog, report: &Report) {
-    let mut partitions = report.partitions.iter().chain(&report.finished);
+    let mut partitions = report.partitions.iter();
     dialog.set("readOnly", partitions.any(|partition| partition.phase.is_read_only()));
     dialog.set("partitions", Vec::from_iter(report.partitions.iter().map(partition_json)));
     dialog.set("groups", Vec::from_iter(report.groups.iter().map(group_json)));

@@ -18,6 +18,7 @@ use client::standby::failback::phase::{Goal, Phase};
 use client::standby::failback::{self, Ending};
 use protocol::ids::TimestampMs;
 use protocol::record::Record;
+use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use crate::harness::mirroring::operator::MIRROR;
@@ -25,7 +26,7 @@ use crate::harness::mirroring::pair::Pair;
 use crate::harness::mirroring::tool::{QUIET_PERIOD, RUNS_MAX, Tool};
 use crate::harness::simulation::WAIT_TIMEOUT;
 
-/// A failback that ends before the standby mirrors again, so that the two logs can be compared.
+/// A failback, and the answers of its operator.
 pub struct Command {
     pub tool: Tool,
     pub options: Options,
@@ -37,6 +38,8 @@ pub struct Command {
     /// The phase of the current run.
     pub phase: Cell<Phase>,
     is_dry_run: Cell<bool>,
+    ends_before_swap: bool,
+    swap_begins: Notify,
     report: RefCell<Report>,
     now: TimestampMs,
 }
@@ -44,7 +47,6 @@ pub struct Command {
 /// What the tests need of a run's last report.
 #[derive(Debug, Default)]
 pub struct Report {
-    /// Includes those that an earlier run has finished.
     pub partitions: Vec<PartitionReport>,
     pub records_exported: u64,
     /// Whether it names a group that will read stranded records again.
@@ -83,15 +85,30 @@ impl Command {
             backlog_questions: Cell::new(0),
             phase: Cell::new(Phase::Planning),
             is_dry_run: Cell::new(false),
+            ends_before_swap: false,
+            swap_begins: Notify::new(),
             report: RefCell::default(),
             now: pair.standby.brokers()[0].host.clock.wall_time(),
         }
     }
 
+    /// Makes each run drain the standby and move the groups. The operator then interrupts it, so
+    /// that the source can be compared with the standby's own logs.
+    pub fn end_before_swap(&mut self) {
+        (self.options.goal, self.ends_before_swap) = (Goal::Mirroring, true);
+    }
+
     /// Runs the command once, with new connections and no memory of earlier runs.
     pub async fn run(&self) -> Result<Report, Error<Declined>> {
-        let ending = Box::pin(failback::run(&self.tool.standby(), &self.options, self)).await?;
-        assert_eq!(ending, Ending::Reached(self.options.goal));
+        let standby = self.tool.standby();
+        tokio::select! {
+            biased;
+            () = self.swap_begins.notified(), if self.ends_before_swap => {}
+            ending = Box::pin(failback::run(&standby, &self.options, self)) => {
+                assert_eq!(ending?, Ending::Reached(self.options.goal));
+                assert!(!self.ends_before_swap, "the run has ended without a swap");
+            }
+        }
         Ok(self.report.take())
     }
 
@@ -164,9 +181,12 @@ impl Operator for Command {
     fn show(&self, event: Event<'_>) {
         if let Event::Entered(phase) = event {
             self.phase.set(phase);
+            if phase == Phase::Swapping {
+                self.swap_begins.notify_waiters();
+            }
         } else if let Event::Previewed(report) | Event::BackfillEnded(report) = event {
             self.report.replace(Report {
-                partitions: [&report.partitions[..], &report.finished].concat(),
+                partitions: report.partitions.clone(),
                 records_exported: report.records_exported,
                 repeats_stranded: report.groups.iter().any(Group::repeats_stranded),
             });

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use client::mirrors::backfill::{BacklogChoice, Error, Shift};
-use client::standby::failback::phase::{Goal, Phase};
+use client::standby::failback::phase::Phase;
 use protocol::api::ApiKey;
 use protocol::batch::BatchBuilder;
 use protocol::ids::{ProducerEpoch, ProducerId, Sequence, TopicPartition};
@@ -27,7 +27,7 @@ async fn after_transactions(pair: &mut Pair) -> Story<'_> {
         story.on_standby.end_transaction(standby).await;
     }
     story.on_standby.run(standby, 5, Duration::ZERO).await.unwrap();
-    story.command.options.goal = Goal::ReadOnly;
+    story.command.end_before_swap();
     story
 }
 

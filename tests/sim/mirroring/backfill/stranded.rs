@@ -6,7 +6,6 @@ use std::time::Duration;
 use chaos::Command as Chaos;
 use client::mirrors::request::TopicSelector;
 use client::mirrors::verify::Verifier;
-use client::standby::failback::phase::Goal;
 use client::topic::{Pipeline, Topic};
 use protocol::api::ApiKey;
 use protocol::batch::BatchBuilder;
@@ -116,7 +115,7 @@ async fn strand(pair: &Pair, writes: &[Write]) {
 
 fn draining_command(pair: &Pair) -> Command {
     let mut command = Command::new(pair);
-    command.options.goal = Goal::ReadOnly;
+    command.end_before_swap();
     command
 }
 

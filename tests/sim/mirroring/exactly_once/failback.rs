@@ -13,6 +13,7 @@ use protocol::messages::start_mirror_topics_request::StartMirrorTopic;
 use protocol::messages::{
     OffsetCommitRequest, OffsetCommitResponse, PreviewMirrorStartResponse, StartMirroringRequest,
 };
+use serde_json::Value;
 use tokio::time::sleep;
 
 use super::clusters::{COPIES, Clusters, STATUS, partitions, reader};
@@ -76,10 +77,11 @@ pub async fn run(story: &Story<'_>) {
 
     let tool = Arc::new(Tool::new(pair));
     let command = format!("failback --yes --on {STANDBY}");
-    if !story.happens(4) {
-        Box::pin(backfill_with_faults(story, &tool, &command)).await;
-    }
-    let result = Box::pin(Laptop::new(pair, &tool).run(&command)).await;
+    let result = if story.happens(4) {
+        Box::pin(Laptop::new(pair, &tool).run(&command)).await
+    } else {
+        Box::pin(fail_back_with_faults(story, &tool, &command)).await
+    };
     assert_eq!(result["result"], "done", "{result}");
     assert!(result["discardedFile"].is_null(), "records had to be discarded: {result}");
     clusters.wait_for_copy().await;
@@ -96,11 +98,11 @@ pub async fn run(story: &Story<'_>) {
     }
 }
 
-/// Repeats the failback until the standby is read-only, and then waits for all late requests.
-async fn backfill_with_faults(story: &Story<'_>, tool: &Arc<Tool>, command: &str) {
+/// Repeats the failback until it succeeds, and then waits for all late requests.
+async fn fail_back_with_faults(story: &Story<'_>, tool: &Arc<Tool>, command: &str) -> Value {
     let pair = &story.clusters.pair;
     let shift = if story.happens(4) { "--shift-offsets" } else { "" };
-    let command = format!("{command} --until read-only --quiet-period {QUIET_PERIOD:?} {shift}");
+    let command = format!("{command} --quiet-period {QUIET_PERIOD:?} {shift}");
     let command = format!("{command} --timeout {WAIT_TIMEOUT:?}");
     tool.faults.allow(pair.below(2) * pair.below(FAULTS_MAX));
     for _ in 0..RUNS_MAX {
@@ -111,8 +113,8 @@ async fn backfill_with_faults(story: &Story<'_>, tool: &Arc<Tool>, command: &str
         assert_ne!(result["result"], "refused", "{result}");
         assert_ne!(result["blocked"], true, "{result}");
         if result["result"] == "done" {
-            assert_eq!(result["readOnly"], true, "{result}");
-            return tool.faults.end().await;
+            tool.faults.end().await;
+            return result;
         }
         sleep(QUIET_PERIOD).await;
     }

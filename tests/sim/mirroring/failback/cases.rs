@@ -59,12 +59,10 @@ fn cancelled_failback_frees_its_disk_space_and_the_next_one_doubles_nothing() {
 fn failback_that_is_repeated_with_an_earlier_goal_drops_the_staging_logs() {
     after_outage(Setup::default(), async |story| {
         kill_before_swap(story).await;
-        story.attempt(Incident::Until("--until read-only"), "--shift-offsets").await;
+        story.attempt(Incident::UntilCopied, "--shift-offsets").await;
         story.check_disks().await;
         story.check_standby().await;
-        // The applications return to Kafka before the standby follows it.
-        story.start_applications();
-        story.applications.work(8).await;
+        story.work_on_standby(8).await;
         complete(story, "").await;
     });
 }

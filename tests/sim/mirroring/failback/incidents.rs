@@ -120,11 +120,11 @@ impl Story {
                 true
             }
             // A restore has no earlier goal.
-            Incident::Until(_) if self.is_restoring => false,
-            Incident::Until(until) => {
-                let run = self.begin_failback(&format!("{until} {options}"));
+            Incident::UntilCopied if self.is_restoring => false,
+            Incident::UntilCopied => {
+                let run = self.begin_failback(&format!("--until copied {options}"));
                 let (result, ()) = join!(run, Box::pin(self.work_until_pause()));
-                assert!(result["result"] == "done", "{until} has failed: {}", result["message"]);
+                assert!(result["result"] == "done", "the copy has failed: {}", result["message"]);
                 true
             }
         };
@@ -230,8 +230,7 @@ impl Story {
     }
 
     async fn lose_tail(&mut self, at: Trigger, options: &str) -> bool {
-        // After `--until read-only`, new records on Kafka would be those of the applications.
-        // In a topic that Kafka has lost, they would make the next run refuse.
+        // In a topic that Kafka has lost, new records would make the next run refuse.
         let has_stray_writer = !self.is_paused && !self.follows_loss && self.pair.below(3) == 0;
         let mut run = self.begin_failback(options);
         if self.pair.below(2) == 0 {

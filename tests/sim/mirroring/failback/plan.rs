@@ -98,8 +98,8 @@ pub enum Incident {
     PowerCut(PowerCut),
     /// Requests and responses of the tool are lost or late.
     BadNetwork,
-    /// The run has these options, with which it ends early.
-    Until(&'static str),
+    /// The run ends early, because it has the option `--until copied`.
+    UntilCopied,
 }
 
 /// A moment in a run. If the run never gets there, it is the end of the run.
@@ -245,7 +245,8 @@ impl Dice {
             10..13 => Incident::KafkaLosesTail(at),
             13 => Incident::RetentionOnKafka(at),
             14 => Incident::BadNetwork,
-            15 => Incident::Until(self.pick(&["--until copied", "--until read-only"])),
+            15 if self.one_in(2) => Incident::UntilCopied,
+            15 => Incident::ToolIsKilled(Trigger::at(Moment::Before, ApiKey::SwapMirrorTopics)),
             _ => {
                 let counts_only_directories = self.one_in(2);
                 Incident::PowerCut(PowerCut {

@@ -11,7 +11,7 @@ use serde_json::Value;
 use tokio::join;
 use tokio::time::sleep;
 
-use super::applications::{ACTIVE, COMPACTED};
+use super::applications::COMPACTED;
 use super::incidents::STOP_APPLICATIONS;
 use super::plan::{Disaster, Incident, Outage, Setup, Trigger};
 use super::story::{self, KAFKA_NODE, Story};
@@ -98,7 +98,8 @@ fn lose_records_between_runs(seed: u64) {
             Disaster::HangingTransaction,
         ];
         let disaster = disasters[usize::try_from(story.pair.below(4)).unwrap()];
-        let goal = ["--until copied", "--until read-only"][usize::from(story.pair.below(2) == 0)];
+        let before_swap = Trigger::at(Moment::Before, ApiKey::SwapMirrorTopics);
+        let is_drained = story.pair.below(2) == 0;
         let mut backup = None;
         for step in 0..3 {
             if step == seed % 3 {
@@ -108,8 +109,11 @@ fn lose_records_between_runs(seed: u64) {
                 Box::pin(story.go_through(Outage { disaster, ..Outage::default() })).await;
             } else {
                 story.work_on_standby(6).await;
-                let until = if step == 1 { "--until copied" } else { goal };
-                Box::pin(story.attempt(Incident::Until(until), "")).await;
+                let incident = match step == 2 && is_drained {
+                    true => Incident::ToolIsKilled(before_swap),
+                    false => Incident::UntilCopied,
+                };
+                Box::pin(story.attempt(incident, "")).await;
             }
         }
         let (end, (logs, metadata)) = (story.kafka.end(&input()).await, backup.unwrap());
@@ -117,7 +121,7 @@ fn lose_records_between_runs(seed: u64) {
         if story.pair.below(2) == 0 {
             write_to_kafka(story, end).await;
         }
-        let result = Box::pin(story.fail_back("--force")).await;
+        let result = Box::pin(story.fail_back("")).await;
         assert!(note(&result, "copied-records-lost").is_object(), "{}", result["notes"]);
     });
 }
@@ -299,55 +303,25 @@ fn running_transaction_is_awaited_and_named_if_only_kafka_commits_it() {
 
 #[test]
 #[ignore = "slow: seconds of processor time"]
-fn hanging_transaction_with_an_unknown_outcome_is_exported_even_in_a_finished_topic() {
-    for goal in ["--until copied", "--until read-only"] {
-        after_outage(Setup::default(), async |story| {
-            story.attempt(Incident::Until(goal), "").await;
-            let mut producer = Box::pin(Producer::start(story.kafka.connection.clone())).await;
-            producer.send(&[Output::without_key(input(), 999_u64)]).await.unwrap();
-            let logs = story.pair.source.cluster.snapshot(KAFKA_NODE);
-            producer.end(TransactionEnd::Commit).await.unwrap();
-            // The coordinator completes the commit.
-            sleep(Duration::from_secs(1)).await;
-            story.restore_kafka(logs, None).await;
-            let earlier = story.applications.ledger.only_on_kafka.len();
-            if goal == "--until copied" {
-                let end = story.kafka.end(&input()).await;
-                write_to_kafka(story, end + 1).await;
-            }
-            let others = story.applications.ledger.only_on_kafka.len() - earlier;
-            let result = story.fail_back("").await;
-            transaction(&result, "hanging-transactions-aborted");
-            assert_eq!(result["recordsExported"], others + 1, "each record is saved once");
-            let laptop = story.laptops.last().unwrap();
-            assert!(laptop.has_shown("Kafka has hanging transactions"));
-            assert!(laptop.exported().contains(&999));
-        });
-    }
-}
-
-#[test]
-#[ignore = "slow: seconds of processor time"]
-fn loss_after_the_applications_have_returned_skips_no_backlog_and_reorders_only_if_forced() {
-    for damaged in [input(), TopicPartition::new(TOPIC, 1)] {
-        after_outage(Setup { has_two_partitions: true, ..Setup::default() }, async |story| {
-            story.applications.consume(&input(), ACTIVE).await;
-            copy(story).await;
-            let logs = story.pair.source.cluster.snapshot(KAFKA_NODE);
-            story.applications.write(&damaged).await;
-            story.is_paused = true;
-            story.attempt(Incident::Until("--until read-only"), "").await;
-            story.restore_kafka(logs, None).await;
-            let position = story.kafka.position(&input(), ACTIVE).await;
-            write_to_kafka(story, position + 5).await;
-            if damaged == input() {
-                let refused = story.command("failback").await;
-                assert_eq!(refused["errors"][0]["code"], "lost-records-overtaken");
-                story.fail_back("--force").await;
-            } else {
-                story.fail_back("").await;
-                assert_eq!(story.kafka.position(&input(), ACTIVE).await, position);
-            }
-        });
-    }
+fn hanging_transaction_with_an_unknown_outcome_is_exported() {
+    after_outage(Setup::default(), async |story| {
+        story.attempt(Incident::UntilCopied, "").await;
+        let mut producer = Box::pin(Producer::start(story.kafka.connection.clone())).await;
+        producer.send(&[Output::without_key(input(), 999_u64)]).await.unwrap();
+        let logs = story.pair.source.cluster.snapshot(KAFKA_NODE);
+        producer.end(TransactionEnd::Commit).await.unwrap();
+        // The coordinator completes the commit.
+        sleep(Duration::from_secs(1)).await;
+        story.restore_kafka(logs, None).await;
+        let earlier = story.applications.ledger.only_on_kafka.len();
+        let end = story.kafka.end(&input()).await;
+        write_to_kafka(story, end + 1).await;
+        let others = story.applications.ledger.only_on_kafka.len() - earlier;
+        let result = story.fail_back("").await;
+        transaction(&result, "hanging-transactions-aborted");
+        assert_eq!(result["recordsExported"], others + 1, "each record is saved once");
+        let laptop = story.laptops.last().unwrap();
+        assert!(laptop.has_shown("Kafka has hanging transactions"));
+        assert!(laptop.exported().contains(&999));
+    });
 }

@@ -8,12 +8,9 @@ use client::mirrors::stop;
 use mirror::MirroringState::{self, Failed, Mirroring, Stopped};
 use mirror::bootstrap::BootstrapTarget;
 use mirror::problem::Notice;
-use tools::standby::machine::Machine;
 
 use super::desk::{Desk, MIRROR, OTHER_TOPIC, commands_in, values, write};
 use super::findings::{self, FIRST_NODE};
-use crate::harness::mirroring::clients::Producer;
-use crate::harness::mirroring::operator::TOPIC_RESOURCE;
 use crate::harness::mirroring::site::TOPIC;
 
 /// Runs the action of `kafka-mirrors` that the reason of a failed partition names.
@@ -81,19 +78,6 @@ pub async fn fail_back_topic_with_own_records(desk: &mut Desk) {
     desk.cured.push(refusal.reason().to_owned());
 }
 
-pub async fn finish_failback(desk: &mut Desk) {
-    desk.create("").await;
-    desk.confirm("failover --force").await;
-    write(&desk.pair.standby, TOPIC, 101).await;
-    desk.confirm("failback --until read-only").await;
-    let status = desk.status("any status", |_| true).await;
-    let reason = &status.json["check"]["protection"]["reason"];
-    assert!(reason["text"].to_string().contains("heliograph standby failback"), "{reason}");
-    desk.confirm("failback").await;
-    desk.wait_until_ready().await;
-    desk.cured.push(reason["code"].as_str().unwrap().to_owned());
-}
-
 pub async fn fail_back_instead_of_restoring(desk: &mut Desk) {
     findings::delete_all_topics(desk).await;
     desk.row(TOPIC, |row| row.loss.is_some()).await;
@@ -140,25 +124,6 @@ async fn resume_and_repeat(desk: &mut Desk, line: &str) {
     desk.mirrors("--resume", TOPIC).await;
     desk.wait_for_state(TOPIC, Mirroring).await;
     desk.confirm(line).await;
-    desk.cured.push(code);
-}
-
-pub async fn export_overtaken_values(desk: &mut Desk) {
-    desk.pair.source.set(TOPIC_RESOURCE, TOPIC, "cleanup.policy", "compact").await;
-    desk.create("").await;
-    desk.confirm("failover --force").await;
-    let logs = desk.pair.source.cluster.snapshot(FIRST_NODE);
-    Producer::default().write(&desk.pair.standby, 0, &[101]).await;
-    desk.confirm("failback --until read-only").await;
-    findings::restore_kafka(desk, &logs).await;
-    desk.pair.write(5).await;
-    let action = "--start --discard-local-records --export";
-    let code = refusal(desk, "failback", &format!("kafka-mirrors {action} FILE")).await;
-    let file = desk.laptop.working_file("saved.jsonl");
-    desk.mirrors(&format!("{action} {}", file.display()), TOPIC).await;
-    assert!(desk.laptop.exported().contains(&101));
-    desk.wait_for_state(TOPIC, Mirroring).await;
-    desk.confirm("failback").await;
     desk.cured.push(code);
 }
 

@@ -45,45 +45,18 @@ pub struct IntactRecords {
     pub source_end: i64,
 }
 
-/// What is left of the source's log as it was when the applications were told to use it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HandBack {
-    pub intact_end: i64,
-    /// False if at most markers are lost.
-    pub has_lost_records: bool,
-}
-
-impl HandBack {
-    /// Where a group resumes that is at `theirs` at the source, and whose offset here translates
-    /// to `ours`. It keeps its progress and its backlog there, unless they follow lost records.
-    pub fn position(self, ours: i64, theirs: Option<i64>) -> i64 {
-        let theirs = theirs.filter(|offset| !self.has_lost_records || *offset <= self.intact_end);
-        let ours = if self.has_lost_records { ours } else { ours.min(self.intact_end) };
-        theirs.map_or(ours, |theirs| theirs.max(ours))
-    }
-}
-
 impl Checkpoint {
-    fn shorten_hand_back(&mut self, intact_end: i64, has_lost_records: bool) {
-        if let Some(hand_back) = &mut self.hand_back {
-            hand_back.intact_end = hand_back.intact_end.min(intact_end);
-            hand_back.has_lost_records |= has_lost_records;
-        }
-    }
-
     /// Begins at the divergence `start`, with a source that has no backfilled record.
     pub fn restart(&mut self, start: i64, source: Fingerprint) {
         let mut known_offsets = std::mem::take(&mut self.known_offsets);
         if !self.is_new() {
             known_offsets.note_loss(start, self.source_end);
         }
-        self.shorten_hand_back(start, start < self.start);
         let new = Checkpoint::new(start, source.end);
         *self = Checkpoint {
             run: self.run,
             final_settings: std::mem::take(&mut self.final_settings),
             is_staging_stale: self.is_staging_stale,
-            hand_back: self.hand_back,
             known_offsets,
             last_seen: source,
             ..new
@@ -93,7 +66,6 @@ impl Checkpoint {
     /// Forgets the records behind the `intact` ones. The first of those is at `next` here.
     pub fn rewind_records(&mut self, intact: IntactRecords, next: i64) {
         debug_assert!(intact.count <= self.records && next <= self.next, "a rewind skips nothing");
-        self.shorten_hand_back(intact.source_end, intact.count < self.records);
         self.records = intact.count;
         self.stranded_records = self.stranded_records.min(intact.count);
         self.after_last = intact.source_end;
@@ -112,7 +84,6 @@ impl Checkpoint {
     pub fn rewind_source_end(&mut self) {
         let intact_end = self.after_last.max(self.baseline.map_or(0, |baseline| baseline.end));
         self.known_offsets.note_loss(intact_end, self.source_end);
-        self.shorten_hand_back(intact_end, false);
         self.source_end = intact_end;
         self.exported_end = self.exported_end.min(intact_end);
         self.verified = None;
@@ -170,17 +141,6 @@ mod tests {
             checkpoint.rewind_source_end();
             assert_eq!((checkpoint.source_end, checkpoint.exported_end), (end, end));
         }
-    }
-
-    #[test]
-    fn group_keeps_its_progress_and_backlog_at_the_source_unless_they_follow_a_loss() {
-        let positions = |has_lost_records| {
-            let hand_back = HandBack { intact_end: 20, has_lost_records };
-            [(12, 18), (12, 25), (30, 20), (30, 5)]
-                .map(|(ours, theirs)| hand_back.position(ours, Some(theirs)))
-        };
-        assert_eq!(positions(false), [18, 25, 20, 20]);
-        assert_eq!(positions(true), [18, 12, 30, 30]);
     }
 
     #[test]

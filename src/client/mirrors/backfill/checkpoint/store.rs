@@ -198,8 +198,6 @@ fn adopt(stored: Option<&StoredBackfill>, partition: &mut Partition) -> Result<(
         .map_err(|cause| Error::MalformedCheckpoint { partition: id.clone(), cause })?;
     let phase =
         BackfillPhase::from_code(stored.phase).ok_or_else(|| Error::UnknownPhase(id.clone()))?;
-    // After a failover, the applications run here again.
-    partition.checkpoint.hand_back.take_if(|_| phase == BackfillPhase::Abandoned);
     let is_void = partition.checkpoint.source.as_ref().is_some_and(|stored| {
         partition.topic.is_missing() || !stored.may_be(&partition.topic.source_identity)
     });
@@ -212,8 +210,7 @@ fn adopt(stored: Option<&StoredBackfill>, partition: &mut Partition) -> Result<(
         _ if partition.is_frozen => BackfillPhase::ReadOnly,
         // This run resumes a backfill that was abandoned.
         BackfillPhase::Abandoned => BackfillPhase::Writable,
-        BackfillPhase::Finished if is_void => BackfillPhase::ReadOnly,
-        BackfillPhase::Writable | BackfillPhase::ReadOnly | BackfillPhase::Finished => phase,
+        BackfillPhase::Writable | BackfillPhase::ReadOnly => phase,
     };
     partition.version = stored.version;
     Ok(())

@@ -126,10 +126,10 @@ impl Backfill<'_> {
 }
 
 /// A log that is written again as a whole has no offset that stays valid, because its padding is
-/// deleted. After a hand-back, only the source's offsets show how far the groups have read there.
+/// deleted.
 fn has_offsets_to_lower(Partition { topic, checkpoint, .. }: &Partition) -> bool {
     let is_rewritten = topic.is_lost || checkpoint.restored_from.is_some();
-    checkpoint.known_offsets.has_lost_offsets() && !is_rewritten && checkpoint.hand_back.is_none()
+    checkpoint.known_offsets.has_lost_offsets() && !is_rewritten
 }
 
 /// The replacement for a group's offset at the source, if it needs one.

@@ -131,12 +131,7 @@ fn place_group(group: &mut Group, theirs: &Commits, translations: &Translations<
         // their replacements. Setting the start offset clears that.
         let needs_reset = *has_lost_records && group.is_share_group();
         let translation = if !group.left_alone.contains(id) {
-            let mut translation = offsets[&ours.offset];
-            if let Some(hand_back) = checkpoint.hand_back {
-                let theirs = their_offset.filter(|offset| *offset <= checkpoint.source_end);
-                translation.offset = hand_back.position(translation.offset, theirs);
-            }
-            translation
+            offsets[&ours.offset]
         } else if let Some(offset) =
             their_offset.filter(|offset| needs_reset || *offset < starts.source)
         {

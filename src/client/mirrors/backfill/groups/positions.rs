@@ -73,20 +73,19 @@ impl Backfill<'_> {
         concurrently(lookups).await.map(drop)
     }
 
-    /// The positions in all selected partitions, including finished ones. It reads the logs, so it
-    /// comes after [`Backfill::hand_over`] and before the seal.
+    /// The positions in all partitions. It reads the logs, so it comes after
+    /// [`Backfill::hand_over`] and before the seal.
     pub async fn positions(&self) -> Result<Positions> {
-        let selected = || self.partitions.iter().chain(&self.finished);
-        let ids = Vec::from_iter(selected().map(|partition| partition.id.clone()));
+        let ids = self.ids();
         // These are read first, so that the check after the seal notices any later commit.
         let stored = Box::pin(self.stored_offsets(&ids.iter().collect(), |_| true)).await?;
-        let search = self.find_groups_in(ids.iter().collect(), PendingOffsets::Await);
+        let search = self.find_groups(PendingOffsets::Await);
         let groups = Box::pin(search).await?;
         let readers = Box::pin(self.readers(&groups, &stored)).await?;
         let source_ends =
             log_offsets(&self.source, &ids, OffsetSpec::Latest(Isolation::Uncommitted));
         let source_ends = source_ends.await.map_err(Error::at_source)?;
-        let translations = selected().map(async |partition| {
+        let translations = self.partitions.iter().map(async |partition| {
             let translation = self.translation(partition, &readers, &source_ends).await;
             translation.map_err(|error| error.in_partition(&partition.id))
         });
@@ -203,12 +202,7 @@ impl Reader<'_> {
         preferred: Cluster,
     ) -> i64 {
         if let Some(moved) = self.handed_over.and_then(|group| group.moved.get(id)) {
-            // After a hand-back, the group may have read on at the source.
-            return if checkpoint.hand_back.is_some() {
-                moved.offset
-            } else {
-                moved.offset.min(ours)
-            };
+            return moved.offset.min(ours);
         }
         // An offset beyond the source's end follows records that the source has lost.
         let theirs = self.at_source.get(id).map(|commit| commit.offset);

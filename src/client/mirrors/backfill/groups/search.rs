@@ -37,22 +37,13 @@ struct Search<'a> {
 impl Backfill<'_> {
     /// The groups that have offsets or members in the backfilled partitions now.
     pub(crate) async fn find_groups(&self, pending: PendingOffsets) -> Result<Vec<Group>> {
-        let backfilled = self.partitions.iter().map(|partition| &partition.id);
-        self.find_groups_in(backfilled.collect(), pending).await
-    }
-
-    pub(super) async fn find_groups_in(
-        &self,
-        backfilled: BTreeSet<&TopicPartition>,
-        pending: PendingOffsets,
-    ) -> Result<Vec<Group>> {
         let patterns = self.group_patterns().await?;
         let at_source = self.source.groups().await.map_err(Error::at_source)?;
         let active_at_source = at_source.into_iter().filter(GroupListing::has_members);
         let search = Search {
             pending,
             patterns,
-            backfilled,
+            backfilled: self.partitions.iter().map(|partition| &partition.id).collect(),
             active_at_source: active_at_source.map(|listing| listing.id).collect(),
         };
         let listings = self.destination.groups().await?;

@@ -209,7 +209,7 @@ impl Backfill<'_> {
         sink: &mut dyn Sink,
     ) -> Result<u64> {
         let mut records = 0;
-        for partition in self.partitions.iter().chain(&self.finished) {
+        for partition in &self.partitions {
             let Partition { id, topic, spanning, mirrored_end, .. } = partition;
             let own = hanging.iter().filter(|transaction| transaction.partition == *id);
             let Some(first) = own.map(|it| it.first_offset).min() else { continue };

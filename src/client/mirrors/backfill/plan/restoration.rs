@@ -70,19 +70,18 @@ pub async fn begin(partition: &mut Partition, seen: Fingerprint) -> Result<bool>
 pub async fn obstacle_of_newer_records(
     partition: &Partition,
 ) -> Result<Option<RestorationObstacle>> {
-    let Partition { topic, checkpoint, .. } = partition;
+    let topic = &partition.topic;
     let lacks_history = (topic.is_lost || partition.is_frozen)
         && (!partition.stranded.is_empty()
             || Box::pin(steps::has_records(partition, partition.mirrored_end)).await?);
-    let is_overtaken = lacks_history || checkpoint.hand_back.is_some_and(|it| it.has_lost_records);
-    let obstacle = if topic.is_lost && checkpoint.hand_back.is_none() {
+    let obstacle = if topic.is_lost {
         RestorationObstacle::OtherRecords
     } else if topic.is_compacted_anywhere() {
         RestorationObstacle::NewerValues
     } else {
         RestorationObstacle::NewerRecords
     };
-    Ok(is_overtaken.then_some(obstacle))
+    Ok(lacks_history.then_some(obstacle))
 }
 
 /// The refusals for the obstacles that the plan has found.

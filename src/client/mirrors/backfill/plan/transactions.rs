@@ -155,9 +155,7 @@ impl Backfill<'_> {
     async fn find_hanging(&self) -> Result<(SourceEnds, HangingTransactions)> {
         let (ends, mut open) =
             tokio::try_join!(Box::pin(self.source_ends()), Box::pin(self.open_commits()))?;
-        // In a finished topic, a hanging transaction would keep the staging log unstable.
-        let finished = self.finished.iter().map(|partition| &partition.id);
-        let ids = Vec::from_iter(ends.unstable().chain(finished).cloned());
+        let ids = Vec::from_iter(ends.unstable().cloned());
         open.extend(self.source.open_transactions(&ids).await.map_err(Error::at_source)?);
         let hanging = Box::pin(self.source.hanging_transactions(&open)).await;
         Ok((ends, hanging.map_err(Error::at_source)?))
@@ -190,8 +188,7 @@ impl Backfill<'_> {
         hanging: &[OpenTransaction],
     ) -> Result<Option<Blocker>> {
         // The permission applies to the whole cluster, so any topic can test it.
-        let any = self.partitions.first().or(self.finished.first());
-        let Some(partition) = any.filter(|_| !hanging.is_empty()) else {
+        let Some(partition) = self.partitions.first().filter(|_| !hanging.is_empty()) else {
             return Ok(None);
         };
         let is_denied = !partition.topic.source.may_write_markers().await?;

@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mirror::MirroringState;
-use mirror::backfill::BackfillPhase;
 use protocol::ids::TopicPartition;
 
 use crate::admin::Admin;
@@ -17,18 +16,15 @@ use crate::mirrors::backfill::report::Warning;
 use crate::mirrors::rows::PartitionRow;
 use crate::topic::Isolation;
 
-/// The stopped partitions among `all` that are not `selected` and have not been backfilled, each
-/// with the end of its log at the failover.
+/// The stopped partitions among `all` that are not `selected`, each with the end of its log at the
+/// failover.
 pub fn unselected(
     all: &[PartitionRow],
     selected: &[PartitionRow],
 ) -> BTreeMap<TopicPartition, i64> {
     let selected = BTreeSet::from_iter(selected.iter().map(|row| &row.topic));
-    let others = all.iter().filter(|row| {
-        row.is(MirroringState::Stopped)
-            && row.backfill != Some(BackfillPhase::Finished)
-            && !selected.contains(&row.topic)
-    });
+    let others =
+        all.iter().filter(|row| row.is(MirroringState::Stopped) && !selected.contains(&row.topic));
     let end = |row: &PartitionRow| row.stop.failover.log_end_offset.unwrap_or(0);
     others.map(|row| (TopicPartition::new(row.topic.as_str(), row.partition), end(row))).collect()
 }
@@ -116,8 +112,7 @@ impl Backfill<'_> {
     /// The topics that were written or created since the stop, or may have been. An empty one
     /// counts only if the source has a topic of its name, whose records would take its place.
     async fn changed_since_stop(&self, topics: &[TopicDescription]) -> Result<Vec<String>> {
-        let partitions = self.partitions.iter().chain(&self.finished);
-        let stop_times = partitions.filter_map(|partition| partition.failover.time_ms);
+        let stop_times = self.partitions.iter().filter_map(|partition| partition.failover.time_ms);
         let mut ids = Box::pin(changed_since(&self.destination, topics, stop_times)).await?;
         if ids.is_empty() {
             return Ok(Vec::new());

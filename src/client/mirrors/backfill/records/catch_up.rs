@@ -53,12 +53,12 @@ impl Backfill<'_> {
             let fillers_before =
                 Vec::from_iter(self.partitions.iter().map(|partition| partition.totals.fillers));
             let began = Instant::now();
-            let has_backfilled = !self.is_finished() && self.backfill_all().await?;
+            let has_backfilled = self.backfill_all().await?;
             if self.options.drain.is_none() {
                 return Ok(());
             }
             // A pass includes all the work that would otherwise fall into the pause.
-            if self.is_staged() && !Box::pin(self.prepare_swap()).await? {
+            if !Box::pin(self.prepare_swap()).await? {
                 tokio::time::sleep(RETRY_PAUSE).await;
                 continue;
             }

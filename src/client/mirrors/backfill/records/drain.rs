@@ -23,9 +23,6 @@ const PAUSE_MAX: Duration = Duration::from_millis(500);
 impl Backfill<'_> {
     /// Returns once the topics are read-only and the source has all their records.
     pub async fn drain(&mut self, drain: Drain) -> Result<()> {
-        if self.is_finished() {
-            return Ok(());
-        }
         let Drain { quiet_period, timeout } = drain;
         let began = Instant::now();
         let mut last_write = began;
@@ -71,7 +68,7 @@ impl Backfill<'_> {
                 if self.partitions.iter().all(|partition| partition.phase.is_read_only()) {
                     return Ok(());
                 }
-                self.enter(BackfillPhase::ReadOnly).await?;
+                self.make_read_only().await?;
                 tokio::time::sleep(PAUSE_MIN).await;
                 if self.unsettled_partitions().await?.is_none() {
                     return Ok(());
@@ -86,28 +83,14 @@ impl Backfill<'_> {
         }
     }
 
-    /// Fails if a client was active while the groups were moved. Without a swap to come, it marks
-    /// the partitions as finished, which lets their applications start at the source.
-    pub(crate) async fn finish_drain(&mut self) -> Result<()> {
-        if self.groups.iter().any(|group| group.obstacle.is_some() && !group.is_left_out()) {
+    /// Fails if a client was active while the groups were moved. The swap checks the groups'
+    /// offsets itself, once they are sealed.
+    pub(crate) async fn check_still_drained(&self) -> Result<()> {
+        let has_members = self.groups.iter().any(|it| it.obstacle.is_some() && !it.is_left_out());
+        if has_members || self.unsettled_partitions().await?.is_some() {
             return Err(Error::ClientCameBack);
         }
-        if self.is_staged() {
-            // The swap checks the offsets itself, once they are sealed.
-            return match self.unsettled_partitions().await? {
-                Some(_) => Err(Error::ClientCameBack),
-                None => Ok(()),
-            };
-        }
-        let groups_now = self.find_groups(PendingOffsets::Await).await?;
-        if commits_to_move(&groups_now) != commits_to_move(&self.groups)
-            || self.unsettled_partitions().await?.is_some()
-        {
-            return Err(Error::ClientCameBack);
-        }
-        // This run has dropped the staging topics of earlier ones.
-        self.partitions.iter_mut().for_each(|it| it.checkpoint.is_staging_stale = false);
-        self.enter(BackfillPhase::Finished).await
+        Ok(())
     }
 
     /// Finds the partitions whose leader has more than was backfilled, or is not in our phase yet.
@@ -130,9 +113,9 @@ impl Backfill<'_> {
         Ok((!unsettled.is_empty()).then_some(Activity::UnsettledPartitions(unsettled)))
     }
 
-    async fn enter(&mut self, phase: BackfillPhase) -> Result<()> {
+    async fn make_read_only(&mut self) -> Result<()> {
         for partition in &mut self.partitions {
-            partition.phase = phase;
+            partition.phase = BackfillPhase::ReadOnly;
         }
         self.store.save(&mut self.partitions).await
     }

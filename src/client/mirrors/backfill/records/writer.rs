@@ -112,7 +112,7 @@ impl Writer<'_> {
     /// first batch would show that too late, when its old values have replaced theirs.
     async fn check_for_newer_records(&mut self) -> Result<()> {
         let Partition { topic, checkpoint, is_frozen, .. } = &*self.partition;
-        if !is_frozen && checkpoint.hand_back.is_none() {
+        if !is_frozen {
             return Ok(());
         }
         let end = topic.source.end(self.partition.index(), Isolation::Uncommitted).await?;

@@ -49,14 +49,15 @@ pub(super) struct Consent {
 impl Backfill<'_> {
     /// Returns the records that the source has deleted and this run has not saved, if any.
     pub async fn find_discards(&mut self) -> Result<Option<Discards>> {
-        let source_starts = self.selected_offsets_at_source(OffsetSpec::Earliest).await?;
+        let source_starts = self.log_offsets_at_source(OffsetSpec::Earliest).await?;
         despite_deletions(async || self.discards_below(&source_starts).await).await
     }
 
     /// Like [`Backfill::find_discards`], but only for records that the staging logs lack. The swap
     /// keeps the others, and the mirror then follows their deletion like any other.
     pub async fn find_late_discards(&mut self) -> Result<Option<Discards>> {
-        let agreed = self.selected().map(|it| (it.id.clone(), self.consent(&it.id).source_start));
+        let agreed =
+            self.partitions.iter().map(|it| (it.id.clone(), self.consent(&it.id).source_start));
         let agreed: Offsets = agreed.collect();
         despite_deletions(async || self.discards_below(&agreed).await).await
     }
@@ -64,8 +65,8 @@ impl Backfill<'_> {
     async fn discards_below(&mut self, source_starts: &Offsets) -> Result<Option<Discards>> {
         let logs =
             self.staging().describe(&self.topic_names, true).await.map_err(staging_error)?;
-        let starts = self.selected_offsets_here(OffsetSpec::Earliest).await?;
-        let searches = self.selected().map(async |partition| {
+        let starts = self.log_offsets_here(OffsetSpec::Earliest).await?;
+        let searches = self.partitions.iter().map(async |partition| {
             let id = &partition.id;
             let (consent, log) = (self.consent(id), logs.get(id));
             let source_start = source_starts[id].max(log.map_or(0, |log| log.start));
@@ -106,7 +107,7 @@ impl Backfill<'_> {
     ) -> Result<u64> {
         let _stage = self.events.begin(Stage::Exporting);
         let mut records = 0;
-        for partition in self.selected() {
+        for partition in &self.partitions {
             if let Some(DiscardedRange { offsets, .. }) = discards.partitions.get(&partition.id) {
                 records += save(partition, offsets, sink.as_mut()).await?;
             }

@@ -3,13 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use mirror::patterns::PatternSet;
 use mirror::staging::SwapObstacle;
 use protocol::ids::TopicPartition;
 use tokio::time::Instant;
 
 use super::{POLL_PAUSE_MIN, staging_error};
-use crate::admin::offsets::OffsetSpec;
 use crate::mirrors::backfill::concurrency::concurrently;
 use crate::mirrors::backfill::error::{Error, Result};
 use crate::mirrors::backfill::losses;
@@ -17,7 +15,6 @@ use crate::mirrors::backfill::topics::partition::Partition;
 use crate::mirrors::backfill::{Backfill, Positions};
 use crate::mirrors::staging::{Seal, SwapPartition, is_fenced};
 use crate::stall::StallTimer;
-use crate::topic::Isolation;
 
 /// How long the topics stay sealed while no further staging log becomes ready.
 const SEAL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -27,8 +24,11 @@ impl Backfill<'_> {
     /// Returns `None` if the source has lost records, so that the drain must be repeated.
     pub async fn complete_staging(&mut self) -> Result<Option<Positions>> {
         let positions = Box::pin(self.positions()).await?;
-        let ends =
-            self.selected().map(|it| (it.id.clone(), required_end(it, &positions))).collect();
+        let ends = self
+            .partitions
+            .iter()
+            .map(|it| (it.id.clone(), required_end(it, &positions)))
+            .collect();
         // The applications are waiting.
         self.staged.ignores_lagging_replicas = true;
         let is_complete = Box::pin(self.wait_for_staging(&ends)).await?;
@@ -39,7 +39,7 @@ impl Backfill<'_> {
     /// must be repeated.
     pub async fn swap(&mut self, positions: &Positions) -> Result<bool> {
         let staging = self.staging();
-        let mut partitions = match Box::pin(self.swap_partitions(positions)).await {
+        let partitions = match Box::pin(self.swap_partitions(positions)).await {
             Err(error) if error.is_loss_at_source() => {
                 return Box::pin(self.recheck_source()).await.map(|_| false);
             }
@@ -53,7 +53,7 @@ impl Backfill<'_> {
                 return Err(error.into());
             }
         };
-        let result = Box::pin(self.swap_sealed(seal, positions, &mut partitions)).await;
+        let result = Box::pin(self.swap_sealed(seal, positions, &partitions)).await;
         if matches!(result, Ok(true)) {
             return result;
         }
@@ -74,12 +74,10 @@ impl Backfill<'_> {
         &mut self,
         seal: Seal,
         positions: &Positions,
-        partitions: &mut BTreeMap<TopicPartition, SwapPartition>,
+        partitions: &BTreeMap<TopicPartition, SwapPartition>,
     ) -> Result<bool> {
         self.staged.obstacles.clear();
-        if !Box::pin(self.are_positions_current(positions)).await?
-            || !Box::pin(self.cover_offset_topics(partitions)).await?
-        {
+        if !Box::pin(self.are_positions_current(positions)).await? {
             return Ok(false);
         }
         let (began, mut timer) = (Instant::now(), StallTimer::new(SEAL_TIMEOUT));
@@ -102,36 +100,11 @@ impl Backfill<'_> {
         }
     }
 
-    /// The applications of finished topics may write positions to offset topics at the source.
-    /// The seal ends the copy of those, so the other logs need what the source has after it.
-    async fn cover_offset_topics(
-        &mut self,
-        partitions: &mut BTreeMap<TopicPartition, SwapPartition>,
-    ) -> Result<bool> {
-        if self.finished.is_empty() {
-            return Ok(true);
-        }
-        let settings = self.mirror_settings(&["mirror.offset.topics"]).await?;
-        let patterns =
-            PatternSet::new(&config::offset_topics(&settings)).map_err(crate::Error::Pattern)?;
-        let is_offset_topic = |id: &TopicPartition| patterns.matches(id.topic.as_str());
-        if !self.finished.iter().any(|partition| is_offset_topic(&partition.id)) {
-            return Ok(true);
-        }
-        let latest = OffsetSpec::Latest(Isolation::Uncommitted);
-        let source_ends = self.selected_offsets_at_source(latest).await?;
-        for (id, required) in partitions.iter_mut().filter(|(id, _)| !is_offset_topic(id)) {
-            required.end = required.end.max(source_ends[id]);
-        }
-        let ends = partitions.iter().map(|(id, required)| (id.clone(), required.end)).collect();
-        Box::pin(self.wait_for_staging(&ends)).await
-    }
-
     async fn swap_partitions(
         &self,
         positions: &Positions,
     ) -> Result<BTreeMap<TopicPartition, SwapPartition>> {
-        let partitions = self.selected().map(async |partition| {
+        let partitions = self.partitions.iter().map(async |partition| {
             let id = &partition.id;
             // This record was seen while the source had the whole backfill, so a staging log that
             // has it is complete, whatever has happened to the source since.
