@@ -108,7 +108,8 @@ impl Admin {
         self.retry_if(Error::is_retriable, attempt).await
     }
 
-    pub(crate) async fn retry_if<T, F>(
+    /// Like [`Admin::retry`], for the errors that `may_repeat` accepts.
+    pub async fn retry_if<T, F>(
         &self,
         may_repeat: fn(&Error) -> bool,
         mut attempt: impl FnMut() -> F,
@@ -157,7 +158,7 @@ impl Admin {
     }
 
     /// One attempt, which may reach several brokers, and so take effect several times.
-    pub(crate) async fn call_any<T>(&self, request: impl Into<Request>) -> Result<T>
+    pub async fn call_any<T>(&self, request: impl Into<Request>) -> Result<T>
     where
         T: TryFrom<Response, Error = protocol::Error>,
     {
@@ -175,7 +176,7 @@ impl Admin {
     }
 
     /// Tries the nodes in turn until the request may have reached one of them.
-    pub(crate) async fn deliver(&self, request: Request) -> Result<Response> {
+    pub async fn deliver(&self, request: Request) -> Result<Response> {
         // Kafka's standby controllers forward nothing.
         let controller_first = FOR_CONTROLLER.contains(&request.api_key())
             || self.client.endpoint_type() == EndpointType::Controllers;

@@ -55,7 +55,8 @@ impl From<net::Error> for Error {
 }
 
 impl Error {
-    pub(crate) fn refused(subject: impl ToString, code: ErrorCode) -> Error {
+    /// The error for a code that the cluster has returned about `subject`.
+    pub fn refused(subject: impl ToString, code: ErrorCode) -> Error {
         Error::Refused { subject: subject.to_string(), code, message: None }
     }
 
@@ -89,7 +90,7 @@ impl Error {
     }
 
     /// Whether it is retriable, and the request cannot have been lost after taking effect.
-    pub(crate) fn is_safe_to_repeat(&self) -> bool {
+    pub fn is_safe_to_repeat(&self) -> bool {
         self.is_retriable() && !matches!(self, Error::Net(error) if !error.had_no_effect())
     }
 
@@ -117,7 +118,7 @@ pub fn check_code(code: i16, message: Option<&str>) -> Result<()> {
 }
 
 /// Like [`check`], for the responses of KIP-1279.
-pub(crate) fn check_mirror(subject: &str, code: i16, message: Option<&str>) -> Result<()> {
+pub fn check_mirror(subject: &str, code: i16, message: Option<&str>) -> Result<()> {
     let Some(code) = MirrorErrorCode::known(code) else {
         return check(subject, code, message);
     };

@@ -1,20 +1,18 @@
-//! Heliograph's Kafka client: admin calls, a producer, a group member and the operations on
-//! mirrors. It reaches a cluster only over the wire, and works against Apache Kafka too.
+//! Heliograph's Kafka client: admin calls, a producer, a group member and a reader of partitions.
+//! It reaches a cluster only over the wire, and works against Apache Kafka too.
 //!
 //! It prints nothing and handles no signals: results are returned, and progress goes to callbacks.
 //! Its only clock is the runtime's, so that the simulation can run it in virtual time.
 
 pub mod admin;
 pub mod member;
-pub mod mirrors;
 pub mod producer;
-pub mod standby;
 pub mod topic;
 
 mod error;
 pub mod notice;
 pub mod settings;
-mod stall;
+pub mod stall;
 pub mod text;
 
-pub use self::error::{Error, Result, check, check_code, only, upper_snake_case};
+pub use self::error::{Error, Result, check, check_code, check_mirror, only, upper_snake_case};

@@ -1,7 +1,7 @@
 //! Writes records to one topic in rounds: each round sends the next batch of every partition to
 //! its leader. One batch at a time keeps the order, and sequence numbers make retries safe.
 
-pub(crate) mod partitioner;
+pub mod partitioner;
 pub mod record;
 
 use std::collections::{BTreeMap, VecDeque};

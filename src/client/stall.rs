@@ -5,19 +5,19 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// A timeout that begins again whenever fewer things are left than ever before.
-pub(crate) struct StallTimer {
+pub struct StallTimer {
     timeout: Duration,
     fewest_left: usize,
     progressed_at: Instant,
 }
 
 impl StallTimer {
-    pub(crate) fn new(timeout: Duration) -> StallTimer {
+    pub fn new(timeout: Duration) -> StallTimer {
         StallTimer { timeout, fewest_left: usize::MAX, progressed_at: Instant::now() }
     }
 
     /// Notes how many things are `left`. Returns true if none is, or if the wait has stalled.
-    pub(crate) fn is_over(&mut self, left: usize) -> bool {
+    pub fn is_over(&mut self, left: usize) -> bool {
         if left < self.fewest_left {
             (self.fewest_left, self.progressed_at) = (left, Instant::now());
         }

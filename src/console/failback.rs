@@ -3,12 +3,12 @@
 
 use std::ops::Range;
 
-use client::mirrors::backfill::backfilled_offsets;
-use client::mirrors::rows::PartitionRow;
 use mirror::backfill::BackfillPhase;
+use operations::rows::PartitionRow;
 use protocol::ids::PartitionIndex;
 use raft::MetadataImage;
 use serde::Serialize;
+use standby::backfill::backfilled_offsets;
 use utoipa::ToSchema;
 
 #[derive(Serialize, ToSchema)]

@@ -6,8 +6,8 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::State;
 use chaos::Error;
-use client::mirrors::check::{Cause, Protection, Readiness, Severity, Verdict};
 use mirror::problem::{Clusters, Subject};
+use operations::check::{Cause, Protection, Readiness, Severity, Verdict};
 use serde::Serialize;
 use utoipa::ToSchema;
 

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::mirrors::stop::{self, drain::DrainProgress};
-use client::mirrors::wait::WaitOptions;
 use futures_util::FutureExt;
+use operations::stop::{self, drain::DrainProgress};
+use operations::wait::WaitOptions;
 use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::sync::oneshot;

@@ -2,12 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use client::mirrors::admin::{MirrorAdmin, TopicOutcome};
-use client::mirrors::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
-use client::mirrors::rows::{PartitionRow, PartitionState};
-use client::mirrors::start::{self, Verdict};
 use client::settings::ClientSettings;
 use mirror::MirroringState;
+use operations::admin::{MirrorAdmin, TopicOutcome};
+use operations::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
+use operations::rows::{PartitionRow, PartitionState};
+use operations::start::{self, Verdict};
 
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};

@@ -3,10 +3,10 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use client::mirrors::request::{TopicRequest, TopicSelector};
-use client::mirrors::wait::WaitOptions;
-use client::mirrors::{catch_up, stop};
 use mirror::problem::Clusters;
+use operations::request::{TopicRequest, TopicSelector};
+use operations::wait::WaitOptions;
+use operations::{catch_up, stop};
 
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};

@@ -11,13 +11,10 @@
 //! A reader that knows the code ignores the text, and makes its own from `problem/sentences.txt`.
 //! An older reader shows the text, and passes the object on unchanged.
 
-mod blocker;
 mod codes;
-mod failback;
-mod field;
-mod notice;
-mod partitions;
-mod sentences;
+mod declaration;
+pub mod field;
+pub mod sentences;
 mod subject;
 
 use std::collections::BTreeSet;
@@ -26,13 +23,9 @@ use std::fmt::Display;
 use bytes::Bytes;
 use protocol::ids::NodeId;
 
-pub use self::blocker::FailbackPermission;
-pub use self::codes::{Blocker, Item, Problem};
-pub use self::failback::{FailbackDetail, FailbackFailure, FailbackNote};
+pub use self::codes::{Item, Problem, SENTENCES};
 pub(crate) use self::field::Field;
 pub use self::field::{List, UnknownCode};
-pub use self::notice::Notice;
-pub use self::partitions::Partitions;
 pub use self::sentences::{Clusters, escape, quote};
 pub use self::subject::Subject;
 use crate::verdict::finding::Permission;

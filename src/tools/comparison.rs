@@ -6,9 +6,9 @@ use std::ops::Range;
 
 use anyhow::{Result, bail};
 use client::admin::offsets::Offsets;
-use client::mirrors::admin::MirrorAdmin;
-use client::mirrors::verify::{self, Verifier};
 use net::Client;
+use operations::admin::MirrorAdmin;
+use operations::verify::{self, Verifier};
 use protocol::ids::TopicPartition;
 use wording::difference;
 

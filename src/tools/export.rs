@@ -4,12 +4,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::anyhow;
-use client::mirrors::admin::TopicOutcome;
-use client::mirrors::export::{
-    Event, Export, Position, Rollback, StartError, StopFailure, Truncation,
-};
-use client::mirrors::rows::PartitionRow;
 use client::text::plural;
+use operations::admin::TopicOutcome;
+use operations::export::{Event, Export, Position, Rollback, StartError, StopFailure, Truncation};
+use operations::rows::PartitionRow;
 
 use crate::progress::Progress;
 

@@ -1,5 +1,5 @@
 //! `heliograph kafka-mirrors`: creates mirrors and manages their topics, with the options, texts
-//! and columns of KIP-1279. The operations themselves are in `client::mirrors`.
+//! and columns of KIP-1279. The operations themselves are in `operations`.
 
 mod arguments;
 mod dry_run;
@@ -20,11 +20,11 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::Result;
-use client::mirrors::admin::MirrorAdmin;
-use client::mirrors::request::{LocalRecordsPolicy, TopicRequest};
-use client::mirrors::selection::Filter;
-use client::mirrors::{bootstrap, pause, resume, start};
 use mirror::problem::Clusters;
+use operations::admin::MirrorAdmin;
+use operations::request::{LocalRecordsPolicy, TopicRequest};
+use operations::selection::Filter;
+use operations::{bootstrap, pause, resume, start};
 use wording::notes::Mode;
 use wording::text::printable;
 use wording::{problems, syncs};
@@ -226,7 +226,7 @@ async fn delete(admin: &MirrorAdmin, mirror: &str) -> Result<Printout> {
 async fn describe(admin: &MirrorAdmin, filter: Filter<'_>, json: bool) -> Result<Printout> {
     let (mut description, unmatched) = filter.describe(admin).await?;
     let failures = Messages::uncoded(wording::outcome::unmatched_filters(&unmatched));
-    client::mirrors::gaps::add_groups(admin, &mut description.rows).await;
+    operations::gaps::add_groups(admin, &mut description.rows).await;
     if json {
         // Rows carry what is known of their mirror; only mirrors without rows need a note.
         let mut problems = description.problems();

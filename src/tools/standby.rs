@@ -1,7 +1,7 @@
 //! `heliograph standby`: the commands of an operator who keeps a standby for a Kafka cluster. Each
 //! works on one whole mirror, shows what it will do, and ends with what to do next.
 //!
-//! The decisions are in `client::standby`. `drill` needs a broker's code, and so is in `cli`.
+//! The decisions are in `standby`. `drill` needs a broker's code, and so is in `cli`.
 
 pub mod arming;
 pub mod create;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use client::mirrors::wait::{WaitOptions, WaitStatus};
+use operations::wait::{WaitOptions, WaitStatus};
 
 use crate::cluster::warn;
 use crate::interrupt::Interrupt;

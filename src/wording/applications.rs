@@ -1,6 +1,6 @@
 //! What an operator must know about the applications that keep their state in topics.
 
-use client::standby::applications::{Application, among};
+use standby::applications::{Application, among};
 
 use crate::line::{Line, texts};
 use crate::text::some_of;

@@ -1,7 +1,7 @@
 //! Says where a mirror's bootstrap port leads.
 
-use client::mirrors::description::{BootstrapPort, Description};
 use mirror::bootstrap::BootstrapTarget;
+use operations::description::{BootstrapPort, Description};
 
 /// A line for each port.
 pub fn lines(description: &Description) -> Vec<String> {

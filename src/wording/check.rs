@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use client::mirrors::check::{Cause, Finding, Protection, Readiness, Severity, Subject, Verdict};
 use client::text::plural;
-use mirror::problem::{Clusters, Notice, Problem};
+use mirror::problem::{Clusters, Problem};
+use operations::check::{Cause, Finding, Protection, Readiness, Severity, Subject, Verdict};
+use operations::notice::Notice;
 
 use crate::timestamp::utc;
 

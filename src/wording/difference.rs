@@ -1,6 +1,6 @@
 //! Puts a difference between a partition and its source into words.
 
-use client::mirrors::verify::{Difference, Location, Mismatch};
+use operations::verify::{Difference, Location, Mismatch};
 
 /// A sentence that names the partition and the offset too.
 pub fn line(topic: &str, partition: i32, difference: &Difference) -> String {

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use client::mirrors::stop::activity::{Activity, PartitionActivity};
-use client::standby::settings::{GROUPS_EXCLUDE, StoredSettings};
 use mirror::patterns::is_literal;
+use operations::stop::activity::{Activity, PartitionActivity};
+use standby::settings::{GROUPS_EXCLUDE, StoredSettings};
 
 use crate::remedy::{Command, exclude, exclude_running_topics, is_usable};
 

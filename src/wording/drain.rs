@@ -1,7 +1,9 @@
 //! Says what a drain is waiting for, and what the operator can do about it.
 
-use client::mirrors::stop::activity::{Activity, GroupActivity, PartitionActivity, QuietPeriod};
-use mirror::problem::{List, Notice, Partitions};
+use mirror::problem::List;
+use operations::notice::Notice;
+use operations::partitions::Partitions;
+use operations::stop::activity::{Activity, GroupActivity, PartitionActivity, QuietPeriod};
 
 /// Completes "Waiting for".
 pub fn activity(activity: &Activity) -> Notice {

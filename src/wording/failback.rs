@@ -4,9 +4,9 @@ pub mod errors;
 pub mod losses;
 pub mod plan;
 
-use client::mirrors::backfill::{Activity, Discards, Obstacle, Report};
-use client::standby::failback::phase::Route;
 use client::text::plural;
+use standby::backfill::{Activity, Discards, Obstacle, Report};
+use standby::failback::phase::Route;
 
 use crate::text::some_of;
 

@@ -1,12 +1,12 @@
 //! What `heliograph standby failover` and the console say before and after a failover.
 
-use client::mirrors::count::Count;
-use client::mirrors::description::BootstrapPort;
-use client::mirrors::stop::report::Report;
-use client::standby::failover::{Assessment, SourceHealth, Standby};
 use client::text::plural;
 use mirror::bootstrap::BootstrapTarget;
 use mirror::problem::{Clusters, List, Problem};
+use operations::count::Count;
+use operations::description::BootstrapPort;
+use operations::stop::report::Report;
+use standby::failover::{Assessment, SourceHealth, Standby};
 
 use crate::applications;
 use crate::line::{Line, lay_out};

@@ -1,8 +1,8 @@
 //! Names the gaps that a copy has because its source deleted records before they were copied, and
 //! the groups that will skip those records.
 
-use client::mirrors::rows::{Gaps, PartitionRow};
-use mirror::problem::Notice;
+use operations::notice::Notice;
+use operations::rows::{Gaps, PartitionRow};
 
 use crate::text::partitions_of;
 
@@ -41,7 +41,7 @@ fn notice(row: &PartitionRow, gaps: &Gaps) -> Notice {
 
 #[cfg(test)]
 mod tests {
-    use client::mirrors::rows::row;
+    use operations::rows::row;
 
     use super::*;
 

@@ -2,7 +2,8 @@
 
 use std::fmt;
 
-use mirror::problem::{Clusters, Notice, escape};
+use mirror::problem::{Clusters, escape};
+use operations::notice::Notice;
 
 /// One paragraph. In a terminal, nothing in its text can begin another line.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,6 +1,7 @@
 //! Names the partitions that are below their minimum ISR at the source.
 
-use mirror::problem::{Notice, Partitions};
+use operations::notice::Notice;
+use operations::partitions::Partitions;
 use protocol::messages::check_mirror_source_response::SourcePartitionStatus;
 
 /// Why these partitions cannot be drained. A missing permission is named first.

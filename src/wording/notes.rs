@@ -1,8 +1,9 @@
 //! Gives the notes of an operation their codes.
 
-use client::mirrors::note::Note;
 use mirror::patterns::is_everything;
-use mirror::problem::{Clusters, List, Notice};
+use mirror::problem::{Clusters, List};
+use operations::note::Note;
+use operations::notice::Notice;
 
 use crate::line::printed;
 use crate::{drain, start};
@@ -75,9 +76,9 @@ fn notice(note: &Note, preview: bool) -> Option<Notice> {
 
 #[cfg(test)]
 mod tests {
-    use client::mirrors::admin::TopicOutcome;
-    use client::mirrors::start::notes;
     use mirror::problem::Problem;
+    use operations::admin::TopicOutcome;
+    use operations::start::notes;
     use protocol::ids::TopicPartition;
 
     use super::*;

@@ -1,8 +1,9 @@
 //! Says what an operation has changed, and why it has failed.
 
-use client::mirrors::outcome::{Change, OperationError, Outcome};
-use client::mirrors::wait::WaitError;
-use mirror::problem::{Clusters, List, Notice};
+use mirror::problem::{Clusters, List};
+use operations::notice::Notice;
+use operations::outcome::{Change, OperationError, Outcome};
+use operations::wait::WaitError;
 
 use crate::line::printed;
 use crate::{drain, min_isr, start};
@@ -92,12 +93,12 @@ fn why_pending(cause: &WaitError) -> Notice {
 
 #[cfg(test)]
 mod tests {
-    use client::mirrors::admin::TopicOutcome;
-    use client::mirrors::request::TopicSelector;
-    use client::mirrors::rows::{PartitionRow, row};
-    use client::mirrors::selection::{Scope, select};
-    use client::mirrors::start;
     use mirror::problem::Problem;
+    use operations::admin::TopicOutcome;
+    use operations::request::TopicSelector;
+    use operations::rows::{PartitionRow, row};
+    use operations::selection::{Scope, select};
+    use operations::start;
     use protocol::messages::check_mirror_source_response::SourcePartitionStatus;
 
     use super::*;

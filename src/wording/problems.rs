@@ -3,14 +3,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use client::mirrors::admin::STATE_TOPIC;
-use client::mirrors::description::{Description, MirrorProblems};
-use client::mirrors::rows::{MinIsr, PartitionRow, Retries};
 use client::text::plural;
 use mirror::MirroringState;
 use mirror::backfill::BackfillPhase;
-use mirror::problem::{List, Notice, Problem, escape};
+use mirror::problem::{List, Problem, escape};
 use mirror::verdict::direct_writers;
+use operations::admin::STATE_TOPIC;
+use operations::description::{Description, MirrorProblems};
+use operations::notice::Notice;
+use operations::rows::{MinIsr, PartitionRow, Retries};
 
 use crate::text::{partitions_of, places_of};
 use crate::timestamp::utc;
@@ -231,8 +232,8 @@ pub fn state_topic_warning(replicas: Option<usize>) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use client::mirrors::rows::{DelayedDeletion, row};
     use mirror::problem::Clusters;
+    use operations::rows::{DelayedDeletion, row};
 
     use super::*;
 

@@ -3,11 +3,11 @@
 //! The names in a finding come from the source and may be hostile. So a command is a list of
 //! words, and a name that a tool would understand as something else is left out.
 
-use client::mirrors::check::Finding;
-use client::standby::settings::{EXCLUDE, GROUPS_EXCLUDE, INTERNAL_TOPICS, exact_pattern};
 use mirror::patterns::is_literal;
 use mirror::problem::{Item, Problem, escape};
 use mirror::verdict::remedy::Remedy;
+use operations::check::Finding;
+use standby::settings::{EXCLUDE, GROUPS_EXCLUDE, INTERNAL_TOPICS, exact_pattern};
 
 /// If each name needs its own command, the next check shows the remaining ones.
 const COMMANDS_MAX: usize = 5;

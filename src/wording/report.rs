@@ -2,15 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use client::mirrors::count::Count;
-use client::mirrors::rows::PartitionRow;
-use client::mirrors::stop::removals::Removals;
-use client::mirrors::stop::report::{Loss, Report, aborted_producers, past_copy};
-use client::mirrors::stop::source::is_timeout;
 use client::text::plural;
 use mirror::MirroringState;
-use mirror::problem::{List, Notice, Partitions, Problem};
+use mirror::problem::{List, Problem};
 use mirror::sync_step::SyncStep;
+use operations::count::Count;
+use operations::notice::Notice;
+use operations::partitions::Partitions;
+use operations::rows::PartitionRow;
+use operations::stop::removals::Removals;
+use operations::stop::report::{Loss, Report, aborted_producers, past_copy};
+use operations::stop::source::is_timeout;
 
 use crate::text::partitions_of;
 use crate::timestamp::utc;

@@ -1,9 +1,10 @@
 //! Says which records a start would discard, and why a start is refused.
 
-use client::mirrors::admin::TopicPreview;
-use client::mirrors::request::LocalRecordsPolicy;
-use client::mirrors::start::is_incomparable;
-use mirror::problem::{Clusters, List, Notice};
+use mirror::problem::{Clusters, List};
+use operations::admin::TopicPreview;
+use operations::notice::Notice;
+use operations::request::LocalRecordsPolicy;
+use operations::start::is_incomparable;
 
 use crate::line::printed;
 use crate::timestamp::utc;
@@ -65,9 +66,9 @@ pub(crate) fn ways_out(Clusters { source, .. }: Clusters) -> [String; 4] {
 
 #[cfg(test)]
 mod tests {
-    use client::mirrors::admin::NOT_COMPARABLE_NOW;
-    use client::mirrors::count::Count;
-    use client::mirrors::start::{is_blocked, needs_consent};
+    use operations::admin::NOT_COMPARABLE_NOW;
+    use operations::count::Count;
+    use operations::start::{is_blocked, needs_consent};
     use protocol::error_code::ErrorCode;
     use protocol::messages::preview_mirror_start_response::StartPreview;
 

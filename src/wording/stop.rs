@@ -1,7 +1,8 @@
 //! Describes the result of a stop, or of its preview.
 
-use client::mirrors::stop::Stopped;
-use mirror::problem::{Clusters, Notice, escape};
+use mirror::problem::{Clusters, escape};
+use operations::notice::Notice;
+use operations::stop::Stopped;
 
 use crate::line::printed;
 use crate::notes::{self, Mode};

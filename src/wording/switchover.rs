@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use client::mirrors::stop::activity::Activity;
 use humantime::format_duration;
 use mirror::problem::Clusters;
+use operations::stop::activity::Activity;
 
 use crate::line::Line;
 

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use client::mirrors::description::{Description, OffsetsCopy};
-use client::mirrors::rows::PartitionRow;
-use client::mirrors::syncs::SyncRow;
-use mirror::problem::{List, Notice, Problem};
+use mirror::problem::{List, Problem};
+use operations::description::{Description, OffsetsCopy};
+use operations::notice::Notice;
+use operations::rows::PartitionRow;
+use operations::syncs::SyncRow;
 
 use crate::timestamp::utc;
 
@@ -63,8 +64,8 @@ fn last_success(sync: &SyncRow) -> String {
 
 #[cfg(test)]
 mod tests {
-    use client::mirrors::description::{MirrorStatus, TopicStatus};
-    use client::mirrors::rows::row;
+    use operations::description::{MirrorStatus, TopicStatus};
+    use operations::rows::row;
 
     use super::*;
 

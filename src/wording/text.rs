@@ -3,8 +3,9 @@
 use std::borrow::{Borrow, Cow};
 use std::fmt::Display;
 
-use client::mirrors::rows::PartitionRow;
-use mirror::problem::{Partitions, escape, quote};
+use mirror::problem::{escape, quote};
+use operations::partitions::Partitions;
+use operations::rows::PartitionRow;
 use protocol::ids::TopicPartition;
 
 /// Topics named per line; the rest are counted.

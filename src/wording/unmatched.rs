@@ -1,8 +1,8 @@
 //! Explains the patterns of a start that match no topic. They are often written for a shell, where
 //! `order*` would match `orders`.
 
-use client::mirrors::unmatched::UnmatchedPattern;
-use mirror::problem::Notice;
+use operations::notice::Notice;
+use operations::unmatched::UnmatchedPattern;
 
 /// Says that the pattern matches nothing, and suggests what may have been meant.
 pub fn explanation(unmatched: &UnmatchedPattern) -> Notice {

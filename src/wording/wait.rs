@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use client::mirrors::catch_up::{CaughtUp, TopicSummary};
-use client::mirrors::rows::PartitionRow;
-use client::mirrors::wait::WaitStatus;
 use mirror::MirroringState;
 use mirror::problem::{Clusters, Problem};
+use operations::catch_up::{CaughtUp, TopicSummary};
+use operations::rows::PartitionRow;
+use operations::wait::WaitStatus;
 
 use crate::problems;
 
@@ -63,8 +63,8 @@ pub fn offset_warnings(errors: &[Problem], clusters: Clusters) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use client::mirrors::count::Count;
-    use client::mirrors::rows::row;
+    use operations::count::Count;
+    use operations::rows::row;
 
     use super::*;
 

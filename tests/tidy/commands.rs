@@ -7,8 +7,7 @@ use super::{assert_tidy, each, fault, is_test_path, metadata, numbered, regex, t
 const TOOLS: [&str; 2] = ["mirrors", "standby"];
 
 /// The backfill itself, the state machine, and the controller's record of the same name.
-const BACKFILL_USERS: [&str; 3] =
-    ["src/client/mirrors/backfill", "src/client/standby/failback", "raft/"];
+const BACKFILL_USERS: [&str; 3] = ["src/standby/backfill", "src/standby/failback", "raft/"];
 
 /// Each file of one tool that uses a file of the other, directly or through shared files.
 fn crossings<'a>(sources: &'a Sources<'a>) -> Vec<String> {
@@ -37,7 +36,7 @@ fn kafka_mirrors_and_standby_import_nothing_from_each_other() {
 #[test]
 fn import_between_the_tools_is_found_through_a_shared_file() {
     let sources = example(&[
-        ("mirrors", "use client::standby::Scope;"),
+        ("mirrors", "use standby::Scope;"),
         ("shared", "fn f() { crate::mirrors::run(); }"),
         ("standby", "use crate::{shared};"),
     ]);
@@ -51,7 +50,7 @@ fn only_the_failback_runs_a_backfill() {
             return Vec::new();
         }
         let uses = numbered(text).filter(|(_, line)| regex(r"\bBackfill(::| as )").is_match(line));
-        let fix = "this skips the failback's safety checks: call client::standby::failback::run";
+        let fix = "this skips the failback's safety checks: call standby::failback::run";
         uses.map(|(number, _)| fault(path, number, fix)).collect()
     }));
 }

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
-use client::mirrors::rows::PartitionRow;
 use client::topic::Topic;
 use futures_util::future::try_join_all;
+use operations::rows::PartitionRow;
 use protocol::batch::BatchBuilder;
 use protocol::error_code::ErrorCode;
 use tools::now;

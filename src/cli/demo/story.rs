@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use client::admin::topics::new_topic;
-use client::mirrors::admin::MirrorAdmin;
-use client::mirrors::bootstrap;
-use client::standby::failback::phase::Phase;
 use client::topic::Topic;
+use operations::admin::MirrorAdmin;
+use operations::bootstrap;
+use standby::failback::phase::Phase;
 use tools::layout::fit;
 use tools::terminal_width;
 use wording::text::thousands;

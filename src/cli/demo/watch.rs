@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
-use client::mirrors::admin::MirrorAdmin;
-use client::mirrors::count::Count;
-use client::mirrors::rows::PartitionRow;
 use mirror::MirroringState;
+use operations::admin::MirrorAdmin;
+use operations::count::Count;
+use operations::rows::PartitionRow;
 
 /// Time limit for each wait.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     fn row(partition: i32, lag: i64) -> PartitionRow {
-        client::mirrors::rows::row("t", partition, lag)
+        operations::rows::row("t", partition, lag)
     }
 
     #[test]

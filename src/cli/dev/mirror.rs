@@ -7,15 +7,15 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use client::admin::configs::{self, Resource};
-use client::mirrors::admin::{MirrorAdmin, NOT_COMPARABLE_NOW, TopicOutcome};
-use client::mirrors::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
-use client::mirrors::rows::{ListRow, PartitionRow};
-use client::mirrors::start::{self, Verdict};
 use client::settings::ClientSettings;
 use client::text::plural;
 use embedded::cluster::Cluster;
 use mirror::MirroringState;
 use mirror::patterns::PatternSet;
+use operations::admin::{MirrorAdmin, NOT_COMPARABLE_NOW, TopicOutcome};
+use operations::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
+use operations::rows::{ListRow, PartitionRow};
+use operations::start::{self, Verdict};
 use protocol::error_code::ErrorCode;
 use tools::properties::read_properties;
 

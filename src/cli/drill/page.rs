@@ -2,8 +2,8 @@
 
 use std::fmt::Display;
 
-use client::mirrors::check::Severity;
 use client::text::plural;
+use operations::check::Severity;
 use wording::text::thousands;
 use wording::timestamp::utc;
 

@@ -1,7 +1,7 @@
 //! The result of a drill, in the shape of its JSON file.
 
-use client::mirrors::check::{Protection, Readiness, Verdict};
 use config::StartPosition;
+use operations::check::{Protection, Readiness, Verdict};
 use serde::Serialize;
 
 use super::Arguments;

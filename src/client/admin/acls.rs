@@ -56,7 +56,7 @@ impl Operation {
     ];
 
     /// Reads a set of authorized operations (KIP-430), which is negative if it is unknown.
-    pub(crate) fn is_denied_by(self, bits: i32) -> bool {
+    pub fn is_denied_by(self, bits: i32) -> bool {
         bits >= 0 && bits & (1 << self as i32) == 0
     }
 }

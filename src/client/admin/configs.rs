@@ -31,7 +31,7 @@ const DELETE: i8 = 1;
 /// The source of a setting that is set on a topic.
 const TOPIC_SOURCE: i8 = 1;
 /// The source of a setting that is set nowhere.
-pub(crate) const DEFAULT_SOURCE: i8 = 5;
+pub const DEFAULT_SOURCE: i8 = 5;
 
 /// Something that has settings.
 #[derive(Clone, Debug, PartialEq, Eq)]

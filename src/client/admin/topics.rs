@@ -204,7 +204,7 @@ pub fn new_topic(
 }
 
 /// A request for some topics, or for all, that creates none.
-pub(crate) fn metadata_request(names: Option<&[String]>) -> MetadataRequest {
+pub fn metadata_request(names: Option<&[String]>) -> MetadataRequest {
     let topics = names.map(by_name);
     MetadataRequest { topics, allow_auto_topic_creation: false, ..MetadataRequest::default() }
 }
@@ -216,7 +216,7 @@ fn by_name(names: &[String]) -> Vec<MetadataRequestTopic> {
 }
 
 /// Fails if a response is an error as a whole.
-pub(crate) fn check_metadata(response: &MetadataResponse) -> Result<()> {
+pub fn check_metadata(response: &MetadataResponse) -> Result<()> {
     // A mirror's start sends its topics' clients away, but still describes the topics. A tool must
     // stay with its cluster: it may be the one that has started them.
     if response.error_code != ErrorCode::RebootstrapRequired.code() || response.topics.is_empty() {

@@ -45,7 +45,7 @@ impl Partitioner {
 }
 
 /// MurmurHash2 with Kafka's seed.
-pub(crate) fn murmur2(data: &[u8]) -> u32 {
+pub fn murmur2(data: &[u8]) -> u32 {
     const SEED: u32 = 0x9747_b28c;
     const FACTOR: u32 = 0x5bd1_e995;
     let mut hash = SEED ^ u32::try_from(data.len()).unwrap_or(u32::MAX);

@@ -1,18 +1,21 @@
 //! The code and the fields of every problem. `sentences.txt` has a sentence for each code.
 //!
 //! Codes and the names of fields are stored and sent, so they never change once they are released.
-//! A field that is added later must be an `Option`; `released.txt` has a sample of each code.
+//! A field that is added later must be an `Option`; `src/wording/codes/released.txt` has a
+//! sample of each code.
 //!
 //! Fields are shown to everybody who may describe the mirror, except for those that
 //! [`Problem::hide_names`] hides. So a field with the id of a group must be `group` or `groups`.
 
 use protocol::error_code::ErrorCode;
-use serde_json::Value;
 
-use super::blocker::FailbackPermission;
-use super::field::{Field, List, Place, UnknownCode, Visibility, codes, document};
-use super::sentences::{Arguments, Clusters, Show, Style, escape, render};
+use super::field::List;
+use super::sentences::Table;
 use super::subject::Subject;
+use crate::codes;
+
+/// The sentences of these codes.
+pub static SENTENCES: Table = Table::new(include_str!("sentences.txt"));
 
 codes! {
     /// Something that a mirror reports: a fault, the reason for a state, or the result of a check.
@@ -388,83 +391,5 @@ codes! {
         LocalRecords { count: i64, minimum: bool } = "local-records",
         DeletedRecords { count: i64, minimum: bool } = "deleted-records",
         RecopiedRecords { count: i64, minimum: bool } = "recopied-records",
-    }
-}
-
-codes! {
-    /// Why a failback does not go on until the operator has acted.
-    Blocker {
-        /// These names or patterns select no topic that could fail back.
-        UnknownTopics { topics: Vec<String> } = "unknown-topics",
-        /// All topics are left out or left behind.
-        NoTopicSelected = "no-topic-selected",
-        /// Only the mirror's settings are left to change, which needs a topic that is mirrored.
-        NoRunningTopic = "no-running-topic",
-        /// These topics are both selected by name and left behind.
-        AlsoLeftBehind { topics: Vec<String> } = "also-left-behind",
-        /// These topics are left behind, but have not failed over.
-        RunningTopicsLeftBehind { topics: Vec<String> } = "running-topics-left-behind",
-        /// These topics are selected, but the mirror excludes them.
-        ExcludedTopics { topics: Vec<String> } = "excluded-topics",
-        /// The last of the mirrored topics would fail back without these new ones.
-        NewTopicsUnselected { topics: Vec<String> } = "new-topics-unselected",
-        /// These new topics are selected without any topic that has failed over.
-        OnlyNewTopics { topics: Vec<String> } = "only-new-topics",
-        /// Forwarding of transactions would resume while these topics are still stopped.
-        TransactionsNeedAllTopics { topics: Vec<String> } = "transactions-need-all-topics",
-        /// The start of mirroring would include these topics, which stay on the standby.
-        StayingTopicsWouldStart { topics: Vec<String> } = "staying-topics-would-start",
-        /// These topics are no longer stopped, but have records that the source lacks.
-        UncopiedRecords { topics: Vec<String> } = "uncopied-records",
-        /// The source has other topics with the names of these lost ones, and they have records.
-        TopicNamesTaken { topics: Vec<String> } = "topics-exist-at-source",
-        /// The source refuses to create a new topic, with this message.
-        TopicRejected { message: String } = "topic-rejected",
-        /// Applications would resume without their writes to these topics, which are in no mirror.
-        UnmirroredTopicsChanged { topics: Vec<String> } = "unmirrored-topics-changed",
-        /// The same for topics of the mirror that are not selected.
-        UnselectedTopicsChanged { topics: Vec<String> } = "unselected-topics-changed",
-        /// A transaction has stayed open in this partition of the source.
-        OpenTransaction { topic: String, partition: i32 } = "open-transaction",
-        /// The operator's login at the source lacks a permission for these topics or groups.
-        MissingPermission { permission: FailbackPermission, names: Vec<String> }
-            = "missing-permission",
-        /// The mirror's own login at the source may not read these new topics.
-        MirrorCannotRead { topics: Vec<String> } = "mirror-cannot-read",
-        /// Both clusters have registered schemas, so two schemas may have the same id.
-        ConflictingSchemas = "conflicting-schemas",
-        /// The source has lost records of a copy, and has newer ones in their place.
-        LostRecordsOvertaken { topics: Vec<String> } = "lost-records-overtaken",
-        /// The same in compacted topics.
-        LostValuesOvertaken { topics: Vec<String> } = "lost-values-overtaken",
-        /// A failover has committed transactions that an interrupted restore had left out as open.
-        RestoreSkippedCommits { topics: Vec<String> } = "restore-skipped-commits",
-        /// These groups still have members at the source, which would process records again.
-        ConsumersAtSource { groups: Vec<String> } = "consumers-at-source",
-        /// A broker of the standby has too little space for the staging logs. Sizes are in MB.
-        StagingLacksSpace { broker: i32, needed: u64, missing: u64 } = "staging-lacks-space",
-        /// The staging logs have reached the limit of this broker's disk.
-        StagingDiskFull { broker: i32 } = "staging-disk-full",
-        /// The source's compaction removes records of these topics that the standby keeps.
-        SourceCompactsMore { topics: Vec<String> } = "source-compacts-more",
-        /// The source has another cluster id, and the operator has not named it.
-        NewCluster { found: String, expected: String } = "new-cluster",
-        /// The operator has named another cluster id than the source has.
-        ClusterIdDiffers { found: String, named: String } = "cluster-id-differs",
-        /// The operator's client of the source has reached the standby.
-        SourceIsStandby = "source-is-standby",
-        /// The standby's brokers cannot use the source with the mirror's login and certificates.
-        MirrorCannotConnect { servers: String, message: String } = "mirror-cannot-connect",
-        /// The source has ACLs of its own, and the operator has not said whose count.
-        AclsDiffer = "acls-differ",
-        /// Restored records would be open to everybody.
-        SourceChecksNoAcls = "source-checks-no-acls",
-        /// The source's empty topic would delete restored records, because of this setting.
-        TopicKeepsLess { topic: String, key: String, found: String, expected: String }
-            = "topic-keeps-less",
-        /// The source's empty topics have more partitions than their copies.
-        ExtraPartitions { topics: Vec<String> } = "extra-partitions",
-        /// A restore was requested for topics that have failed over.
-        RestoreAfterFailover = "restore-after-failover",
     }
 }

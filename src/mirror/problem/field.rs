@@ -1,9 +1,9 @@
-//! The types that a problem's fields can have, and the macro that declares codes.
-//!
-//! Deriving serde's traits for hundreds of variants would be slow to compile, and would lose the
-//! codes that this version does not know.
+//! The types that a problem's fields can have.
+
+use std::time::Duration;
 
 use protocol::error_code::ErrorCode;
+use protocol::ids::TopicPartition;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -11,7 +11,7 @@ use super::sentences::{Show, Style, escape, quote};
 use super::subject::Subject;
 
 /// How many items an abbreviated list has.
-pub(super) const ITEMS_SHOWN_MAX: usize = 5;
+pub const ITEMS_SHOWN_MAX: usize = 5;
 
 /// What an item of a list counts against a size limit, in addition to its strings.
 const ITEM_BYTES: usize = 20;
@@ -20,13 +20,13 @@ const ITEM_BYTES: usize = 20;
 const HIDDEN: &str = "<hidden>";
 
 /// Where a value stands: a code, and the name of one of its fields.
-pub(crate) type Place = (&'static str, &'static str);
+pub type Place = (&'static str, &'static str);
 
 /// Says whether the reader may see a string.
-pub(crate) type Visibility<'a> = dyn Fn(Place, &str) -> bool + 'a;
+pub type Visibility<'a> = dyn Fn(Place, &str) -> bool + 'a;
 
 /// A value that can be stored and sent.
-pub(crate) trait Field: Sized {
+pub trait Field: Sized {
     fn to_json(&self) -> Value;
 
     fn from_json(json: &Value) -> Option<Self>;
@@ -236,6 +236,60 @@ impl Show for Subject {
     }
 }
 
+/// All names are kept, because remedies need them. Only the sentence abbreviates them.
+impl<T: Field> Field for Vec<T> {
+    fn to_json(&self) -> Value {
+        self.iter().map(T::to_json).collect()
+    }
+
+    fn from_json(json: &Value) -> Option<Self> {
+        json.as_array()?.iter().map(T::from_json).collect()
+    }
+}
+
+impl<T: Show + Clone> Show for Vec<T> {
+    fn show(&self, style: Style) -> String {
+        List::abbreviated(self.iter().cloned()).show(style)
+    }
+
+    fn quantity(&self) -> usize {
+        self.len()
+    }
+}
+
+impl Field for TopicPartition {
+    fn to_json(&self) -> Value {
+        json!(self)
+    }
+
+    fn from_json(json: &Value) -> Option<Self> {
+        Self::deserialize(json).ok()
+    }
+}
+
+impl Show for TopicPartition {
+    fn show(&self, _: Style) -> String {
+        quote(&self.to_string()).into_owned()
+    }
+}
+
+/// JSON has a number of milliseconds, and a sentence has a number with its unit, such as `5s`.
+impl Field for Duration {
+    fn to_json(&self) -> Value {
+        u64::try_from(self.as_millis()).unwrap_or(u64::MAX).into()
+    }
+
+    fn from_json(json: &Value) -> Option<Self> {
+        json.as_u64().map(Duration::from_millis)
+    }
+}
+
+impl Show for Duration {
+    fn show(&self, _: Style) -> String {
+        format!("{self:?}")
+    }
+}
+
 macro_rules! scalars {
     ($($scalar:ty),*) => {$(
         impl Field for $scalar {
@@ -269,156 +323,32 @@ fn saturated(number: impl TryInto<usize>) -> usize {
 /// A problem or an item from a newer version, as that version has written it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct UnknownCode {
-    pub(super) code: String,
+    pub code: String,
     json: String,
 }
 
 impl UnknownCode {
-    pub(super) fn new(code: &str, json: &Value) -> UnknownCode {
+    /// Keeps the whole JSON object.
+    pub fn new(code: &str, json: &Value) -> UnknownCode {
         UnknownCode { code: code.to_owned(), json: json.to_string() }
     }
 
-    pub(super) fn json(&self) -> Value {
+    /// The object as it was read.
+    pub fn json(&self) -> Value {
         serde_json::from_str(&self.json).unwrap_or_default()
     }
 
     /// Its writer's `text` or `advice`, which is not trusted to be escaped.
-    pub(super) fn sentence(&self, column: &str) -> Option<String> {
+    pub fn sentence(&self, column: &str) -> Option<String> {
         self.json()[column].as_str().map(|sentence| escape(sentence).into_owned())
     }
 }
 
 /// The JSON object of a known code.
-pub(super) fn document(code: &str, fields: Value, text: String, advice: Option<String>) -> Value {
+pub fn document(code: &str, fields: Value, text: String, advice: Option<String>) -> Value {
     let mut json = json!({"code": code, "fields": fields, "text": text});
     if let Some(advice) = advice {
         json["advice"] = advice.into();
     }
     json
 }
-
-/// Declares an enum with a code for each variant, and with its conversions to text and JSON.
-macro_rules! codes {
-    ($(#[$doc:meta])* $name:ident {$(
-        $(#[$variant_doc:meta])* $variant:ident $({ $($field:ident: $kind:ty),* })?
-            = $code:literal,
-    )*}) => {
-        $(#[$doc])*
-        #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        pub enum $name {
-            $($(#[$variant_doc])* $variant $({ $($field: $kind),* })?,)*
-            /// A code that this version does not know, or whose fields it cannot read.
-            Unknown(Box<UnknownCode>),
-        }
-
-        impl $name {
-            /// Each code, with the names of its fields.
-            #[cfg(test)]
-            pub(super) const ALL: &[(&str, &[&str])] =
-                &[$(($code, &[$($(stringify!($field)),*)?]),)*];
-
-            /// Its stable name, such as `source-down`.
-            #[must_use]
-            pub fn code(&self) -> &str {
-                match self {
-                    $(Self::$variant { .. } => $code,)*
-                    Self::Unknown(unknown) => &unknown.code,
-                }
-            }
-
-            /// Its phrase, on one line and with all names escaped.
-            #[must_use]
-            pub fn text(&self, clusters: Clusters) -> String {
-                self.show(Style::new(clusters))
-            }
-
-            /// Whole sentences that say what to do about it.
-            #[must_use]
-            pub fn advice(&self, clusters: Clusters) -> Option<String> {
-                self.sentence("advice", Style::new(clusters))
-            }
-
-            fn sentence(&self, column: &str, style: Style) -> Option<String> {
-                let render = |fields: &Arguments<'_>| render(self.code(), column, fields, style);
-                match self {
-                    $(Self::$variant $({ $($field),* })? => {
-                        render(&[$($((stringify!($field), $field as &dyn Show)),*)?])
-                    })*
-                    Self::Unknown(unknown) => unknown.sentence(column),
-                }
-            }
-
-            fn from_fields(code: &str, fields: &Value) -> Option<Self> {
-                Some(match code {
-                    $($code => Self::$variant $({
-                        $($field: Field::from_json(&fields[stringify!($field)])?),*
-                    })?,)*
-                    _ => return None,
-                })
-            }
-        }
-
-        impl Field for $name {
-            fn to_json(&self) -> Value {
-                let mut fields = Value::Object(serde_json::Map::new());
-                let mut set = |name: &str, value: Value| fields[name] = value;
-                match self {
-                    $(Self::$variant $({ $($field),* })? => {
-                        $($(set(stringify!($field), $field.to_json());)*)?
-                    })*
-                    Self::Unknown(unknown) => return unknown.json(),
-                }
-                document(self.code(), fields, self.to_string(), self.advice(Clusters::MIRROR))
-            }
-
-            fn from_json(json: &Value) -> Option<Self> {
-                let code = json["code"].as_str()?;
-                let unknown = || Self::Unknown(Box::new(UnknownCode::new(code, json)));
-                Some(Self::from_fields(code, &json["fields"]).unwrap_or_else(unknown))
-            }
-
-            fn fit(&mut self, bytes_left: &mut usize) {
-                match self {
-                    $(Self::$variant $({ $($field),* })? => { $($($field.fit(bytes_left);)*)? })*
-                    Self::Unknown(_) => {}
-                }
-            }
-
-            fn redact(&mut self, _: Place, is_visible: &Visibility<'_>) {
-                match self {
-                    $(Self::$variant $({ $($field),* })? => {
-                        $($($field.redact(($code, stringify!($field)), is_visible);)*)?
-                    })*
-                    Self::Unknown(_) => {}
-                }
-            }
-        }
-
-        impl Show for $name {
-            fn show(&self, style: Style) -> String {
-                self.sentence("text", style).unwrap_or_else(|| escape(self.code()).into_owned())
-            }
-        }
-
-        impl std::fmt::Display for $name {
-            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                f.write_str(&self.text(Clusters::MIRROR))
-            }
-        }
-
-        impl serde::Serialize for $name {
-            fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-                serde::Serialize::serialize(&self.to_json(), serializer)
-            }
-        }
-
-        impl<'de> serde::Deserialize<'de> for $name {
-            fn deserialize<D: serde::Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
-                let json: Value = serde::Deserialize::deserialize(input)?;
-                Self::from_json(&json).ok_or_else(|| serde::de::Error::missing_field("code"))
-            }
-        }
-    };
-}
-
-pub(super) use codes;

@@ -1,11 +1,7 @@
-//! Makes sentences from codes, by the table in `sentences.txt`, and escapes the names in them.
+//! Makes sentences from codes, by tables such as `sentences.txt`, and escapes the names in them.
 
 use std::borrow::Cow;
-use std::sync::LazyLock;
-
-/// The rows of the table, in its order.
-pub(super) static TABLE: LazyLock<Vec<Row>> =
-    LazyLock::new(|| parse(include_str!("sentences.txt")));
+use std::sync::OnceLock;
 
 /// The fields whose strings are names, which clients choose. Other strings are messages or values.
 const NAME_FIELDS: [&str; 8] =
@@ -27,8 +23,8 @@ impl Clusters {
 
 /// How a value is shown.
 #[derive(Clone, Copy)]
-pub(crate) struct Style {
-    pub(super) clusters: Clusters,
+pub struct Style {
+    pub clusters: Clusters,
     has_hints: bool,
     /// Whether the value is that of one of the [`NAME_FIELDS`].
     pub(super) is_name: bool,
@@ -39,13 +35,13 @@ pub(crate) struct Style {
 }
 
 impl Style {
-    pub(super) fn new(clusters: Clusters) -> Style {
+    pub fn new(clusters: Clusters) -> Style {
         Style { clusters, has_hints: true, is_name: false, separator: ", ", last_separator: " " }
     }
 }
 
 /// A value that can fill a placeholder.
-pub(crate) trait Show {
+pub trait Show {
     /// The value on one line, with all names escaped.
     fn show(&self, style: Style) -> String;
 
@@ -56,17 +52,48 @@ pub(crate) trait Show {
 }
 
 /// The fields of a problem, by name.
-pub(super) type Arguments<'a> = [(&'static str, &'a dyn Show)];
+pub type Arguments<'a> = [(&'static str, &'a dyn Show)];
 
-/// One code of the table, or the heading of a section.
-pub(super) struct Row {
-    pub(super) code: &'static str,
+/// The sentences of some codes, in the format that `sentences.txt` explains. It is parsed on first
+/// use.
+pub struct Table {
+    text: &'static str,
+    rows: OnceLock<Vec<Row>>,
+}
+
+impl Table {
+    #[must_use]
+    pub const fn new(text: &'static str) -> Table {
+        Table { text, rows: OnceLock::new() }
+    }
+
+    /// The rows, in the order of the text.
+    pub fn rows(&self) -> &[Row] {
+        self.rows.get_or_init(|| parse(self.text))
+    }
+
+    /// The `text` or the `advice` of a code, if the table has one.
+    pub fn render(
+        &self,
+        code: &str,
+        column: &str,
+        arguments: &Arguments<'_>,
+        style: Style,
+    ) -> Option<String> {
+        let template = self.rows().iter().find(|row| row.code == code)?.column(column)?;
+        Some(fill(template, arguments, style))
+    }
+}
+
+/// One code of a table, or the heading of a section.
+pub struct Row {
+    pub code: &'static str,
     /// The templates by their keys, such as `text`.
     columns: Vec<(&'static str, String)>,
 }
 
 impl Row {
-    pub(super) fn column(&self, key: &str) -> Option<&str> {
+    pub fn column(&self, key: &str) -> Option<&str> {
         self.columns.iter().find(|(name, _)| *name == key).map(|(_, template)| template.as_str())
     }
 }
@@ -90,18 +117,8 @@ fn parse(table: &'static str) -> Vec<Row> {
     rows
 }
 
-/// The `text` or the `advice` of a code, if the table has one.
-pub(super) fn render(
-    code: &str,
-    column: &str,
-    arguments: &Arguments<'_>,
-    style: Style,
-) -> Option<String> {
-    let template = TABLE.iter().find(|row| row.code == code)?.column(column)?;
-    Some(fill(template, arguments, style))
-}
-
-pub(super) fn fill(mut template: &str, arguments: &Arguments<'_>, style: Style) -> String {
+/// Replaces the placeholders of a template. Panics if one is malformed, or names no argument.
+pub fn fill(mut template: &str, arguments: &Arguments<'_>, style: Style) -> String {
     let mut sentence = String::new();
     while let Some((literal, rest)) = template.split_once('{') {
         let (placeholder, rest) = rest.split_once('}').expect("a placeholder is closed");

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use super::rating::{Severity, rate};
 use super::remedy::Remedy;
+use crate::problem::sentences::{Show, Style};
 use crate::problem::{Clusters, Field, Item, List, Problem, Subject};
 
 /// How many items a finding keeps. The rest are only counted.
@@ -218,5 +219,21 @@ impl<'de> Deserialize<'de> for Finding {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Finding, D::Error> {
         Finding::from_json(&Value::deserialize(deserializer)?)
             .ok_or_else(|| serde::de::Error::custom("a finding lacks its code or its items"))
+    }
+}
+
+impl Field for Finding {
+    fn to_json(&self) -> Value {
+        Finding::to_json(self)
+    }
+
+    fn from_json(json: &Value) -> Option<Self> {
+        serde::Deserialize::deserialize(json).ok()
+    }
+}
+
+impl Show for Finding {
+    fn show(&self, style: Style) -> String {
+        self.text(style.clusters)
     }
 }

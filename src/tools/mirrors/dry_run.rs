@@ -2,16 +2,16 @@
 //! command would.
 
 use anyhow::Result;
-use client::mirrors::admin::{MirrorAdmin, TopicPreview};
-use client::mirrors::bootstrap::start_notes;
-use client::mirrors::count::Count;
-use client::mirrors::request::{LocalRecordsPolicy, TopicRequest};
-use client::mirrors::rewinds;
-use client::mirrors::start::{is_blocked, notes, to_be_stopped};
-use client::mirrors::unmatched;
 use client::text::plural;
 use indicatif::DecimalBytes;
-use mirror::problem::Notice;
+use operations::admin::{MirrorAdmin, TopicPreview};
+use operations::bootstrap::start_notes;
+use operations::count::Count;
+use operations::notice::Notice;
+use operations::request::{LocalRecordsPolicy, TopicRequest};
+use operations::rewinds;
+use operations::start::{is_blocked, notes, to_be_stopped};
+use operations::unmatched;
 use serde_json::{Value, json};
 use wording::notes::Mode;
 use wording::start::losses;
@@ -147,8 +147,8 @@ fn start_line(preview: &TopicPreview, exists: bool, discard: bool) -> Result<Str
 
 #[cfg(test)]
 mod tests {
-    use client::mirrors::admin::TopicOutcome;
     use mirror::problem::Problem;
+    use operations::admin::TopicOutcome;
 
     use super::*;
 

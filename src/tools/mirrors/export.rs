@@ -5,12 +5,13 @@ use std::path::Path;
 
 use anyhow::{Result, anyhow};
 use client::admin::{Admin, TIMEOUT};
-use client::mirrors::admin::MirrorAdmin;
-use client::mirrors::backfill::{Error, SelectionError, export_source_records};
-use client::mirrors::export::file::ExportFile;
-use client::mirrors::export::{self, Event};
-use client::mirrors::request::{TopicRequest, TopicSelector};
-use mirror::problem::{Clusters, Notice};
+use mirror::problem::Clusters;
+use operations::admin::MirrorAdmin;
+use operations::export::file::ExportFile;
+use operations::export::{self, Event};
+use operations::notice::Notice;
+use operations::request::{TopicRequest, TopicSelector};
+use standby::backfill::{Error, SelectionError, export_source_records};
 
 use super::printout::{Messages, Printout};
 use super::source::{other_cluster_text, source_client};

@@ -4,8 +4,8 @@
 use std::sync::{Arc, Mutex};
 
 use bytes::BytesMut;
-use client::mirrors::admin::MirrorAdmin;
 use client::settings::ClientSettings;
+use operations::admin::MirrorAdmin;
 use protocol::Reader;
 use protocol::api::{ApiKey, Request, RequestHeader, Response};
 use protocol::frame::response_frame;

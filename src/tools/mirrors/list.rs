@@ -1,8 +1,8 @@
 //! `--list`: the mirrors of a cluster, and what the brokers say about each.
 
 use anyhow::Result;
-use client::mirrors::admin::MirrorAdmin;
-use client::mirrors::dialect;
+use operations::admin::MirrorAdmin;
+use operations::dialect;
 
 use super::printout::{Printout, success};
 use super::render;

@@ -4,9 +4,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use client::mirrors::request::TopicSelector;
-use client::mirrors::stop::QUIET_PERIOD_MIN;
 use config::schema::split_list;
+use operations::request::TopicSelector;
+use operations::stop::QUIET_PERIOD_MIN;
 
 use super::arguments::Arguments;
 use crate::cluster;

@@ -2,8 +2,9 @@
 
 use std::ops::Deref;
 
-use client::mirrors::outcome::{Change, Outcome};
-use mirror::problem::{Clusters, Notice, Problem};
+use mirror::problem::{Clusters, Problem};
+use operations::notice::Notice;
+use operations::outcome::{Change, Outcome};
 use serde_json::{Value, json};
 use wording::notes::{self, Mode};
 
@@ -89,9 +90,9 @@ impl Deref for Messages {
 
 #[cfg(test)]
 mod tests {
-    use client::mirrors::note::Note;
-    use client::mirrors::outcome::OperationError;
-    use client::mirrors::stop::activity::Activity;
+    use operations::note::Note;
+    use operations::outcome::OperationError;
+    use operations::stop::activity::Activity;
 
     use super::*;
 

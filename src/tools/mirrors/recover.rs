@@ -5,12 +5,12 @@
 use std::collections::BTreeSet;
 
 use anyhow::Result;
-use client::mirrors::admin::{MirrorAdmin, TopicOutcome};
-use client::mirrors::outcome::succeeded;
-use client::mirrors::request::TopicSelector;
-use client::mirrors::selection::Filter;
 use client::text::plural;
 use mirror::MirroringState::{Failed, Paused, Pausing};
+use operations::admin::{MirrorAdmin, TopicOutcome};
+use operations::outcome::succeeded;
+use operations::request::TopicSelector;
+use operations::selection::Filter;
 
 use super::printout::{Messages, Printout};
 

@@ -1,8 +1,8 @@
 //! Renders the tables and the JSON output of the mirrors tool.
 
 use anyhow::Result;
-use client::mirrors::rows::{ListRow, PartitionRow};
 use mirror::MirroringState;
+use operations::rows::{ListRow, PartitionRow};
 
 use crate::layout::{columns, paragraph};
 
@@ -111,7 +111,7 @@ fn figure(number: Option<i64>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use client::mirrors::rows::{MinIsr, row};
+    use operations::rows::{MinIsr, row};
 
     use super::*;
 

@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use client::mirrors::source::OtherCluster;
 use client::settings::ClientSettings;
 use config::MirrorConfig;
 use net::Client;
+use operations::source::OtherCluster;
 
 use crate::properties::read_properties;
 

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use client::mirrors::admin::MirrorAdmin;
-use client::mirrors::request::TopicRequest;
-use client::mirrors::stop;
-use client::mirrors::stop::drain::DrainProgress;
 use mirror::problem::Clusters;
+use operations::admin::MirrorAdmin;
+use operations::request::TopicRequest;
+use operations::stop;
+use operations::stop::drain::DrainProgress;
 use wording::notes::Mode;
 
 use super::plan::StopMode;

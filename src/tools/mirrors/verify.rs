@@ -7,15 +7,15 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use client::mirrors::admin::MirrorAdmin;
-use client::mirrors::count::Count;
-use client::mirrors::request::TopicSelector;
-use client::mirrors::rows::PartitionRow;
-use client::mirrors::source;
-use client::mirrors::verify::{self, Findings, PartitionReport, Verifier};
 use client::text::plural;
 use mirror::MirroringState;
-use mirror::problem::Notice;
+use operations::admin::MirrorAdmin;
+use operations::count::Count;
+use operations::notice::Notice;
+use operations::request::TopicSelector;
+use operations::rows::PartitionRow;
+use operations::source;
+use operations::verify::{self, Findings, PartitionReport, Verifier};
 use serde_json::{Value, json};
 use wording::difference;
 
@@ -182,8 +182,8 @@ fn ranges(ranges: &[Range<i64>]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use client::mirrors::rows::row;
-    use client::mirrors::verify::{Difference, Mismatch};
+    use operations::rows::row;
+    use operations::verify::{Difference, Mismatch};
 
     use super::*;
 

@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use client::mirrors::admin::MirrorAdmin;
-use client::mirrors::request::TopicRequest;
-use client::mirrors::{catch_up, unmatched};
-use mirror::problem::Notice;
+use operations::admin::MirrorAdmin;
+use operations::notice::Notice;
+use operations::request::TopicRequest;
+use operations::{catch_up, unmatched};
 
 use super::printout::Printout;
 use crate::layout::table;

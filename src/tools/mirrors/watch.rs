@@ -8,9 +8,9 @@ use std::io::Write;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use client::mirrors::admin::MirrorAdmin;
-use client::mirrors::description::Description;
-use client::mirrors::selection::Filter;
+use operations::admin::MirrorAdmin;
+use operations::description::Description;
+use operations::selection::Filter;
 use terminal::Term;
 use wording::timestamp::utc;
 

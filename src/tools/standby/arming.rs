@@ -3,8 +3,8 @@
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use client::standby::settings::{StoredSettings, set_disarmed};
-use mirror::problem::Notice;
+use operations::notice::Notice;
+use standby::settings::{StoredSettings, set_disarmed};
 
 use super::connection;
 use super::dialog::{self, Dialog, DialogResult, Halt};

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
 use client::admin::{Admin, CONNECT_TIMEOUT, TIMEOUT};
-use client::mirrors::admin::MirrorAdmin;
-use client::mirrors::rows::ListRow;
 use config::SourceSecurity;
+use operations::admin::MirrorAdmin;
+use operations::rows::ListRow;
 use protocol::error_code::MirrorErrorCode;
 use wording::remedy::shell_word;
 

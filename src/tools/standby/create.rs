@@ -9,18 +9,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
-use client::mirrors::catch_up;
-use client::mirrors::outcome::Change;
-use client::mirrors::request::TopicSelector;
-use client::mirrors::source::OtherCluster;
-use client::mirrors::stop::INCLUDE;
-use client::standby::create::{self, Applied, Error, Exposure, Plan, Request};
-use client::standby::inventory::Inventory;
-use client::standby::settings::{ACL_INCLUDE, Difference, EXCLUDE, INTERNAL_TOPICS};
 use client::text::plural;
 use config::{Properties, StartPosition};
 use indicatif::DecimalBytes;
-use mirror::problem::{Clusters, Notice};
+use mirror::problem::Clusters;
+use operations::catch_up;
+use operations::notice::Notice;
+use operations::outcome::Change;
+use operations::request::TopicSelector;
+use operations::source::OtherCluster;
+use operations::stop::INCLUDE;
+use standby::create::{self, Applied, Error, Exposure, Plan, Request};
+use standby::inventory::Inventory;
+use standby::settings::{ACL_INCLUDE, Difference, EXCLUDE, INTERNAL_TOPICS};
 use wording::notes::Mode;
 use wording::text::some_of;
 

@@ -6,8 +6,9 @@ use std::io::IsTerminal;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use client::mirrors::wait::WaitOptions;
-use mirror::problem::{Clusters, Notice, Problem};
+use mirror::problem::{Clusters, Problem};
+use operations::notice::Notice;
+use operations::wait::WaitOptions;
 use serde_json::{Map, Value, json};
 
 use super::machine::Machine;

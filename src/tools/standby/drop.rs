@@ -4,11 +4,11 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use clap::builder::NonEmptyStringValueParser;
-use client::mirrors::count::Count;
-use client::mirrors::request::TopicSelector;
-use client::standby::drop::DropPlan;
 use client::text::plural;
-use mirror::problem::Notice;
+use operations::count::Count;
+use operations::notice::Notice;
+use operations::request::TopicSelector;
+use standby::drop::DropPlan;
 
 use super::connection::{self, Connection};
 use super::dialog::{self, Dialog, DialogResult, Halt};

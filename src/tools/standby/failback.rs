@@ -1,4 +1,4 @@
-//! `standby failback`: turns the command line into the options of `client::standby::failback`,
+//! `standby failback`: turns the command line into the options of `standby::failback`,
 //! which decides everything, and prints how the run has ended.
 
 mod arguments;
@@ -13,11 +13,11 @@ mod tables;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use client::mirrors::request::TopicSelector;
-use client::standby::failback;
-use client::standby::failback::options::Options;
-use client::standby::failback::phase::{Goal, Phase};
 use config::schema::split_list;
+use operations::request::TopicSelector;
+use standby::failback;
+use standby::failback::options::Options;
+use standby::failback::phase::{Goal, Phase};
 
 pub(super) use self::arguments::CommonArguments;
 use self::conversation::Conversation;

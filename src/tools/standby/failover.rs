@@ -4,11 +4,11 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::mirrors::admin::MirrorAdmin;
-use client::mirrors::check::{Finding, Subject, Verdict};
-use client::mirrors::stop::{self, Stopped};
-use client::standby::failover::{Assessment, Standby};
-use mirror::problem::Notice;
+use operations::admin::MirrorAdmin;
+use operations::check::{Finding, Subject, Verdict};
+use operations::notice::Notice;
+use operations::stop::{self, Stopped};
+use standby::failover::{Assessment, Standby};
 use tokio::time::{Instant, sleep, timeout};
 use wording::failover::{REQUESTED_EARLIER, question};
 use wording::remedy::{Command, Side};

@@ -4,11 +4,12 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::standby::remove::{Plan, Surplus};
-use client::standby::settings::exact_pattern;
 use client::text::plural;
-use mirror::problem::{Clusters, Notice};
+use mirror::problem::Clusters;
+use operations::notice::Notice;
 use serde_json::{Map, json};
+use standby::remove::{Plan, Surplus};
+use standby::settings::exact_pattern;
 use wording::line::printed;
 use wording::remedy::{Command, Side};
 use wording::text::some_of;

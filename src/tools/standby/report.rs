@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use anyhow::Result;
-use client::mirrors::rows::PartitionRow;
-use client::mirrors::stop::{self, Stopped};
 use mirror::problem::Clusters;
+use operations::rows::PartitionRow;
+use operations::stop::{self, Stopped};
 use wording::notes::Mode;
 use wording::timestamp::utc;
 

@@ -3,8 +3,8 @@
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use client::mirrors::request::TopicSelector;
-use client::standby::failback::options::Options;
+use operations::request::TopicSelector;
+use standby::failback::options::Options;
 
 use super::failback::{CommonArguments, converse};
 use super::machine::Machine;

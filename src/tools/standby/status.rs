@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use client::mirrors::check::{Cause, Finding, Readiness, Severity, Verdict};
-use client::standby::settings::StoredSettings;
 use client::text::plural;
 use config::SecurityProtocol;
 use mirror::automatic_failover::State;
 use mirror::problem::{Clusters, Problem};
 use mirror::verdict::remedy::Remedy;
+use operations::check::{Cause, Finding, Readiness, Severity, Verdict};
+use standby::settings::StoredSettings;
 use wording::direct_clients::LEAVE_BEHIND;
 use wording::remedy;
 use wording::timestamp::utc;

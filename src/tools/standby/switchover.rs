@@ -4,11 +4,11 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::mirrors::outcome::OperationError;
-use client::mirrors::stop::{self, drain::DrainProgress};
-use client::standby::failover::allows_switchover;
-use client::standby::settings::StoredSettings;
-use mirror::problem::Notice;
+use operations::notice::Notice;
+use operations::outcome::OperationError;
+use operations::stop::{self, drain::DrainProgress};
+use standby::failover::allows_switchover;
+use standby::settings::StoredSettings;
 use wording::direct_clients::{CANCEL_TO_EXCLUDE, EXCLUDE_TOOLS, exclusions};
 use wording::switchover::{ABANDONED, FORWARDING, STOP_APPLICATIONS};
 
@@ -67,7 +67,7 @@ async fn switch_over(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
     let standby = failover::describe(dialog, connection).await?;
     if standby.has_stopped() {
         let stopped = Box::pin(failover::continue_stop(dialog, connection, &standby)).await?;
-        let verifying = client::standby::switchover::verify(&connection.admin, &standby, stopped);
+        let verifying = standby::switchover::verify(&connection.admin, &standby, stopped);
         let stopped = Box::pin(verifying).await?;
         return Box::pin(failover::conclude(dialog, connection, &standby, &stopped)).await;
     }

@@ -1,8 +1,9 @@
 //! Says why a failback is refused or has failed, and what the operator can do.
 
-use client::standby::failback::blocker::{Blocker, Permission};
-use client::standby::failback::options::Options;
-use mirror::problem::{Clusters, FailbackFailure, escape};
+use mirror::problem::{Clusters, escape};
+use standby::codes::FailbackFailure;
+use standby::failback::blocker::{Blocker, Permission};
+use standby::failback::options::Options;
 
 use crate::remedy::{self, Command, shell_word};
 use crate::text::some_of;
@@ -133,9 +134,9 @@ fn option_value(given: &[String], added: &[String]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use client::mirrors::backfill::{Activity, BlockedGroups, Error, Obstacle};
-    use client::standby::failback::error::Failure;
     use protocol::ids::TopicPartition;
+    use standby::backfill::{Activity, BlockedGroups, Error, Obstacle};
+    use standby::failback::error::Failure;
 
     use super::*;
 

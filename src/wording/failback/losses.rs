@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use client::standby::failback::Plan;
-use client::standby::failback::access::Access;
-use client::standby::failback::blocker::Blocker;
-use client::standby::failback::creation::{Creation, Durability};
-use client::standby::failback::options::Options;
-use client::standby::failback::rebinding::Rebinding;
 use client::text::plural;
 use mirror::problem::escape;
+use standby::failback::Plan;
+use standby::failback::access::Access;
+use standby::failback::blocker::Blocker;
+use standby::failback::creation::{Creation, Durability};
+use standby::failback::options::Options;
+use standby::failback::rebinding::Rebinding;
 
 use super::short_list;
 use crate::text::{some_of, thousands};

@@ -1,12 +1,12 @@
 //! The plan that the operator of a failback is asked to agree to.
 
-use client::mirrors::backfill::{Cluster, Report, Warning};
-use client::standby::failback::Plan;
-use client::standby::failback::creation::Creation;
-use client::standby::failback::options::Options;
-use client::standby::failback::scope::Scope;
 use client::text::plural;
-use mirror::problem::{FailbackDetail, FailbackNote};
+use standby::backfill::{Cluster, Report, Warning};
+use standby::codes::{FailbackDetail, FailbackNote};
+use standby::failback::Plan;
+use standby::failback::creation::Creation;
+use standby::failback::options::Options;
+use standby::failback::scope::Scope;
 
 use super::{losses, short_list, state_advice};
 use crate::direct_clients::LEAVE_BEHIND;

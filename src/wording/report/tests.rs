@@ -1,9 +1,9 @@
 //! Tests of the losses and warnings that a stop reports.
 
-use client::mirrors::description::Description;
-use client::mirrors::rows::{Retries, row};
-use client::mirrors::stop::source::{Observation, mirroring};
 use mirror::problem::Clusters;
+use operations::description::Description;
+use operations::rows::{Retries, row};
+use operations::stop::source::{Observation, mirroring};
 use protocol::messages::check_mirror_source_response::{SourcePartitionStatus, SourceStatus};
 use protocol::messages::count_stop_removals_response::{
     AbortedMirrorTransaction, PartitionRemoval, StopRemovals, TornTransaction,

@@ -35,7 +35,9 @@ SOURCES = {
     "src/cli/rebuild_quorum.rs": None,
     "src/cli/server.rs": None,
     "src/cli/storage_tool.rs": None,
-    "src/client/mirrors/**/*.rs": None,
+    "src/operations/**/*.rs": None,
+    "src/standby/backfill.rs": None,
+    "src/standby/backfill/**/*.rs": None,
     "src/tools/mirrors/**/*.rs": r"fn selection_text",
     "src/tools/rebalance.rs": None,
     "src/tools/rebalance/*.rs": None,
@@ -112,7 +114,8 @@ def quotes():
 
 def table_of_problems():
     """The sentences of the problems with a code, in the singular and in the plural."""
-    table = (harness.ROOT / "src/mirror/problem/sentences.txt").read_text().replace("\n    ", " ")
+    tables = sorted(harness.ROOT.glob("src/**/sentences.txt"))
+    table = "".join(file.read_text() for file in tables).replace("\n    ", " ")
     table = "\n".join(re.findall(r"(?m)^  (?:text|advice): (.*)", table)).replace("{hint}", "")
     table = table.replace("{source}", "the source").replace("{destination}", "this cluster")
     table = table.replace("{Source}", "The source").replace("{Destination}", "This cluster")

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use client::admin::configs::Resource;
-use client::mirrors::admin::MirrorAdmin;
-use client::mirrors::request::{TopicRequest, TopicSelector};
+use operations::admin::MirrorAdmin;
+use operations::request::{TopicRequest, TopicSelector};
 use protocol::messages::describe_mirror_details_response::DescribedMirrorPartition;
 use protocol::messages::pause_mirror_topics_request::PauseMirrorTopic;
 use protocol::messages::preview_mirror_start_response::StartPreview;

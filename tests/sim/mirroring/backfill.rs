@@ -13,14 +13,14 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use client::mirrors::backfill::{self, Blocker};
-use client::mirrors::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
-use client::mirrors::wait::WaitOptions;
-use client::mirrors::{start, stop};
-use client::standby::failback::error::Error;
 use config::StartPosition;
+use operations::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
+use operations::wait::WaitOptions;
+use operations::{start, stop};
 use protocol::batch::BatchBuilder;
 use protocol::ids::TopicPartition;
+use standby::backfill::{self, Blocker};
+use standby::failback::error::Error;
 use tokio::join;
 use tokio::time::sleep;
 

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::mirrors::admin::MirrorAdmin;
-use client::mirrors::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
+use operations::admin::MirrorAdmin;
+use operations::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
 use protocol::batch::BatchBuilder;
 use protocol::ids::TopicPartition;
 use storage::ReadView;

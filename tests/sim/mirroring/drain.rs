@@ -5,7 +5,7 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use client::mirrors::outcome::OperationError;
+use operations::outcome::OperationError;
 use protocol::api::ApiKey;
 use protocol::control::TransactionEnd;
 use protocol::ids::TopicPartition;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actors::runtime::entropy::Entropy;
-use client::mirrors::admin::MirrorAdmin;
-use client::mirrors::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
 use mirror::problem::Problem;
+use operations::admin::MirrorAdmin;
+use operations::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
 use protocol::api::ApiKey;
 use protocol::messages::create_topics_request::CreatableTopic;
 use protocol::messages::{

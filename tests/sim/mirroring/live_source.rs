@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use client::mirrors::admin::MirrorAdmin;
-use client::mirrors::request::{TopicRequest, TopicSelector};
-use client::mirrors::stop::{self, source::Observation};
-use client::mirrors::wait::WaitOptions;
+use operations::admin::MirrorAdmin;
+use operations::request::{TopicRequest, TopicSelector};
+use operations::stop::{self, source::Observation};
+use operations::wait::WaitOptions;
 use tokio::join;
 use tokio::time::sleep;
 

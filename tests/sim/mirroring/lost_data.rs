@@ -7,9 +7,8 @@ use std::time::Duration;
 
 use chaos::Command;
 use client::admin::acls::{ANY, Acl};
-use client::mirrors::request::{TopicRequest, TopicSelector};
-use client::mirrors::staging::is_fenced;
-use client::standby::drop::DropPlan;
+use operations::request::{TopicRequest, TopicSelector};
+use operations::staging::is_fenced;
 use protocol::api::ApiKey;
 use protocol::batch::BatchBuilder;
 use protocol::control::TransactionEnd;
@@ -17,6 +16,7 @@ use protocol::ids::TopicPartition;
 use protocol::messages::delete_acls_request::DeleteAclsFilter;
 use protocol::messages::{DeleteAclsRequest, DeleteAclsResponse};
 use serde_json::Value;
+use standby::drop::DropPlan;
 use tokio::time::{sleep, timeout};
 
 use crate::harness::clients::transactional_producer::Output;

@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use client::admin::{Admin, TIMEOUT};
-use client::mirrors::admin::MirrorAdmin;
-use client::mirrors::binding::SourceContact;
-use client::mirrors::staging::is_fenced;
 use mirror::backfill::BackfillPhase;
 use mirror::problem::Problem;
+use operations::admin::MirrorAdmin;
+use operations::binding::SourceContact;
+use operations::staging::is_fenced;
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicPartition;
 use protocol::messages::update_backfill_request::BackfillUpdate;

@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
-use client::mirrors::admin::MirrorAdmin;
-use client::mirrors::staging::{Staging, StagingPartition, StagingTopic, SwapPartition};
 use mirror::backfill::BackfillPhase;
 use mirror::positions::Translation;
 use mirror::problem::Problem;
+use operations::admin::MirrorAdmin;
+use operations::staging::{Staging, StagingPartition, StagingTopic, SwapPartition};
 use protocol::batch::BatchBuilder;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{PartitionIndex, TimestampMs, TopicId, TopicIdPartition, TopicPartition};

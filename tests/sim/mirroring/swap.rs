@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use client::mirrors::admin::MirrorAdmin;
-use client::mirrors::request::{TopicRequest, TopicSelector};
-use client::mirrors::staging::{Staging, SwapPartition, is_fenced};
 use mirror::positions::Translation;
 use mirror::staging::{RecordDigest, SEAL_LEASE, STAGING_LEASE, SwapObstacle};
+use operations::admin::MirrorAdmin;
+use operations::request::{TopicRequest, TopicSelector};
+use operations::staging::{Staging, SwapPartition, is_fenced};
 use protocol::ids::{Offset, PartitionIndex, TopicPartition};
 use protocol::messages::swap_mirror_topics_request::{PartitionToSwap, TopicToSwap, Verification};
 use protocol::messages::{SwapMirrorTopicsRequest, SwapMirrorTopicsResponse};

@@ -4,9 +4,9 @@
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use client::mirrors::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
-use client::mirrors::start;
 use mirror::problem::Problem;
+use operations::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
+use operations::start;
 use protocol::api::{Request, Response};
 use protocol::batch::BatchBuilder;
 use protocol::error_code::ErrorCode;

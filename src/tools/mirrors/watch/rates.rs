@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use client::mirrors::rows::PartitionRow;
+use operations::rows::PartitionRow;
 
 /// Rates are averages over this time.
 const WINDOW: Duration = Duration::from_secs(10);
@@ -92,7 +92,7 @@ pub fn count(records: i64) -> f64 {
 
 #[cfg(test)]
 mod tests {
-    use client::mirrors::rows::row;
+    use operations::rows::row;
 
     use super::*;
 

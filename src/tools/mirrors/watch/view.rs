@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use client::mirrors::count::Count;
-use client::mirrors::description::Description;
-use client::mirrors::rows::PartitionRow;
 use client::text::plural;
+use operations::count::Count;
+use operations::description::Description;
+use operations::rows::PartitionRow;
 use wording::{problems, syncs};
 
 use super::rates::{Rate, Rates, count};
@@ -191,12 +191,12 @@ fn duration(seconds: Option<f64>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use client::mirrors::description::MirrorStatus;
     use mirror::problem::Problem;
+    use operations::description::MirrorStatus;
     use std::time::{Duration, Instant};
 
-    use client::mirrors::rows::row;
-    use client::mirrors::syncs::SyncRow;
+    use operations::rows::row;
+    use operations::syncs::SyncRow;
 
     use super::*;
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use client::standby::create::permissions::{MissingPermissions, Resource};
 use serde_json::json;
+use standby::create::permissions::{MissingPermissions, Resource};
 use wording::remedy::{Command, grant, is_usable};
 
 use crate::standby::connection::{Connection, Kafka};

@@ -1,13 +1,13 @@
 //! `standby create --unattended`, which a deployment repeats at any time. What an operator has
 //! done to the standby since takes precedence over what the deployment declares.
 
-use client::mirrors::rows::PartitionRow;
-use client::standby::create::{self, Error, Request};
-use client::standby::settings::{EXCLUDE, StoredSettings};
 use config::schema::split_list;
 use mirror::MirroringState;
 use mirror::patterns::PatternSet;
-use mirror::problem::Notice;
+use operations::notice::Notice;
+use operations::rows::PartitionRow;
+use standby::create::{self, Error, Request};
+use standby::settings::{EXCLUDE, StoredSettings};
 
 use super::{Arguments, apply, explain, request, show_missing_permissions, show_plan};
 use crate::standby::connection::{Connection, Kafka};

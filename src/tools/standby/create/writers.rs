@@ -1,8 +1,8 @@
 //! Refuses a change that would break the applications that write or commit through the standby.
 
-use client::standby::create::Plan;
-use client::standby::writers::Writers;
-use mirror::problem::Notice;
+use operations::notice::Notice;
+use standby::create::Plan;
+use standby::writers::Writers;
 
 use super::Arguments;
 use crate::progress::with_spinner;

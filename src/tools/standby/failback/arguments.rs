@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use client::mirrors::backfill::{Cluster, Drain};
-use client::standby::failback::options::{AclChoice, Options};
-use client::standby::failback::phase::Goal;
 use config::schema::split_list;
+use standby::backfill::{Cluster, Drain};
+use standby::failback::options::{AclChoice, Options};
+use standby::failback::phase::Goal;
 use wording::remedy::shell_word;
 
 use crate::standby::endpoint::Endpoint;

@@ -2,8 +2,8 @@
 
 use std::cell::Cell;
 
-use client::mirrors::backfill::{BacklogChoice, GrowingBacklog};
 use client::text::plural;
+use standby::backfill::{BacklogChoice, GrowingBacklog};
 use wording::failback::short_list;
 
 use crate::standby::dialog::Dialog;

@@ -1,10 +1,10 @@
 //! Prints the users, ACLs, quotas and settings in which the standby differs from Kafka.
 
-use client::standby::failback::Plan;
-use client::standby::failback::changes::{Change, Changes};
-use client::standby::failback::scope::Scope;
 use mirror::problem::escape;
 use serde_json::Map;
+use standby::failback::Plan;
+use standby::failback::changes::{Change, Changes};
+use standby::failback::scope::Scope;
 
 use crate::acls::binding::summary;
 use crate::configs::quotas;

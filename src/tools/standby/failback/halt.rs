@@ -2,13 +2,13 @@
 
 use std::path::PathBuf;
 
-use client::mirrors::admin::TopicOutcome;
-use client::standby::failback::blocker::Blocker;
-use client::standby::failback::error::{Error, Failure};
-use client::standby::failback::options::Options;
-use client::standby::failback::phase::Phase;
-use client::standby::settings::exact_pattern;
+use operations::admin::TopicOutcome;
 use serde_json::json;
+use standby::failback::blocker::Blocker;
+use standby::failback::error::{Error, Failure};
+use standby::failback::options::Options;
+use standby::failback::phase::Phase;
+use standby::settings::exact_pattern;
 use wording::failback::errors::{blocker_text, failure_text, grant, leave_behind};
 use wording::remedy::{Command, Side, shell_word};
 

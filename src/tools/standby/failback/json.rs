@@ -1,12 +1,10 @@
 //! The details of a backfill that `standby failback --json` prints.
 
-use client::mirrors::backfill::{
-    Group, MappedRange, OffsetConflict, PartitionReport, Report, Shift,
-};
-use client::standby::failback::Plan;
-use client::standby::failback::options::Options;
 use protocol::ids::TopicPartition;
 use serde_json::{Value, json};
+use standby::backfill::{Group, MappedRange, OffsetConflict, PartitionReport, Report, Shift};
+use standby::failback::Plan;
+use standby::failback::options::Options;
 
 use crate::standby::dialog::Dialog;
 

@@ -2,9 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use client::mirrors::backfill::{self, Activity, Event, Stage};
-use client::standby::failback::phase::Phase;
-use mirror::problem::{Blocker, Clusters, FailbackDetail, escape};
+use mirror::problem::{Clusters, escape};
+use standby::backfill::{self, Activity, Event, Stage};
+use standby::codes::{Blocker, FailbackDetail};
+use standby::failback::phase::Phase;
 use wording::failback::{drain_advice, short_list};
 
 use crate::layout::fit;

@@ -1,7 +1,7 @@
 //! The tables of a failback: what it copies of each topic, and which offsets change.
 
-use client::mirrors::backfill::{MappedRange, PartitionReport, Report};
 use protocol::ids::TopicPartition;
+use standby::backfill::{MappedRange, PartitionReport, Report};
 use wording::failback::MAPPING_ADVICE;
 
 use crate::layout::{columns, fit};

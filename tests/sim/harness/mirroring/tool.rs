@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::admin::{Admin, TIMEOUT};
-use client::mirrors::admin::MirrorAdmin;
-use client::mirrors::request::{TopicRequest, TopicSelector};
-use client::mirrors::stop::{self, Stopped};
-use client::mirrors::wait::WaitOptions;
 use net::{Client, ClientOptions};
+use operations::admin::MirrorAdmin;
+use operations::request::{TopicRequest, TopicSelector};
+use operations::stop::{self, Stopped};
+use operations::wait::WaitOptions;
 
 use super::operator::MIRROR;
 use super::pair::Pair;

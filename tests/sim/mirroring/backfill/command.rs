@@ -6,18 +6,18 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use client::admin::Admin;
-use client::mirrors::backfill::{
-    self, BacklogChoice, Cluster, Drain, Group, GrowingBacklog, PartitionReport,
-};
-use client::mirrors::export::sink::{Sink, SinkError};
-use client::mirrors::wait::{WaitOptions, WaitStatus};
-use client::standby::failback::error::{Error, Failure};
-use client::standby::failback::operator::{Event, Operator, Question};
-use client::standby::failback::options::Options;
-use client::standby::failback::phase::{Goal, Phase};
-use client::standby::failback::{self, Ending};
+use operations::export::sink::{Sink, SinkError};
+use operations::wait::{WaitOptions, WaitStatus};
 use protocol::ids::TimestampMs;
 use protocol::record::Record;
+use standby::backfill::{
+    self, BacklogChoice, Cluster, Drain, Group, GrowingBacklog, PartitionReport,
+};
+use standby::failback::error::{Error, Failure};
+use standby::failback::operator::{Event, Operator, Question};
+use standby::failback::options::Options;
+use standby::failback::phase::{Goal, Phase};
+use standby::failback::{self, Ending};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 

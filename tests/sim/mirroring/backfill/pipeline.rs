@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use client::mirrors::backfill::{BacklogChoice, Error, Shift};
-use client::standby::failback::phase::Phase;
 use protocol::api::ApiKey;
 use protocol::batch::BatchBuilder;
 use protocol::ids::{ProducerEpoch, ProducerId, Sequence, TopicPartition};
 use protocol::messages::update_backfill_request::BackfillUpdate;
+use standby::backfill::{BacklogChoice, Error, Shift};
+use standby::failback::phase::Phase;
 use tokio::join;
 use tokio::time::sleep;
 

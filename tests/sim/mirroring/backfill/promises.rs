@@ -2,8 +2,8 @@
 
 use std::ops::RangeInclusive;
 
-use client::mirrors::backfill::PartitionReport;
 use protocol::api::ApiKey;
+use standby::backfill::PartitionReport;
 
 use super::command::Report;
 use super::{Failover, Story};

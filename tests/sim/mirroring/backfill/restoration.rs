@@ -5,13 +5,13 @@ use std::ops::Range;
 use std::pin::pin;
 use std::time::Duration;
 
-use client::mirrors::backfill::Shift;
-use client::mirrors::request::{LocalRecordsPolicy, TopicRequest};
-use client::standby::failback::phase::Goal;
+use operations::request::{LocalRecordsPolicy, TopicRequest};
 use protocol::api::{ApiKey, Request};
 use protocol::batch::BatchBuilder;
 use protocol::ids::TopicPartition;
 use protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
+use standby::backfill::Shift;
+use standby::failback::phase::Goal;
 use tokio::time::sleep;
 
 use super::{Story, restore};

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use client::standby::failback::phase::{Goal, Phase};
 use protocol::api::{Request, Response};
 use protocol::batch::BatchBuilder;
 use protocol::ids::TopicPartition;
+use standby::failback::phase::{Goal, Phase};
 use tokio::time::sleep;
 use tokio::{join, select};
 

@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use chaos::Command as Chaos;
-use client::mirrors::request::TopicSelector;
-use client::mirrors::verify::Verifier;
 use client::topic::{Pipeline, Topic};
+use operations::request::TopicSelector;
+use operations::verify::Verifier;
 use protocol::api::ApiKey;
 use protocol::batch::BatchBuilder;
 use protocol::control::TransactionEnd;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use client::mirrors::request::TopicRequest;
-use client::mirrors::stop;
-use client::mirrors::wait::WaitOptions;
+use operations::request::TopicRequest;
+use operations::stop;
+use operations::wait::WaitOptions;
 use protocol::control::TransactionEnd::{self, Abort, Commit};
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicPartition;

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use client::mirrors::request::{TopicRequest, TopicSelector};
-use client::mirrors::stop;
-use client::mirrors::wait::WaitOptions;
+use operations::request::{TopicRequest, TopicSelector};
+use operations::stop;
+use operations::wait::WaitOptions;
 use protocol::ids::TopicPartition;
 use tokio::time::sleep;
 

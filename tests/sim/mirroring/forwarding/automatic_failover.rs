@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use chaos::{Command, Endpoint};
 use client::admin::Admin;
-use client::mirrors::admin::MirrorAdmin;
 use mirror::MirroringState;
 use mirror::automatic_failover::State;
 use mirror::problem::{List, Problem};
+use operations::admin::MirrorAdmin;
 use protocol::ids::NodeId;
 use protocol::messages::create_topics_request::CreatableTopic;
 use tokio::time::sleep;

@@ -1,16 +1,16 @@
 //! Follows the commands that are named inside a sentence: in the reason of a partition, or in a
 //! refusal. Each case checks that the sentence has the command that it runs.
 
-use client::mirrors::bootstrap;
-use client::mirrors::note::Note;
-use client::mirrors::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
-use client::mirrors::stop;
 use mirror::MirroringState::{self, Failed, Mirroring, Stopped};
 use mirror::bootstrap::BootstrapTarget;
-use mirror::problem::Notice;
+use operations::bootstrap;
+use operations::note::Note;
+use operations::notice::Notice;
+use operations::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
+use operations::stop;
 
 use super::desk::{Desk, MIRROR, OTHER_TOPIC, commands_in, values, write};
-use super::findings::{self, FIRST_NODE};
+use super::findings;
 use crate::harness::mirroring::site::TOPIC;
 
 /// Runs the action of `kafka-mirrors` that the reason of a failed partition names.

@@ -23,14 +23,16 @@ fn read(path: &str) -> String {
 
 /// What the tools print for each code: its text and its advice.
 fn sentences() -> BTreeMap<String, String> {
-    let table = read("src/mirror/problem/sentences.txt").replace("\n    ", " ");
+    let directories = ["mirror/problem", "operations", "standby/codes"];
+    let tables = directories.map(|directory| read(&format!("src/{directory}/sentences.txt")));
+    let table = tables.concat().replace("\n    ", " ");
     let row = Regex::new(r"(?m)^([a-z0-9-]+)\n((?:  (?:text|advice): .*\n)+)").unwrap();
     row.captures_iter(&table).map(|row| (row[1].to_owned(), row[2].to_owned())).collect()
 }
 
 /// A sample of each code, once with all of its flags set and once with none.
 fn samples() -> Vec<Value> {
-    let released = read("src/mirror/problem/released.txt");
+    let released = read("src/wording/codes/released.txt");
     let both = released.replace("true", "false") + &released.replace("false", "true");
     let sample = |line: &str| {
         let (code, fields) = line.split_once(' ').unwrap();
@@ -57,7 +59,7 @@ fn every_code_with_a_command_has_a_test_that_runs_it() {
     let (sentences, samples) = (sentences(), samples());
     let sampled = BTreeSet::from_iter(samples.iter().filter_map(|it| it["code"].as_str()));
     let unsampled = Vec::from_iter(sentences.keys().filter(|it| !sampled.contains(it.as_str())));
-    assert!(unsampled.is_empty(), "add these to src/mirror/problem/released.txt: {unsampled:?}");
+    assert!(unsampled.is_empty(), "add these to src/wording/codes/released.txt: {unsampled:?}");
 
     let command = Regex::new(COMMAND).unwrap();
     let mut untested = codes_with_remedies(&samples);

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Parser;
-use client::mirrors::admin::MirrorAdmin;
-use client::mirrors::rows::PartitionRow;
 use mirror::MirroringState;
 use mirror::problem::{Clusters, Problem};
 use mirror::verdict::finding::Finding;
 use mirror::verdict::{Readiness, Severity};
+use operations::admin::MirrorAdmin;
+use operations::rows::PartitionRow;
 use protocol::batch::BatchBuilder;
 use protocol::ids::TopicPartition;
 use serde_json::Value;

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use client::mirrors::stop::INCLUDE;
-use client::standby::settings::EXCLUDE;
 use mirror::MirroringState::{Mirroring, Stopped};
 use mirror::bootstrap::BootstrapTarget;
+use operations::stop::INCLUDE;
 use protocol::batch::BatchBuilder;
 use protocol::ids::TopicPartition;
+use standby::settings::EXCLUDE;
 use tokio::time::sleep;
 
 use super::round_trip::TripStep::{Create, Disaster, Failover, Switchover, WorkOnStandby};

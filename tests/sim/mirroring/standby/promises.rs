@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use client::mirrors::rows::PartitionRow;
-use client::mirrors::stop::INCLUDE;
-use client::standby::settings::StoredSettings;
 use config::Properties;
 use mirror::MirroringState;
 use mirror::bootstrap::BootstrapTarget;
+use operations::rows::PartitionRow;
+use operations::stop::INCLUDE;
+use standby::settings::StoredSettings;
 
 use super::round_trip::{Access, BOOTSTRAP_PORT, RoundTrip};
 use crate::harness::mirroring::clients::GROUPS;

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::mirrors::check::Verdict;
 use config::Properties;
+use operations::check::Verdict;
 use serde_json::Value;
 use tokio::time::timeout;
 

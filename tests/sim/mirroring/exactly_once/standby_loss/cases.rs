@@ -4,11 +4,11 @@ use std::cell::OnceCell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use client::mirrors::check::Verdict;
-use client::mirrors::request::TopicRequest;
-use client::mirrors::stop;
-use client::mirrors::wait::WaitOptions;
 use mirror::problem::Problem;
+use operations::check::Verdict;
+use operations::request::TopicRequest;
+use operations::stop;
+use operations::wait::WaitOptions;
 use protocol::control::TransactionEnd::Commit;
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicPartition;

@@ -1,8 +1,8 @@
 //! A Streams application moves from the source to a standby whose copy of its changelog is behind.
 
-use client::mirrors::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
-use client::mirrors::wait::WaitOptions;
-use client::mirrors::{start, stop};
+use operations::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
+use operations::wait::WaitOptions;
+use operations::{start, stop};
 use protocol::batch::BatchBuilder;
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicPartition;

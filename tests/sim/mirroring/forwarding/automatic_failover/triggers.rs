@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use client::admin::topics::new_topic;
-use client::mirrors::admin::MirrorAdmin;
 use mirror::automatic_failover::State;
 use mirror::problem::{List, Problem};
 use mirror::protection::Verdict;
+use operations::admin::MirrorAdmin;
 use protocol::ids::{NodeId, TopicPartition};
 use protocol::items::TRANSACTION_KEY_TYPE;
 use protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};

@@ -1,10 +1,10 @@
 //! A topic of a forwarding standby is deleted at the source first, and then on the standby.
 
-use client::mirrors::admin::MirrorAdmin;
-use client::mirrors::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
-use client::standby::drop::DropPlan;
+use operations::admin::MirrorAdmin;
+use operations::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
 use protocol::batch::BatchBuilder;
 use protocol::ids::{TopicId, TopicPartition};
+use standby::drop::DropPlan;
 use tokio::time::sleep;
 
 use super::samples::{creation, deletion, growth};

@@ -1,0 +1,122 @@
+//! Prepares a mirror for a source that has lost data: binds it to the rebuilt cluster, and freezes
+//! the copies that are to be restored. Every call may be repeated.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use client::admin::{Admin, TIMEOUT};
+use client::{Error, Result};
+use mirror::MirroringState;
+use protocol::messages::freeze_mirror_topics_request::TopicToFreeze;
+use protocol::messages::{
+    BindMirrorSourceRequest, BindMirrorSourceResponse, FreezeMirrorTopicsRequest,
+    FreezeMirrorTopicsResponse,
+};
+use tokio::time::Instant;
+
+use super::admin::MirrorAdmin;
+use super::rows::PartitionRow;
+
+const POLL_PAUSE: Duration = Duration::from_millis(100);
+
+/// What a broker finds when it connects with a mirror's own login.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SourceContact {
+    Reached { cluster_id: String },
+    LoginRefused(String),
+    Unreachable(String),
+}
+
+impl MirrorAdmin {
+    /// Has a broker connect to `address`, or else to the mirror's stored one. Changes nothing.
+    pub async fn contact_source(
+        &self,
+        mirror: &str,
+        address: Option<&str>,
+    ) -> Result<SourceContact> {
+        let request =
+            BindMirrorSourceRequest { validate_only: true, ..bind_request(mirror, "", address) };
+        let response: BindMirrorSourceResponse =
+            self.patient_admin().retry(|| self.send(request.clone().into())).await?;
+        Ok(match response.connection_error {
+            None => SourceContact::Reached { cluster_id: response.cluster_id },
+            Some(error) if response.is_login_refused => SourceContact::LoginRefused(error),
+            Some(error) => SourceContact::Unreachable(error),
+        })
+    }
+
+    /// Makes the cluster `cluster_id` the mirror's source, and stores its `address` if one is
+    /// given. A new id freezes all topics that are not stopped.
+    pub async fn rebind(
+        &self,
+        mirror: &str,
+        cluster_id: &str,
+        address: Option<&str>,
+    ) -> Result<()> {
+        let request = bind_request(mirror, cluster_id, address);
+        let send = || self.send::<BindMirrorSourceResponse>(request.clone().into());
+        self.patient_admin().retry(send).await.map(drop)
+    }
+
+    /// Freezes topics that are not stopped, and waits until their logs no longer change.
+    pub async fn freeze(&self, mirror: &str, topics: &[String]) -> Result<()> {
+        let request = freeze_request(mirror, topics);
+        Box::pin(self.send_freeze(request, |row| {
+            row.is_frozen()
+                && (row.is(MirroringState::Paused) || row.is(MirroringState::Failed))
+                && row.destination.high_watermark.is_some()
+                && row.destination.high_watermark == row.destination.end_offset
+        }))
+        .await
+    }
+
+    /// Gives up the restore of topics, with its checkpoints. They follow the source again.
+    pub async fn unfreeze(&self, mirror: &str, topics: &[String]) -> Result<()> {
+        let request =
+            FreezeMirrorTopicsRequest { unfreeze: true, ..freeze_request(mirror, topics) };
+        Box::pin(self.send_freeze(request, |row| !row.is_frozen())).await
+    }
+
+    async fn send_freeze(
+        &self,
+        request: FreezeMirrorTopicsRequest,
+        is_done: fn(&PartitionRow) -> bool,
+    ) -> Result<()> {
+        let (admin, began) = (self.patient_admin(), Instant::now());
+        let topics = BTreeSet::from_iter(request.topics.iter().map(|topic| &topic.topic_name));
+        let send = || self.send::<FreezeMirrorTopicsResponse>(request.clone().into());
+        admin.retry(send).await?;
+        loop {
+            let rows = admin.retry(|| self.describe(Some(&request.mirror_name))).await?;
+            let awaited = rows.iter().find(|row| topics.contains(&row.topic) && !is_done(row));
+            let Some(row @ PartitionRow { topic, partition, state, .. }) = awaited else {
+                return Ok(());
+            };
+            if row.has_left_source() || began.elapsed() > TIMEOUT {
+                return Err(Error::Failed(format!(
+                    "partition {topic}-{partition} of the standby is not ready for a restore: it \
+                     is {state}, or has too few in-sync replicas"
+                )));
+            }
+            tokio::time::sleep(POLL_PAUSE).await;
+        }
+    }
+
+    fn patient_admin(&self) -> Admin {
+        Admin::new(self.client().clone(), TIMEOUT)
+    }
+}
+
+fn bind_request(mirror: &str, cluster_id: &str, address: Option<&str>) -> BindMirrorSourceRequest {
+    BindMirrorSourceRequest {
+        mirror_name: mirror.to_owned(),
+        cluster_id: cluster_id.to_owned(),
+        address: address.map(str::to_owned),
+        validate_only: false,
+    }
+}
+
+fn freeze_request(mirror: &str, topics: &[String]) -> FreezeMirrorTopicsRequest {
+    let topics = topics.iter().map(|name| TopicToFreeze { topic_name: name.clone() }).collect();
+    FreezeMirrorTopicsRequest { mirror_name: mirror.to_owned(), topics, unfreeze: false }
+}

@@ -1,0 +1,278 @@
+//! Waits until started topics have caught up with the source or failed, and sums up.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use client::{Error, Result};
+use mirror::MirroringState;
+use mirror::problem::Problem;
+use protocol::messages::check_mirror_source_request::SourceCheck;
+use tokio::time::Instant;
+
+use super::admin::MirrorAdmin;
+use super::count::Count;
+use super::request::{TopicRequest, TopicSelector};
+use super::rows::PartitionRow;
+use super::wait::{self, WaitError, WaitOptions, WaitStatus};
+
+/// How long partitions stay FAILED before that is the result: some errors clear with the first
+/// retries, and a start itself retries old failures.
+const FAILURE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Time limit for the copy of committed offsets, and what each topic adds to it.
+const OFFSETS_TIMEOUT_MS: usize = 10_000;
+const MS_PER_TOPIC: usize = 20;
+
+/// How long offset topics are awaited while a partition that is not awaited holds them back.
+const HOLDUP_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The partitions at the end of the wait.
+pub struct CaughtUp {
+    pub rows: Vec<PartitionRow>,
+    pub topics: Vec<TopicSummary>,
+    /// The topics that have left the mirror during the wait.
+    pub removed_topics: Vec<String>,
+}
+
+impl CaughtUp {
+    /// The partitions that do not catch up, because they are FAILED, paused or stopped.
+    pub fn ended(&self) -> impl Iterator<Item = &PartitionRow> {
+        self.rows.iter().filter(|row| has_ended(row))
+    }
+}
+
+/// How many partitions of a topic have caught up or failed.
+pub struct TopicSummary {
+    pub topic: String,
+    pub partitions: usize,
+    pub caught_up: usize,
+    pub failed: usize,
+    pub lag: Count,
+}
+
+/// Waits for topics that have just been started; `None` if the caller gives up first.
+pub async fn wait(
+    admin: &MirrorAdmin,
+    mirror: &str,
+    topics: &[String],
+    options: WaitOptions<WaitStatus>,
+) -> Result<Option<CaughtUp>> {
+    let names: Vec<&str> = topics.iter().map(String::as_str).collect();
+    let mut progress = CatchUp::default();
+    let status = |rows: &[PartitionRow]| progress.status(&names, rows, Instant::now());
+    let rows = match wait::follow(admin, mirror, &names, options, status).await {
+        Ok(description) => description.rows,
+        Err(WaitError::Cancelled | WaitError::TimedOut(_)) => return Ok(None),
+        Err(WaitError::Refused(error)) => return Err(error),
+    };
+    let removed = topics.iter().filter(|name| !rows.iter().any(|row| row.topic == **name));
+    let removed_topics = removed.cloned().collect();
+    Ok(Some(CaughtUp { topics: progress.summary(&rows), removed_topics, rows }))
+}
+
+/// Copies the offsets of groups once more, so that a failover finds them. Returns a problem
+/// for each failure.
+pub async fn copy_group_offsets(
+    admin: &MirrorAdmin,
+    mirror: &str,
+    topics: &[String],
+) -> Vec<Problem> {
+    let timeout_ms = OFFSETS_TIMEOUT_MS + MS_PER_TOPIC * topics.len();
+    let timeout_ms = i32::try_from(timeout_ms).unwrap_or(i32::MAX);
+    let topics = TopicSelector::names(topics.to_vec());
+    let request = TopicRequest::new(mirror, &topics);
+    let check = SourceCheck { timeout_ms, ..Default::default() };
+    match admin.copy_offsets(&request, check, false).await {
+        Ok(status) => status.errors.iter().map(Problem::decode).collect(),
+        // Other implementations copy offsets only periodically.
+        Err(Error::NeedsHeliograph(_)) => Vec::new(),
+        Err(error) => vec![Problem::OffsetCopyFailed { cause: Problem::other(error).into() }],
+    }
+}
+
+/// Whether a partition does not catch up by itself: it is FAILED, or somebody has paused or
+/// stopped its topic.
+fn has_ended(row: &PartitionRow) -> bool {
+    [
+        MirroringState::Failed,
+        MirroringState::Pausing,
+        MirroringState::Paused,
+        MirroringState::Stopping,
+        MirroringState::Stopped,
+    ]
+    .into_iter()
+    .any(|state| row.is(state))
+}
+
+/// Whether an offset topic is held back by another partition. If that one is among those that are
+/// awaited, it keeps the wait going by itself. Otherwise the last copy of offsets names it.
+fn waits_for_other_topics(row: &PartitionRow) -> bool {
+    let mut remarks = row.mirror_status.syncs.iter().filter_map(|sync| sync.last_error.as_ref());
+    row.is_offset_topic && remarks.any(Problem::is_waiting_for_records)
+}
+
+fn lag(rows: &[PartitionRow]) -> Count {
+    rows.iter().map(|row| Count::of(row.lag, !row.has_left_source())).sum()
+}
+
+/// What was seen so far.
+#[derive(Default)]
+struct CatchUp {
+    /// Partitions that were seen in another state than STOPPED, in which a start finds them.
+    begun: BTreeSet<(String, i32)>,
+    /// Topics that were described.
+    described: BTreeSet<String>,
+    /// The source's end offset when a partition's leader first caught up. Under load, more records
+    /// are always in flight.
+    targets: BTreeMap<(String, i32), i64>,
+    /// Since when none of the others catches up by itself.
+    ended_since: Option<Instant>,
+    /// Since when only offset topics are left, which wait for other topics.
+    held_since: Option<Instant>,
+    /// Whether that has lasted so long that it will not pass by itself.
+    is_held: bool,
+}
+
+impl CatchUp {
+    fn status(&mut self, topics: &[&str], rows: &[PartitionRow], now: Instant) -> WaitStatus {
+        // An offset topic that is written to stays behind on purpose.
+        let is_level =
+            |row: &PartitionRow| row.lag.is_some_and(|lag| lag == 0 || row.is_offset_topic);
+        let level = rows.iter().filter(|row| row.is(MirroringState::Mirroring) && is_level(row));
+        for row in level {
+            let target =
+                self.targets.entry((row.topic.clone(), row.partition)).or_insert(i64::MAX);
+            *target = row.source.end_offset.unwrap_or(0).min(*target);
+        }
+        // The remark that they wait outlasts its cause until the next copy of offsets.
+        let is_awaited = |row: &PartitionRow| !self.has_reached_target(row) && !has_ended(row);
+        let only_held = rows.iter().filter(|row| is_awaited(row)).all(waits_for_other_topics);
+        self.held_since = only_held.then(|| self.held_since.unwrap_or(now));
+        self.is_held = self.held_since.is_some_and(|since| now - since >= HOLDUP_TIMEOUT);
+        let done = rows.iter().filter(|row| self.is_done(row)).count();
+        let begun = rows.iter().filter(|row| !row.is(MirroringState::Stopped));
+        self.begun.extend(begun.map(|row| (row.topic.clone(), row.partition)));
+        let has_begun =
+            |row: &&PartitionRow| self.begun.contains(&(row.topic.clone(), row.partition));
+        let ended = rows.iter().filter(has_begun).filter(|row| has_ended(row)).count();
+        // A broker may not know a new topic yet right after the start request.
+        self.described.extend(rows.iter().map(|row| row.topic.clone()));
+        let left = topics.iter().any(|topic| !rows.iter().any(|row| row.topic == *topic));
+        let is_settled = done + ended == rows.len()
+            && topics.iter().all(|topic| self.described.contains(*topic));
+        let ended_since = self.ended_since.filter(|_| is_settled).unwrap_or(now);
+        self.ended_since = is_settled.then_some(ended_since);
+        let is_final = (ended == 0 && !left) || now.duration_since(ended_since) >= FAILURE_TIMEOUT;
+        WaitStatus {
+            is_over: is_settled && is_final,
+            lag: lag(rows),
+            ..WaitStatus::of(rows, |row| self.is_done(row))
+        }
+    }
+
+    fn is_done(&self, row: &PartitionRow) -> bool {
+        self.has_reached_target(row)
+            || (self.is_held && row.is(MirroringState::Mirroring) && waits_for_other_topics(row))
+    }
+
+    /// Whether the replicas have the records too, so that consumers can read them. Brokers other
+    /// than Heliograph's report no high watermark.
+    fn has_reached_target(&self, row: &PartitionRow) -> bool {
+        let target = self.targets.get(&(row.topic.clone(), row.partition));
+        row.is(MirroringState::Mirroring)
+            && target.is_some_and(|target| {
+                row.destination.high_watermark.is_none_or(|end| end >= *target)
+            })
+    }
+
+    fn summary(&self, rows: &[PartitionRow]) -> Vec<TopicSummary> {
+        let of_topic = |rows: &[PartitionRow]| TopicSummary {
+            topic: rows[0].topic.clone(),
+            partitions: rows.len(),
+            caught_up: rows.iter().filter(|row| self.is_done(row)).count(),
+            failed: rows.iter().filter(|row| row.is(MirroringState::Failed)).count(),
+            lag: lag(rows),
+        };
+        rows.chunk_by(|a, b| a.topic == b.topic).map(of_topic).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::rows::row;
+
+    fn failed(topic: &str, partition: i32) -> PartitionRow {
+        let reason = Some(Problem::other("the user lacks READ"));
+        PartitionRow { state: "FAILED".into(), reason, ..row(topic, partition, -1) }
+    }
+
+    #[test]
+    fn partition_under_load_stays_caught_up_once_it_has_caught_up() {
+        let (mut progress, now) = (CatchUp::default(), Instant::now());
+        let status = progress.status(&["a"], &[row("a", 0, 0), row("a", 1, 7)], now);
+        assert!(!status.is_over);
+        assert_eq!((status.lag, status.done, status.total), (Count::Exact(7), 1, 2));
+        let rows = [PartitionRow { lag: Some(3), ..row("a", 0, 0) }, row("a", 1, 0)];
+        assert!(progress.status(&["a"], &rows, now).is_over);
+        let topic = progress.summary(&rows).remove(0);
+        assert_eq!((topic.partitions, topic.caught_up, topic.failed), (2, 2, 0));
+        assert_eq!((topic.topic.as_str(), topic.lag), ("a", Count::Exact(3)));
+    }
+
+    #[test]
+    fn partition_has_caught_up_only_once_its_high_watermark_has() {
+        let (mut progress, now) = (CatchUp::default(), Instant::now());
+        let unreplicated = row("a", 0, 0).with(|row| row.destination.high_watermark = Some(60));
+        assert!(!progress.status(&["a"], &[unreplicated], now).is_over);
+        assert!(progress.status(&["a"], &[row("a", 0, 0)], now).is_over);
+    }
+
+    #[test]
+    fn a_topic_that_is_not_described_yet_is_not_complete() {
+        let (mut progress, now) = (CatchUp::default(), Instant::now());
+        assert!(!progress.status(&["a"], &[], now).is_over);
+        assert!(!progress.status(&["a", "b"], &[row("a", 0, 0)], now).is_over);
+        let unknown = [row("a", 0, 0), row("b", 0, -1)];
+        assert!(!progress.status(&["a", "b"], &unknown, now).is_over, "nothing was fetched yet");
+    }
+
+    #[test]
+    fn failed_partitions_get_time_for_a_retry() {
+        let (mut progress, now) = (CatchUp::default(), Instant::now());
+        let rows = [row("a", 0, 0), failed("a", 1)];
+        let status = progress.status(&["a"], &rows, now);
+        assert!(!status.is_over);
+        assert_eq!((status.lag, status.done, status.total), (Count::Unknown, 1, 2));
+        assert_eq!(status.blocker.unwrap().reason, rows[1].reason);
+        // A retry restarts the wait.
+        assert!(!progress.status(&["a"], &[row("a", 0, 0), row("a", 1, -1)], now).is_over);
+        let later = now + FAILURE_TIMEOUT;
+        assert!(!progress.status(&["a"], &rows, later).is_over);
+        assert!(progress.status(&["a"], &rows, later + FAILURE_TIMEOUT).is_over);
+        let topic = progress.summary(&rows).remove(0);
+        assert_eq!((topic.partitions, topic.caught_up, topic.failed), (2, 1, 1));
+        assert_eq!((topic.topic.as_str(), topic.lag), ("a", Count::Unknown));
+    }
+
+    #[test]
+    fn topics_that_others_pause_or_delete_are_not_waited_for() {
+        let (mut progress, now) = (CatchUp::default(), Instant::now());
+        assert!(
+            !progress.status(&["a", "b", "c"], &[row("a", 0, 0), row("b", 0, 5)], now).is_over
+        );
+        let paused = PartitionRow { state: "PAUSED".into(), ..row("b", 0, 5) };
+        let rows = [row("a", 0, 0), paused];
+        let later = now + FAILURE_TIMEOUT;
+        for at in [now, later] {
+            let over = progress.status(&["a", "b", "c"], &rows, at).is_over;
+            assert!(!over, "a topic that was never described is still to come");
+        }
+        assert!(!progress.status(&["a", "b"], &rows, later).is_over);
+        assert!(progress.status(&["a", "b"], &rows, later + FAILURE_TIMEOUT).is_over);
+        let mut deleted = CatchUp::default();
+        assert!(!deleted.status(&["a", "b"], &[row("a", 0, 0), row("b", 0, 5)], now).is_over);
+        assert!(!deleted.status(&["a", "b"], &[row("a", 0, 0)], now).is_over);
+        assert!(deleted.status(&["a", "b"], &[row("a", 0, 0)], later).is_over);
+    }
+}

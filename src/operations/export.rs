@@ -1,0 +1,298 @@
+//! Starts topics, and saves the records that this discards. The steps run in an order that loses
+//! no record, even if clients are still writing:
+//!
+//! 1. Start the topics so that nothing may be truncated. They take no writes from then on, and a
+//!    partition that would have to truncate is blocked: it becomes FAILED with all its records.
+//! 2. Save the records that those partitions would lose, except those that are copied again.
+//! 3. Once the records are durable, start the same topics so that they may be truncated.
+//!
+//! If the records cannot be saved, the topics are stopped again (`rollback`).
+
+mod error;
+pub mod file;
+pub mod lost;
+mod rollback;
+mod saver;
+pub mod sink;
+pub mod tail;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use client::Result;
+use mirror::MirroringState;
+use mirror::problem::Problem;
+use protocol::ids::TopicPartition;
+use tokio::time::Instant;
+
+pub use self::error::Error;
+use self::rollback::roll_back;
+pub use self::rollback::{Rollback, StopFailure};
+pub use self::saver::{Event, Position, Saved};
+use self::saver::{Previews, Saver};
+use self::sink::Sink;
+use super::admin::{MirrorAdmin, TopicOutcome, TopicPreview};
+use super::outcome::{Change, OperationError, Outcome, succeeded};
+use super::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
+use super::rows::{PartitionRow, Retries};
+use super::start::{Verdict, judge, outcome_after};
+
+/// How long partitions may take to compare their log with the source's.
+const COMPARISON_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long the second start may take to reach every partition.
+const TRUNCATION_TIMEOUT: Duration = Duration::from_secs(30);
+/// Polling interval for states.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// The result of [`start`].
+#[derive(Debug)]
+pub struct Report {
+    /// The outcome of the first start.
+    pub outcome: Outcome,
+    /// `None` if no topic was started.
+    pub export: Option<Export>,
+}
+
+/// An export whose records are durable.
+#[derive(Debug)]
+pub struct Export {
+    pub saved: Saved,
+    /// Whether further records are removed without being saved, because they are copied again.
+    pub has_records_copied_again: bool,
+    pub truncation: Truncation,
+}
+
+/// What has happened to the saved records in the logs.
+#[derive(Debug)]
+pub enum Truncation {
+    /// Nothing was discarded, because the source has lost more records during the export.
+    Withheld,
+    /// The records are discarded, except in these topics and partitions.
+    Requested { refused: Vec<TopicOutcome>, still_blocked: Vec<PartitionRow> },
+}
+
+/// Why [`start`] has failed.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    #[error(transparent)]
+    Client(#[from] client::Error),
+    /// Nothing was discarded.
+    #[error("the records were not saved: {cause}")]
+    NotSaved { cause: SaveError, rollback: Box<Rollback> },
+    /// Nothing was discarded, and the topics stay read-only. Clients may have left for the source,
+    /// and the topics must not become writable in both clusters.
+    #[error("the records were not saved, and clients are redirected: {0}")]
+    NotSavedAfterRedirect(SaveError),
+}
+
+/// Why the records were not saved.
+#[derive(Debug, thiserror::Error)]
+pub enum SaveError {
+    #[error(transparent)]
+    Export(#[from] Error),
+    #[error(
+        "{partition} is {state}: {}",
+        reason.as_ref().map_or("it was not compared in time".to_owned(), |it| it.to_string())
+    )]
+    NotCompared { partition: TopicPartition, state: String, reason: Option<Box<Problem>> },
+    #[error("interrupted")]
+    Cancelled,
+}
+
+/// Saves the records that the start discards to `sink`, and starts the topics. If `cancelled`
+/// completes before the records are saved, the export fails and is rolled back.
+pub async fn start(
+    admin: &MirrorAdmin,
+    request: &TopicRequest<'_>,
+    sink: Box<dyn Sink>,
+    cancelled: impl Future<Output = ()>,
+    on_event: &dyn Fn(Event<'_>),
+) -> Result<Report, StartError> {
+    let mirror = request.mirror;
+    let before = match judge(admin, request, LocalRecordsPolicy::Discard).await? {
+        Verdict::Allowed(previews) => Before::read(admin, mirror, previews).await?,
+        Verdict::Blocked(previews) => {
+            let outcome = OperationError::Blocked(previews, LocalRecordsPolicy::Discard).into();
+            return Ok(Report { outcome, export: None });
+        }
+    };
+    let outcomes = admin.start(request, LocalRecordsPolicy::Keep).await?;
+    let outcome = outcome_after(before.previews.values(), request.topics, &outcomes);
+    if !matches!(outcome.change, Some(Change::Started(_))) {
+        return Ok(Report { outcome, export: None });
+    }
+
+    let started = || succeeded(&outcomes).into_iter().map(str::to_owned);
+    let save = async {
+        let topics = Vec::from_iter(started().filter(|topic| before.may_have_own_records(topic)));
+        let blocked = wait_until_compared(admin, mirror, &topics).await?;
+        let saver = Saver::new(admin.client(), sink, on_event);
+        let saved = saver.save_all(&blocked, &before.previews).await?;
+        Ok((saved, blocked))
+    };
+    let result = tokio::select! {
+        biased;
+        () = cancelled => Err(SaveError::Cancelled),
+        result = Box::pin(save) => result,
+    };
+    let (saved, blocked) = match result {
+        Ok(saved_and_blocked) => saved_and_blocked,
+        Err(cause) if request.redirect_clients && outcome.failures.is_empty() => {
+            return Err(StartError::NotSavedAfterRedirect(cause));
+        }
+        Err(cause) => {
+            let topics = started().filter(|topic| before.was_writable(topic)).collect();
+            let rollback = Box::new(roll_back(admin, mirror, topics).await);
+            return Err(StartError::NotSaved { cause, rollback });
+        }
+    };
+
+    let truncation = if would_lose_unsaved_records(admin, request, &before).await? {
+        Truncation::Withheld
+    } else {
+        truncate(admin, mirror, &blocked).await?
+    };
+    let has_records_copied_again =
+        before.previews.values().any(|preview| preview.copied_again.minimum() > 0);
+    Ok(Report { outcome, export: Some(Export { saved, has_records_copied_again, truncation }) })
+}
+
+/// The cluster before the first start.
+struct Before {
+    previews: Previews,
+    /// The requested topics that existed.
+    existing: BTreeSet<String>,
+    /// The partitions of the mirror.
+    rows: Vec<PartitionRow>,
+}
+
+impl Before {
+    async fn read(
+        admin: &MirrorAdmin,
+        mirror: &str,
+        previews: Vec<TopicPreview>,
+    ) -> Result<Before> {
+        let names = Vec::from_iter(previews.iter().map(|preview| preview.outcome.topic.as_str()));
+        let existing = admin.existing(&names).await?;
+        let rows = admin.describe(Some(mirror)).await?;
+        let by_topic =
+            previews.into_iter().map(|preview| (preview.outcome.topic.clone(), preview));
+        Ok(Before { previews: by_topic.collect(), existing, rows })
+    }
+
+    fn rows_of(&self, topic: &str) -> impl Iterator<Item = &PartitionRow> {
+        self.rows.iter().filter(move |row| row.topic == topic)
+    }
+
+    fn was_in_mirror(&self, topic: &str) -> bool {
+        self.rows_of(topic).next().is_some()
+    }
+
+    /// Whether the topic had a stopped partition, or was an ordinary topic. All topics are
+    /// ordinary ones when a cluster mirrors back for the first time.
+    fn was_writable(&self, topic: &str) -> bool {
+        let was_ordinary = !self.was_in_mirror(topic) && self.existing.contains(topic);
+        was_ordinary || self.rows_of(topic).any(|row| row.is(MirroringState::Stopped))
+    }
+
+    /// Whether the topic can have records that the source lacks.
+    fn may_have_own_records(&self, topic: &str) -> bool {
+        let will_truncate =
+            self.previews.get(topic).is_some_and(|preview| !preview.truncations.is_empty());
+        self.was_writable(topic)
+            || self.rows_of(topic).any(is_blocked)
+            || (will_truncate && self.was_in_mirror(topic))
+    }
+
+    /// Whether a new preview truncates a partition below the offset from which it was saved.
+    fn is_exceeded_by(&self, new: &TopicPreview) -> bool {
+        let old = self.previews.get(&new.outcome.topic);
+        new.truncations.iter().any(|(partition, offset)| {
+            let saved_from = old.and_then(|old| old.truncations.get(partition));
+            saved_from.is_none_or(|saved_from| offset < saved_from)
+        })
+    }
+}
+
+/// Whether a partition is permanently FAILED, as one is that may not truncate.
+pub fn is_blocked(row: &PartitionRow) -> bool {
+    row.is(MirroringState::Failed) && row.retries == Retries::Never
+}
+
+/// Waits until every partition has compared its log with the source's, and returns the blocked
+/// partitions.
+async fn wait_until_compared(
+    admin: &MirrorAdmin,
+    mirror: &str,
+    topics: &[String],
+) -> Result<Vec<PartitionRow>, SaveError> {
+    let is_compared = |row: &PartitionRow| {
+        row.is(MirroringState::Mirroring)
+            || row.is(MirroringState::EpochFencing)
+            || is_blocked(row)
+    };
+    let deadline = Instant::now() + COMPARISON_TIMEOUT;
+    loop {
+        let mut rows = admin.describe(Some(mirror)).await.map_err(Error::Client)?;
+        rows.retain(|row| topics.contains(&row.topic));
+        let Some(waiting) = rows.iter().find(|row| !is_compared(row)) else {
+            rows.retain(is_blocked);
+            return Ok(rows);
+        };
+        if Instant::now() > deadline {
+            return Err(SaveError::NotCompared {
+                partition: TopicPartition::new(&waiting.topic, waiting.partition),
+                state: waiting.state.to_string(),
+                reason: waiting.reason.clone().map(Box::new),
+            });
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+/// Whether a topic that was already blocked would now lose records that were not saved. Clients
+/// cannot add any, but a source that has lost records may lose more.
+async fn would_lose_unsaved_records(
+    admin: &MirrorAdmin,
+    request: &TopicRequest<'_>,
+    before: &Before,
+) -> Result<bool> {
+    let blocked = before.rows.iter().filter(|row| is_blocked(row));
+    let blocked: BTreeSet<&String> = blocked.map(|row| &row.topic).collect();
+    if !before.previews.keys().any(|topic| blocked.contains(topic)) {
+        return Ok(false);
+    }
+    let mut previews = admin.preview_start(request).await?;
+    previews.retain(|preview| blocked.contains(&preview.outcome.topic));
+    Ok(previews.iter().any(|preview| before.is_exceeded_by(preview)))
+}
+
+/// Starts the topics of the blocked partitions again, now with permission to truncate, and waits
+/// until they have done so.
+async fn truncate(
+    admin: &MirrorAdmin,
+    mirror: &str,
+    blocked: &[PartitionRow],
+) -> Result<Truncation> {
+    if blocked.is_empty() {
+        return Ok(Truncation::Requested { refused: Vec::new(), still_blocked: Vec::new() });
+    }
+    let mut names: Vec<String> = blocked.iter().map(|row| row.topic.clone()).collect();
+    names.dedup();
+    let topics = TopicSelector::names(names);
+    let request = TopicRequest::new(mirror, &topics);
+    let mut refused = admin.start(&request, LocalRecordsPolicy::Discard).await?;
+    refused.retain(|outcome| outcome.failure.is_some());
+    let was_blocked = |row: &PartitionRow| {
+        blocked.iter().any(|old| old.topic == row.topic && old.partition == row.partition)
+    };
+    let deadline = Instant::now() + TRUNCATION_TIMEOUT;
+    loop {
+        let mut still_blocked = admin.describe(Some(mirror)).await?;
+        still_blocked.retain(|row| is_blocked(row) && was_blocked(row));
+        if still_blocked.is_empty() || !refused.is_empty() || Instant::now() > deadline {
+            return Ok(Truncation::Requested { refused, still_blocked });
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}

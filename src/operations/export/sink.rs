@@ -1,0 +1,48 @@
+//! Where exported records go. The tools use a file.
+
+use std::io;
+use std::path::PathBuf;
+
+use protocol::record::Record;
+
+/// Receives the records of one export. A sink that is dropped unfinished has saved nothing.
+pub trait Sink: 'static {
+    /// Adds a record.
+    fn write(&mut self, topic: &str, partition: i32, record: &Record) -> Result<(), SinkError>;
+
+    /// Makes the records durable. After this, the operation may discard or skip the originals.
+    fn finish(self: Box<Self>) -> Result<(), SinkError>;
+}
+
+/// Opens a sink, for an operation that needs one only if it finds records to save.
+pub type OpenSink<'a> = &'a dyn Fn() -> Result<Box<dyn Sink>, SinkError>;
+
+/// Why records cannot be saved.
+#[derive(Debug, thiserror::Error)]
+pub enum SinkError {
+    #[error("{0} exists: choose another file")]
+    Exists(PathBuf),
+    #[error("{0} exists, and has other records: choose another file")]
+    HasOtherRecords(PathBuf),
+    #[error("{0} is no file")]
+    NoFileName(PathBuf),
+    #[error("cannot create {path}: {cause}")]
+    Create { path: PathBuf, cause: io::Error },
+    #[error("cannot write to {path}: {cause}")]
+    Write { path: PathBuf, cause: io::Error },
+    #[error("cannot write {path}: {cause}")]
+    Finish { path: PathBuf, cause: io::Error },
+}
+
+/// Keeps nothing, for a caller that only counts the records.
+pub struct Discard;
+
+impl Sink for Discard {
+    fn write(&mut self, _topic: &str, _partition: i32, _record: &Record) -> Result<(), SinkError> {
+        Ok(())
+    }
+
+    fn finish(self: Box<Self>) -> Result<(), SinkError> {
+        Ok(())
+    }
+}

@@ -1,0 +1,75 @@
+//! The operations on mirrors (KIP-1279). [`admin`] sends single requests; the other modules
+//! combine them into operations, whose result is an [`Outcome`].
+
+pub mod admin;
+pub mod binding;
+pub mod bootstrap;
+pub mod catch_up;
+pub mod check;
+pub mod checkpoints;
+pub mod export;
+pub mod staging;
+pub mod start;
+pub mod stop;
+pub mod verify;
+pub mod wait;
+
+pub mod count;
+pub mod description;
+pub mod dialect;
+pub mod gaps;
+mod growth;
+mod min_isr;
+pub mod note;
+pub mod notice;
+pub mod outcome;
+pub mod partitions;
+pub mod request;
+pub mod rewinds;
+pub mod rows;
+pub mod selection;
+pub mod source;
+pub mod syncs;
+pub mod unmatched;
+
+use client::Result;
+
+use self::admin::MirrorAdmin;
+use self::outcome::{Change, Outcome};
+use self::request::TopicSelector;
+use self::selection::{Scope, Selection};
+
+/// Pauses the selected topics that are not stopped.
+pub async fn pause(admin: &MirrorAdmin, mirror: &str, topics: &TopicSelector) -> Result<Outcome> {
+    let Selection { names, failures } = select_active(admin, mirror, topics).await?;
+    let mut outcome = Outcome::default();
+    if !names.is_empty() {
+        outcome = Outcome::of(Change::Paused, &admin.pause(mirror, &names).await?);
+    }
+    outcome.failures.splice(..0, failures);
+    Ok(outcome)
+}
+
+/// Resumes the selected topics that are not stopped.
+pub async fn resume(admin: &MirrorAdmin, mirror: &str, topics: &TopicSelector) -> Result<Outcome> {
+    let Selection { names, failures } = select_active(admin, mirror, topics).await?;
+    let mut outcome = Outcome::default();
+    if !names.is_empty() {
+        outcome = Outcome::of(Change::Resumed, &admin.resume(mirror, &names).await?);
+    }
+    outcome.failures.splice(..0, failures);
+    Ok(outcome)
+}
+
+/// Resolves patterns here, because these requests carry names only.
+async fn select_active(
+    admin: &MirrorAdmin,
+    mirror: &str,
+    topics: &TopicSelector,
+) -> Result<Selection> {
+    let rows = match topics.patterns.is_empty() {
+        true => Vec::new(),
+        false => admin.describe(Some(mirror)).await?,
+    };
+    selection::select(topics, Scope::NotStopped, &rows)
+}

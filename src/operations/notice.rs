@@ -1,0 +1,293 @@
+//! The codes of what the commands themselves report. Like those of a [`Problem`], they
+//! never change once they are released. Brokers neither send nor store notices.
+//!
+//! Some fields mean the same everywhere. `preview` marks what has not happened yet, `minimum` says
+//! that there may be more than `records`, and times are in the format of RFC 3339.
+
+use mirror::codes;
+use mirror::problem::sentences::Table;
+use mirror::problem::{List, Problem};
+use mirror::verdict::finding::Finding;
+
+use crate::partitions::Partitions;
+
+/// The sentences of these codes.
+pub static SENTENCES: Table = Table::new(include_str!("sentences.txt"));
+
+codes! {
+    /// One of the `notes` or `errors` of a command, or a part of one.
+    Notice {
+        // The selection of topics.
+        TopicRefused { topic: String, cause: Box<Problem> } = "topic-refused",
+        TopicRemarks { topics: Vec<String>, remarks: List<Problem> } = "topic-remarks",
+        SelectionEmpty { mirror: String } = "selection-empty",
+        NotInMirror { topic: String, mirror: String } = "not-in-mirror",
+        UnmatchedPattern { pattern: String, mirror: String } = "unmatched-pattern",
+        OnlyStoppedTopics { pattern: String, mirror: String } = "only-stopped-topics",
+        OnlyExcludedTopics { pattern: String } = "only-excluded-topics",
+        /// `topics` have similar names, and `regex` is what a pattern for a shell would mean.
+        UnmatchedAtSource { pattern: String, topics: Option<Vec<String>>, regex: Option<String> }
+            = "unmatched-at-source",
+
+        // Starts and their previews.
+        TopicLosesRecords { topic: String, removals: List<Notice> } = "topic-loses-records",
+        RecordsDiscarded { cause: Box<Notice> } = "records-discarded",
+        /// `first` and `last` are the records' times. `onwards`: the last time is not known.
+        HasLocalRecords {
+            topic: String,
+            records: i64,
+            minimum: bool,
+            first: Option<String>,
+            last: Option<String>,
+            onwards: bool
+        } = "has-local-records",
+        HasDeletedRecords { topic: String, records: i64, minimum: bool } = "has-deleted-records",
+        HasOutdatedRecords { topic: String, records: i64, minimum: bool } = "has-outdated-records",
+        StartRefused { preview: bool } = "start-refused",
+        StartNeedsConsent = "start-needs-consent",
+        TopicExists { topic: String } = "topic-exists",
+        StartLacksPreview = "start-lacks-preview",
+        GroupsRewound { groups: List<Notice>, preview: bool } = "groups-rewound",
+        GroupRewind { group: String, offsets: i64 } = "group-rewind",
+        HiddenGroupsRewind { offsets: i64 } = "hidden-groups-rewind",
+        RewindsUnknown { causes: List<Problem>, preview: bool } = "rewinds-unknown",
+        ReadOnlyAgain { topic: String } = "read-only-again",
+        DiscoveryDeferred = "discovery-deferred",
+        RunningTopicsExcluded { topics: List<String>, preview: bool } = "running-topics-excluded",
+        WouldNotChange { mirror: String } = "would-not-change",
+        WouldSavePatterns { mirror: String } = "would-save-patterns",
+        WouldFollowDeletions = "would-follow-deletions",
+        SizesUnknown = "sizes-unknown",
+
+        // Stops and drains.
+        PatternsRemoved { patterns: List<String>, preview: bool } = "patterns-removed",
+        AllPatternsRemoved { preview: bool } = "all-patterns-removed",
+        PatternsMaybeRemoved { patterns: List<String>, preview: bool } = "patterns-maybe-removed",
+        PatternsKept { patterns: List<String> } = "patterns-kept",
+        PatternsUnknown = "patterns-unknown",
+        AlreadyStopped { topics: Vec<String> } = "already-stopped",
+        SourceAhead { topics: Vec<String> } = "source-ahead",
+        SourceUnavailable = "source-unavailable",
+        StopPending { cause: Box<Notice> } = "stop-pending",
+        WaitInterrupted = "wait-interrupted",
+        ProgressUnreadable { message: String } = "progress-unreadable",
+        ClusterSilent = "cluster-silent",
+        PartitionsNotStopped { count: usize } = "partitions-not-stopped",
+        DrainRefused = "drain-refused",
+        DrainInterrupted { activities: List<Notice> } = "drain-interrupted",
+        DrainTimedOut { activities: List<Notice> } = "drain-timed-out",
+        SourceBelowMinIsr { partitions: Partitions, cause: Box<Notice> } = "source-below-min-isr",
+        SourceMinIsrDenied { partitions: Partitions } = "source-min-isr-denied",
+        DrainWaited { period: Box<Notice> } = "drain-waited",
+        ForwardedWritesHeld = "forwarded-writes-held",
+        RareWrites { partitions: Partitions } = "rare-writes",
+        WrittenAfterDrain = "written-after-drain",
+
+        // What a drain waits for.
+        AwaitsFirstResponse = "awaits-first-response",
+        AwaitsSource { cause: Box<Problem> } = "awaits-source",
+        AwaitsRetry { cause: Box<Problem> } = "awaits-retry",
+        AwaitsMirroring { partitions: Partitions, state: String, cause: Option<Box<Problem>> }
+            = "awaits-mirroring",
+        AwaitsWrites { partitions: Partitions } = "awaits-writes",
+        AwaitsDirectWrites { partitions: Partitions } = "awaits-direct-writes",
+        AwaitsCopy { partitions: Partitions } = "awaits-copy",
+        AwaitsForwarding { partitions: Partitions } = "awaits-forwarding",
+        AwaitsNewPartitions { partitions: Partitions } = "awaits-new-partitions",
+        AwaitsSourceEnds { partitions: Partitions } = "awaits-source-ends",
+        AwaitsSourceFollowers { partitions: Partitions } = "awaits-source-followers",
+        AwaitsNewLeaders { partitions: Partitions } = "awaits-new-leaders",
+        AwaitsTransactions { partitions: Partitions } = "awaits-transactions",
+        AwaitsProducers { producers: List<Notice> } = "awaits-producers",
+        DirectProducer { id: Option<i64> } = "direct-producer",
+        AwaitsMembers { groups: Vec<String> } = "awaits-members",
+        AwaitsRecentGroups { groups: Vec<String> } = "awaits-recent-groups",
+        AwaitsPendingOffsets { groups: Vec<String> } = "awaits-pending-offsets",
+        AwaitsConnectWorkers { groups: Vec<String> } = "awaits-connect-workers",
+        AwaitsMembersWithoutOffsets { groups: Vec<String> } = "awaits-members-without-offsets",
+        AwaitsNewTopics { topics: Vec<String> } = "awaits-new-topics",
+        AwaitsOffsetCopy = "awaits-offset-copy",
+        AwaitsForwardedWrites = "awaits-forwarded-writes",
+        /// `length` is written as for `--quiet-period`.
+        QuietPeriod { length: String, slowest: Option<Partitions> } = "quiet-period",
+
+        // The report of a stop.
+        SourceAlive { time: String } = "source-alive",
+        SourceNotChecked { cause: Box<Problem> } = "source-not-checked",
+        SourceTooSlow = "source-too-slow",
+        SourceStillWritten { topics: Vec<String> } = "source-still-written",
+        SourceLastHeard { partitions: Partitions, when: Box<Notice> } = "source-last-heard",
+        /// `partial`: the time of some partitions is not known.
+        HeardAt { time: Option<String>, partial: bool } = "heard-at",
+        HeardBetween { first: String, last: String } = "heard-between",
+        StoppedBeforeComparison { partitions: Partitions, offsets: i64 }
+            = "stopped-before-comparison",
+        ForwardedWritesKept = "forwarded-writes-kept",
+        TruncatedEarlier { topic: String, records: i64 } = "truncated-earlier",
+        TransactionsAborted {
+            topic: String,
+            producers: List<i64>,
+            records: i64,
+            minimum: bool,
+            preview: bool
+        } = "transactions-aborted",
+        TransactionTorn {
+            producer: i64,
+            certain: bool,
+            committed: Vec<String>,
+            aborted: Vec<String>
+        } = "transaction-torn",
+        RemovalsUnknown { cause: Box<Problem> } = "removals-unknown",
+        OffsetsReused { rewinds: List<Notice> } = "offsets-reused",
+        PartitionRewind { topic: String, partition: i32, offset: i64 } = "partition-rewind",
+        OffsetsCopied { topics: Vec<String>, time: String } = "offsets-copied",
+        NoOffsetsToCopy { topics: Vec<String> } = "no-offsets-to-copy",
+        OffsetCopyTimeUnknown { topics: Vec<String> } = "offset-copy-time-unknown",
+        RecordsExpire { topic: String, records: i64, minimum: bool } = "records-expire",
+        RecordsWouldExpire { topic: String, records: i64, minimum: bool } = "records-would-expire",
+        /// `early`: the topic's first copy was not complete.
+        RecordsLost { topic: String, records: i64, minimum: bool, early: bool } = "records-lost",
+        StoppedEarly { topic: String } = "stopped-early",
+        StoppedEmpty { topic: String } = "stopped-empty",
+        MatchingTopicsUnmirrored { topics: List<String> } = "matching-topics-unmirrored",
+        PartitionsOnlyAtSource { partitions: Partitions } = "partitions-only-at-source",
+        SourceHasOlderRecords { partitions: Partitions } = "source-has-older-records",
+        PartitionHasGaps {
+            topic: String,
+            partition: i32,
+            extent: Box<Notice>,
+            readers: Box<Notice>
+        } = "partition-has-gaps",
+        GapAt { offset: i64 } = "gap-at",
+        GapRange { first: i64, last: i64 } = "gap-range",
+        GapsBetween { offsets: i64, first: i64, last: i64 } = "gaps-between",
+        GapReadersUnknown = "gap-readers-unknown",
+        GapPassed = "gap-passed",
+        GapNotPassed { groups: Vec<String> } = "gap-not-passed",
+        MoreGaps { partitions: Partitions } = "more-gaps",
+        MirrorProblem { cause: Box<Problem> } = "mirror-problem",
+        TopicProblem { topics: Vec<String>, cause: Box<Problem> } = "topic-problem",
+        StoppedTopicProblem { topics: List<String>, cause: Box<Problem> }
+            = "stopped-topic-problem",
+        SourcePartitionProblem { partitions: Partitions, cause: Box<Notice> }
+            = "source-partition-problem",
+        PartitionProblem { mirror: String, partitions: Partitions, cause: Box<Notice> }
+            = "partition-problem",
+        PartitionFailed { cause: Box<Problem>, retried: bool } = "partition-failed",
+        PartitionState { state: String, cause: Box<Problem> } = "partition-state",
+        ForwardingProblem { cause: Box<Problem> } = "forwarding-problem",
+        SourceReplicasUnknown = "source-replicas-unknown",
+        SourceLacksReplicas = "source-lacks-replicas",
+        FetchUnanswered { seconds: i64 } = "fetch-unanswered",
+        LastCompared { age: String, time: String } = "last-compared",
+        CheckBlocker { finding: Box<Finding> } = "check-blocker",
+        CheckWarning { finding: Box<Finding> } = "check-warning",
+        CheckFailed { message: String } = "check-failed",
+
+        // Where the bootstrap port leads.
+        PortLeadsToDestination { preview: bool } = "port-leads-to-destination",
+        PortLeadsToSource { preview: bool } = "port-leads-to-source",
+        /// `requested`: the command was to redirect the clients.
+        PortStillLeadsToSource { requested: bool } = "port-still-leads-to-source",
+        PortStillLeadsToDestination { requested: bool } = "port-still-leads-to-destination",
+        SourceKeepsClients = "source-keeps-clients",
+        ClientsNeedRestart = "clients-need-restart",
+        PortUnchecked = "port-unchecked",
+        PortProblem { cause: Box<Problem> } = "port-problem",
+        RedirectedToReadOnly { topics: Vec<String> } = "redirected-to-read-only",
+        WritableInBothClusters { topics: Vec<String> } = "writable-in-both-clusters",
+
+        // Comparisons and exports.
+        PartitionNotVerified { topic: String, partition: i32, message: String }
+            = "partition-not-verified",
+        CopyStartsLater { topic: String, partition: i32, first: i64, last: Option<i64> }
+            = "copy-starts-later",
+        ExportedOpenTransaction { topic: String, partition: i32 } = "exported-open-transaction",
+
+        // Why a standby command changes nothing.
+        ConfirmationNeeded = "confirmation-needed",
+        NotConfirmed = "not-confirmed",
+        KafkaUnusable { servers: String, message: String } = "kafka-unusable",
+        StandbyUnusable { message: String } = "standby-unusable",
+        KafkaSettingsInvalid { message: String } = "kafka-settings-invalid",
+        PatternInvalid { message: String } = "pattern-invalid",
+        SameCluster = "same-cluster",
+        CopiesOtherCluster { mirror: String, expected: String, servers: String, found: String }
+            = "copies-other-cluster",
+        KafkaHasNoTopics { servers: String } = "kafka-has-no-topics",
+        NothingMatches { topics: Vec<String> } = "nothing-matches",
+        KafkaLacksTopics { topics: Vec<String> } = "kafka-lacks-topics",
+        ExclusionLeavesNothing = "exclusion-leaves-nothing",
+        ExclusionWouldStop { topics: Vec<String> } = "exclusion-would-stop",
+        /// `fatal`: nothing was changed, because the topics could not be copied.
+        PermissionsMissing { fatal: bool } = "permissions-missing",
+        ApplicationsStillWrite { topics: Vec<String>, seconds: i64 } = "applications-still-write",
+        ApplicationsWroteEarlier { topics: Vec<String>, minutes: i64 }
+            = "applications-wrote-earlier",
+        GroupsStillCommit { groups: Vec<String> } = "groups-still-commit",
+        RemovalClosesPort { port: i32 } = "removal-closes-port",
+        RemovalEndsFailback = "removal-ends-failback",
+        RemovalExpiresLastCopy { topics: Vec<String> } = "removal-expires-last-copy",
+        /// `logins` and `acls` are set if only Kafka has that protection.
+        StandbyUnprotected { logins: bool, acls: bool, forwards: bool } = "standby-unprotected",
+        StartRequestFailed { message: String } = "start-request-failed",
+        CreationUndone = "creation-undone",
+        SkippedExistingTopics { topics: Vec<String> } = "skipped-existing-topics",
+        SkippedDuringFailback = "skipped-during-failback",
+        SkippedAfterFailover = "skipped-after-failover",
+        SkippedWhilePaused = "skipped-while-paused",
+        SkippedDuringOutage { message: String } = "skipped-during-outage",
+        StandbyEmpty = "standby-empty",
+        KafkaStillWorks = "kafka-still-works",
+        FailoverLacksQuorum { cause: Box<Problem> } = "failover-lacks-quorum",
+        FailoverAwaitsCoordinator = "failover-awaits-coordinator",
+        /// `failback`: a failback has begun.
+        SwitchoverNeedsKafka = "switchover-needs-kafka",
+        StandbyNotReady { failback: bool } = "standby-not-ready",
+        NothingToDrop { topics: Vec<String> } = "nothing-to-drop",
+        DropOfWritableTopics { topics: Vec<String> } = "drop-of-writable-topics",
+        DropOutdated = "drop-outdated",
+        DropPending = "drop-pending",
+        NothingToDisarm = "nothing-to-disarm",
+        NoAutomaticFailover = "no-automatic-failover",
+    }
+}
+
+impl Notice {
+    /// Whether it is shown as a warning when it is among a command's notes.
+    #[must_use]
+    pub fn is_warning(&self) -> bool {
+        matches!(
+            self,
+            Notice::GroupsRewound { .. }
+                | Notice::RewindsUnknown { .. }
+                | Notice::RareWrites { .. }
+                | Notice::ApplicationsWroteEarlier { .. }
+                | Notice::SourceStillWritten { .. }
+                | Notice::TransactionTorn { .. }
+                | Notice::RemovalsUnknown { .. }
+                | Notice::RecordsExpire { .. }
+                | Notice::RecordsWouldExpire { .. }
+                | Notice::RecordsLost { .. }
+                | Notice::StoppedEarly { .. }
+                | Notice::StoppedEmpty { .. }
+                | Notice::MatchingTopicsUnmirrored { .. }
+                | Notice::PartitionsOnlyAtSource { .. }
+                | Notice::SourceHasOlderRecords { .. }
+                | Notice::PartitionHasGaps { .. }
+                | Notice::MoreGaps { .. }
+                | Notice::MirrorProblem { .. }
+                | Notice::TopicProblem { .. }
+                | Notice::StoppedTopicProblem { .. }
+                | Notice::SourcePartitionProblem { .. }
+                | Notice::PartitionProblem { .. }
+                | Notice::CheckWarning { .. }
+                | Notice::CheckFailed { .. }
+                | Notice::SourceKeepsClients
+                | Notice::PortUnchecked
+                | Notice::PortProblem { .. }
+                | Notice::RedirectedToReadOnly { .. }
+                | Notice::WritableInBothClusters { .. }
+        )
+    }
+}

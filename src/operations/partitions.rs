@@ -1,0 +1,80 @@
+//! A set of partitions as the field of a code.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use mirror::problem::field::{Field, ITEMS_SHOWN_MAX};
+use mirror::problem::sentences::{Show, Style, escape};
+use protocol::ids::TopicPartition;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+/// Partitions by topic, shown as `orders 0-5, payments 0,2`. Only the text is abbreviated.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Partitions(BTreeMap<String, BTreeSet<i32>>);
+
+impl Partitions {
+    /// The set, unless it is empty.
+    #[must_use]
+    pub fn non_empty(self) -> Option<Partitions> {
+        (!self.0.is_empty()).then_some(self)
+    }
+}
+
+impl<'a> FromIterator<(&'a str, i32)> for Partitions {
+    fn from_iter<I: IntoIterator<Item = (&'a str, i32)>>(partitions: I) -> Partitions {
+        let mut topics: BTreeMap<String, BTreeSet<i32>> = BTreeMap::new();
+        for (topic, partition) in partitions {
+            topics.entry(topic.to_owned()).or_default().insert(partition);
+        }
+        Partitions(topics)
+    }
+}
+
+impl<'a> FromIterator<&'a TopicPartition> for Partitions {
+    fn from_iter<I: IntoIterator<Item = &'a TopicPartition>>(names: I) -> Partitions {
+        names.into_iter().map(|name| (&*name.topic, name.partition.0)).collect()
+    }
+}
+
+impl fmt::Display for Partitions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let named = self.0.iter().take(ITEMS_SHOWN_MAX);
+        let named = named.map(|(topic, indexes)| format!("{} {}", escape(topic), ranges(indexes)));
+        f.write_str(&Vec::from_iter(named).join(", "))?;
+        match self.0.len().saturating_sub(ITEMS_SHOWN_MAX) {
+            0 => Ok(()),
+            more => write!(f, " and {more} more topics"),
+        }
+    }
+}
+
+impl Show for Partitions {
+    fn show(&self, _: Style) -> String {
+        self.to_string()
+    }
+}
+
+impl Field for Partitions {
+    fn to_json(&self) -> Value {
+        json!(self.0)
+    }
+
+    fn from_json(json: &Value) -> Option<Self> {
+        BTreeMap::deserialize(json).ok().map(Partitions)
+    }
+}
+
+fn ranges(partitions: &BTreeSet<i32>) -> String {
+    let mut ranges: Vec<(i32, i32)> = Vec::new();
+    for partition in partitions {
+        match ranges.last_mut() {
+            Some((_, last)) if *last + 1 == *partition => *last = *partition,
+            _ => ranges.push((*partition, *partition)),
+        }
+    }
+    let range = |(first, last): &(i32, i32)| {
+        if first == last { first.to_string() } else { format!("{first}-{last}") }
+    };
+    ranges.iter().map(range).collect::<Vec<_>>().join(",")
+}

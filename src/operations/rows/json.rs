@@ -1,0 +1,116 @@
+//! Writes a partition as the flat JSON object of `kafka-mirrors --describe --json`.
+//!
+//! The fields of KIP-1279 come first, and are -1 if unknown. Our own fields are null then.
+
+use mirror::problem::Problem;
+use protocol::messages::describe_mirror_details_response::ForwardingStatus;
+use serde::ser::SerializeMap;
+use serde::{Serialize, Serializer};
+use serde_json::{Value, json};
+
+use super::{MinIsr, PartitionRow, Retries};
+use crate::description::OffsetsCopy;
+
+impl Serialize for PartitionRow {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let PartitionRow { source, destination, stop, mirror_status, topic_status, .. } = self;
+        let mut map = serializer.serialize_map(None)?;
+        map.serialize_entry("mirror", &self.mirror)?;
+        map.serialize_entry("topic", &self.topic)?;
+        map.serialize_entry("partition", &self.partition)?;
+        map.serialize_entry("sourceOffset", &source.end_offset.unwrap_or(-1))?;
+        map.serialize_entry("destinationOffset", &destination.end_offset.unwrap_or(-1))?;
+        map.serialize_entry("lag", &self.lag.unwrap_or(-1))?;
+        map.serialize_entry("state", self.state.name())?;
+        map.serialize_entry("lastMirrorEpoch", &stop.last_mirror_epoch.unwrap_or(-1))?;
+
+        let attempts = match self.retries {
+            Retries::Automatic { attempts } => Some(attempts),
+            Retries::Never => None,
+        };
+        map.serialize_entry("attempt", &attempts)?;
+        map.serialize_entry("failedPermanently", &attempts.is_none())?;
+        map.serialize_entry("reason", &self.reason)?;
+        // Scripts add 1 to get the end of the copy, which must also work for an empty copy.
+        map.serialize_entry("lastMirroredOffset", &(stop.mirrored_end() - 1))?;
+        map.serialize_entry("recordsTruncated", &destination.records_truncated)?;
+        map.serialize_entry("abortedProducers", &stop.aborted_producers)?;
+        map.serialize_entry("lagMs", &self.lag_ms)?;
+        map.serialize_entry("sourceOffsetAgeMs", &source.age_ms)?;
+        map.serialize_entry("truncationOffset", &destination.truncation_offset)?;
+        map.serialize_entry("copyIncomplete", &destination.copy_incomplete)?;
+        map.serialize_entry("sourceBelowMinIsr", &(source.min_isr == MinIsr::Below))?;
+        map.serialize_entry("sourceMinIsrUnknown", &(source.min_isr == MinIsr::Unknown))?;
+        map.serialize_entry("highWatermark", &destination.high_watermark)?;
+        map.serialize_entry("logStartOffset", &destination.start_offset)?;
+        map.serialize_entry("sourceHeardMs", &source.heard_ms)?;
+        let offsets_copy = topic_status.offsets_copy;
+        map.serialize_entry("offsetsCopiedMs", &offsets_copy.time_ms())?;
+        map.serialize_entry("noOffsetsToCopy", &(offsets_copy == OffsetsCopy::NoGroups))?;
+        map.serialize_entry("topicProblems", &topic_status.problems)?;
+        map.serialize_entry("problems", &mirror_status.problems)?;
+        map.serialize_entry("syncs", &mirror_status.syncs)?;
+
+        add_if_present(&mut map, "roundTripMs", source.round_trip_ms)?;
+        add_if_present(&mut map, "delayedDeletion", destination.delayed_deletion)?;
+        add_if_present(&mut map, "gaps", destination.gaps.as_ref())?;
+        add_if_present(&mut map, "backfill", self.backfill)?;
+        add_if_present(&mut map, "sourceGrowth", source.growth)?;
+        add_if_present(&mut map, "bootstrap", mirror_status.bootstrap.as_ref())?;
+        add_if_present(&mut map, "forwarding", self.forwarding.as_ref().map(forwarding))?;
+        add_if_present(&mut map, "protection", mirror_status.protection.as_ref())?;
+        map.end()
+    }
+}
+
+fn add_if_present<M: SerializeMap>(
+    map: &mut M,
+    key: &str,
+    value: Option<impl Serialize>,
+) -> Result<(), M::Error> {
+    value.map_or(Ok(()), |value| map.serialize_entry(key, &value))
+}
+
+/// Leaves out what only a drain needs.
+fn forwarding(status: &ForwardingStatus) -> Value {
+    let producer_ids = status.direct_producers.iter().map(|producer| producer.producer_id);
+    json!({
+        "forwardedRecords": status.forwarded_records,
+        "directRecords": status.direct_records,
+        "directProducerIds": Vec::from_iter(producer_ids),
+        "observedMs": status.observed_ms,
+        "problem": status.problem.as_ref().map(Problem::decode),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use mirror::MirroringState;
+    use protocol::messages::describe_mirror_details_response::DescribedMirrorPartition;
+
+    use super::*;
+
+    #[test]
+    fn unknown_numbers_are_negative_only_in_the_kips_fields_and_the_last_offset() {
+        let described = DescribedMirrorPartition { attempt: -1, ..Default::default() };
+        let json = json!(PartitionRow::from(described));
+        let fields = json.as_object().unwrap().iter();
+        let negative = fields.filter(|(_, value)| value.as_i64().is_some_and(i64::is_negative));
+        let mut keys = Vec::from_iter(negative.map(|(key, _)| key.as_str()));
+        keys.sort_unstable();
+        assert_eq!(
+            keys,
+            ["destinationOffset", "lag", "lastMirrorEpoch", "lastMirroredOffset", "sourceOffset"]
+        );
+        assert_eq!(json.get("highWatermark"), Some(&Value::Null));
+        assert_eq!(json["failedPermanently"], true);
+    }
+
+    #[test]
+    fn state_of_a_newer_broker_is_shown_and_matches_no_known_state() {
+        let state = "REWINDING".to_owned();
+        let row = PartitionRow::from(DescribedMirrorPartition { state, ..Default::default() });
+        assert!(MirroringState::ALL.into_iter().all(|state| !row.is(state)));
+        assert_eq!(json!(row)["state"], "REWINDING");
+    }
+}

@@ -1,0 +1,104 @@
+//! Resolves names and patterns to a mirror's topics, for requests that carry names only. It
+//! reports patterns that match nothing, and leaves it to the server to validate named topics.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use client::Result;
+use mirror::MirroringState;
+use mirror::patterns::PatternSet;
+
+use super::admin::MirrorAdmin;
+use super::description::Description;
+use super::outcome::OperationError;
+use super::request::TopicSelector;
+use super::rows::PartitionRow;
+use super::{growth, min_isr};
+
+/// Topics to act on, and an error for each pattern that matches none.
+#[derive(Debug)]
+pub struct Selection {
+    pub names: Vec<String>,
+    pub failures: Vec<OperationError>,
+}
+
+/// Which topics patterns match.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope {
+    /// All of the mirror's.
+    All,
+    /// Those that are not stopped: a stopped topic can neither be paused nor resumed.
+    NotStopped,
+}
+
+/// Resolves the patterns against the topics in `rows`, which are those of one mirror.
+///
+/// # Errors
+/// A pattern is not a valid regular expression.
+pub fn select(topics: &TopicSelector, scope: Scope, rows: &[PartitionRow]) -> Result<Selection> {
+    let mut stopped: BTreeMap<&str, bool> = BTreeMap::new();
+    for row in rows {
+        *stopped.entry(&row.topic).or_insert(true) &= row.has_left_source();
+    }
+    let mut names: BTreeSet<String> = topics.literals.iter().cloned().collect();
+    let mut failures = Vec::new();
+    for pattern in &topics.patterns {
+        let set = PatternSet::new(&[pattern])?;
+        let matching: Vec<_> = stopped.iter().filter(|(topic, _)| set.matches(topic)).collect();
+        let eligible: Vec<String> = matching
+            .iter()
+            .filter(|(_, stopped)| scope == Scope::All || !**stopped)
+            .map(|(topic, _)| (**topic).to_owned())
+            .collect();
+        if matching.is_empty() {
+            failures.push(OperationError::UnmatchedPattern(pattern.clone()));
+        } else if eligible.is_empty() {
+            failures.push(OperationError::OnlyStoppedTopics(pattern.clone()));
+        }
+        names.extend(eligible);
+    }
+    Ok(Selection { names: names.into_iter().collect(), failures })
+}
+
+/// What `--describe` shows; everything by default.
+#[derive(Clone, Copy)]
+pub struct Filter<'a> {
+    pub mirror: Option<&'a str>,
+    pub topics: Option<&'a TopicSelector>,
+    pub only_failed: bool,
+}
+
+impl Filter<'_> {
+    /// The matching partitions, and the names and patterns that match none.
+    pub async fn describe(self, admin: &MirrorAdmin) -> Result<(Description, Vec<String>)> {
+        let (mut description, unmatched) = self.describe_topics(admin).await?;
+        description.rows.retain(|row| !self.only_failed || row.is(MirroringState::Failed));
+        Ok((description, unmatched))
+    }
+
+    async fn describe_topics(self, admin: &MirrorAdmin) -> Result<(Description, Vec<String>)> {
+        let mut description = admin.describe_with_ports(self.mirror).await?;
+        min_isr::mark(admin, &mut description.rows).await;
+        growth::mark(admin, &mut description.rows).await;
+        let Some(topics) = self.topics else { return Ok((description, Vec::new())) };
+        let (rows, patterns) = (&mut description.rows, PatternSet::new(&topics.patterns)?);
+        rows.retain(|row| topics.literals.contains(&row.topic) || patterns.matches(&row.topic));
+        let mut unmatched: Vec<&String> = topics.literals.iter().collect();
+        unmatched.retain(|name| !rows.iter().any(|row| row.topic == **name));
+        for pattern in &topics.patterns {
+            let set = PatternSet::new(&[pattern])?;
+            unmatched.extend((!rows.iter().any(|row| set.matches(&row.topic))).then_some(pattern));
+        }
+        Ok((description, unmatched.into_iter().cloned().collect()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_invalid_pattern_is_named() {
+        let error = select(&TopicSelector::parse("a("), Scope::All, &[]).unwrap_err().to_string();
+        assert!(error.contains("\"a(\""), "{error}");
+    }
+}

@@ -1,0 +1,176 @@
+//! Starts mirroring topics, and never removes records without consent. The servers
+//! compare the logs and truncate them.
+//!
+//! The servers first report what a start would remove. If that includes records, nothing is
+//! started. Otherwise the start itself forbids removing any, because clients may write in between:
+//! a partition where they did becomes FAILED, and `--stop` makes it writable again.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use client::{Error, Result};
+use mirror::MirroringState;
+use mirror::patterns::PatternSet;
+use protocol::api::ApiKey;
+use protocol::error_code::ErrorCode;
+
+use super::admin::{MirrorAdmin, NOT_COMPARABLE_NOW, TopicOutcome, TopicPreview, start_request};
+use super::note::Note;
+use super::outcome::{Change, OperationError, Outcome, succeeded};
+use super::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
+use super::{dialect, rewinds};
+
+/// Time limit for reading the previous states, which are needed only for a note.
+const NOTE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Whether the previews allow a start.
+#[derive(Debug)]
+pub enum Verdict<T> {
+    Allowed(T),
+    /// Nothing may be started, because of some of these previews.
+    Blocked(Vec<TopicPreview>),
+}
+
+/// Previews a start. A single topic blocks all of them if its log cannot be compared with the
+/// source's, or if it would lose records and `policy` gives no consent.
+pub async fn judge(
+    admin: &MirrorAdmin,
+    request: &TopicRequest<'_>,
+    policy: LocalRecordsPolicy,
+) -> Result<Verdict<Vec<TopicPreview>>> {
+    let previews = admin.preview_start(request).await?;
+    let is_allowed = !is_blocked(&previews, policy);
+    Ok(if is_allowed { Verdict::Allowed(previews) } else { Verdict::Blocked(previews) })
+}
+
+/// Starts the topics if [`judge`] allows it. Only Heliograph serves the preview.
+pub async fn if_allowed(
+    admin: &MirrorAdmin,
+    request: &TopicRequest<'_>,
+    policy: LocalRecordsPolicy,
+) -> Result<Verdict<Vec<TopicOutcome>>> {
+    Ok(match judge(admin, request, policy).await? {
+        Verdict::Allowed(_) => Verdict::Allowed(admin.start(request, policy).await?),
+        Verdict::Blocked(previews) => Verdict::Blocked(previews),
+    })
+}
+
+/// Like [`if_allowed`], on any cluster, and with notes for the operator on what is discarded.
+pub async fn run(
+    admin: &MirrorAdmin,
+    request: &TopicRequest<'_>,
+    policy: LocalRecordsPolicy,
+) -> Result<Outcome> {
+    if dialect::is_foreign(admin.client()).await? {
+        return Box::pin(without_preview(admin, request, policy)).await;
+    }
+    let previews = match judge(admin, request, policy).await? {
+        Verdict::Allowed(previews) => previews,
+        Verdict::Blocked(previews) => return Ok(OperationError::Blocked(previews, policy).into()),
+    };
+    if policy == LocalRecordsPolicy::Keep {
+        return Ok(outcome_after(&previews, request.topics, &admin.start(request, policy).await?));
+    }
+    // Only for the note below. If the mirror itself is at fault, the request fails and says so.
+    let before = tokio::time::timeout(NOTE_TIMEOUT, admin.describe(Some(request.mirror))).await;
+    let before = before.ok().and_then(Result::ok).unwrap_or_default();
+    let outcomes = admin.start(request, policy).await?;
+    let mut outcome = outcome_after(&previews, request.topics, &outcomes);
+    let names = succeeded(&outcomes);
+    for preview in previews {
+        if names.contains(&preview.outcome.topic.as_str()) && needs_consent(&preview) {
+            outcome.notes.push(Note::RecordsDiscarded(Box::new(preview)));
+        }
+    }
+    let again = names.into_iter().filter(|name| {
+        before.iter().any(|row| row.topic == *name && row.is(MirroringState::Stopped))
+    });
+    outcome.notes.extend(again.map(str::to_owned).map(Note::ReadOnlyAgain));
+    Ok(outcome)
+}
+
+/// Starts topics on a cluster that is not Heliograph, which truncates existing ones without
+/// consent.
+async fn without_preview(
+    admin: &MirrorAdmin,
+    request: &TopicRequest<'_>,
+    policy: LocalRecordsPolicy,
+) -> Result<Outcome> {
+    if start_request(request).to_standard().is_none() {
+        return Err(Error::NeedsHeliograph(ApiKey::StartMirroring));
+    }
+    let request = &TopicRequest { exclude: &dialect::exclusions(request), ..*request };
+    let at_risk = dialect::topics_at_risk(admin, request).await?;
+    if policy == LocalRecordsPolicy::Keep && !at_risk.is_empty() {
+        return Ok(OperationError::ExistingTopics(at_risk).into());
+    }
+    let outcomes = admin.start(request, LocalRecordsPolicy::Discard).await?;
+    let mut outcome = outcome(request.topics, &outcomes);
+    if !request.topics.patterns.is_empty() {
+        outcome.notes.push(Note::DiscoveryDeferred);
+    }
+    Ok(outcome)
+}
+
+/// Whether any of the previews keeps all topics from starting.
+pub fn is_blocked(previews: &[TopicPreview], policy: LocalRecordsPolicy) -> bool {
+    let lacks_consent = policy == LocalRecordsPolicy::Keep && previews.iter().any(needs_consent);
+    lacks_consent || previews.iter().any(is_incomparable)
+}
+
+/// Whether the topic's log cannot be compared with the source's, now or ever. Topics that are
+/// refused for other reasons do not keep the rest from starting.
+pub fn is_incomparable(preview: &TopicPreview) -> bool {
+    let codes = [ErrorCode::InvalidRequest, NOT_COMPARABLE_NOW].map(ErrorCode::code);
+    codes.contains(&preview.outcome.code)
+}
+
+/// A note about running topics that the exclude patterns match: the mirror stops them, which makes
+/// them writable here.
+pub async fn to_be_stopped(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> Option<Note> {
+    let excluded = PatternSet::new(request.exclude).ok().filter(|set| !set.is_empty())?;
+    let rows = admin.describe(Some(request.mirror)).await.ok()?;
+    let running = rows.iter().filter(|row| !row.has_left_source());
+    let running: BTreeSet<&str> = running.map(|row| &*row.topic).collect();
+    let stopped = running.into_iter().filter(|topic| excluded.matches(topic));
+    let stopped = Vec::from_iter(stopped.map(str::to_owned));
+    (!stopped.is_empty()).then_some(Note::RunningTopicsExcluded(stopped))
+}
+
+/// Sums up the response to a start of `topics`.
+pub fn outcome(topics: &TopicSelector, outcomes: &[TopicOutcome]) -> Outcome {
+    if outcomes.is_empty() {
+        let change = (!topics.patterns.is_empty()).then_some(Change::PatternsSaved);
+        return Outcome { change, ..Outcome::default() };
+    }
+    Outcome { notes: notes(outcomes), ..Outcome::of(Change::Started, outcomes) }
+}
+
+/// Like [`outcome`], and names the groups that the previews of the started topics set back.
+pub fn outcome_after<'a>(
+    previews: impl IntoIterator<Item = &'a TopicPreview>,
+    topics: &TopicSelector,
+    outcomes: &[TopicOutcome],
+) -> Outcome {
+    let mut outcome = outcome(topics, outcomes);
+    let names = BTreeSet::from_iter(succeeded(outcomes));
+    let started = previews.into_iter().filter(|one| names.contains(one.outcome.topic.as_str()));
+    outcome.notes.extend(rewinds::notes(started));
+    outcome
+}
+
+/// The server's notes on topics that start. Topics with the same remarks share a note.
+pub fn notes<'a>(outcomes: impl IntoIterator<Item = &'a TopicOutcome>) -> Vec<Note> {
+    let mut by_remarks: BTreeMap<_, Vec<String>> = BTreeMap::new();
+    for outcome in outcomes.into_iter().filter(|outcome| !outcome.notes.is_empty()) {
+        by_remarks.entry(outcome.notes.clone()).or_default().push(outcome.topic.clone());
+    }
+    by_remarks.into_iter().map(|(remarks, topics)| Note::FromServer { topics, remarks }).collect()
+}
+
+/// Whether a start would remove records, and so needs the operator's consent.
+pub fn needs_consent(preview: &TopicPreview) -> bool {
+    preview.records_to_truncate.minimum() > 0
+        || preview.deleted_at_source.minimum() > 0
+        || preview.copied_again.minimum() > 0
+}

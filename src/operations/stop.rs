@@ -1,0 +1,245 @@
+//! Makes topics writable, waits until they are, and reports what they lack. A recorded stop
+//! continues without this client.
+
+pub mod activity;
+mod discovery;
+pub mod drain;
+mod groups;
+mod lease;
+mod quiet_periods;
+pub mod removals;
+pub mod report;
+pub mod source;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use client::{Error, Result};
+use mirror::MirroringState;
+use mirror::problem::Problem;
+
+pub use self::discovery::INCLUDE;
+use self::drain::DrainProgress;
+use self::removals::Removals;
+use self::report::Report;
+use super::admin::{MirrorAdmin, TopicOutcome};
+use super::bootstrap::stop_notes;
+use super::check::{self, Readiness};
+use super::description::Description;
+use super::gaps;
+use super::note::Note;
+use super::outcome::{OperationError, Outcome, succeeded};
+use super::request::TopicRequest;
+use super::rows::PartitionRow;
+use super::wait::{self, WaitError, WaitOptions, WaitStatus};
+
+/// The shortest time that a drain waits for more activity, unless the caller chooses one.
+pub const QUIET_PERIOD_MIN: Duration = Duration::from_secs(1);
+
+/// How long the source is watched for writes.
+const WRITE_WINDOW: Duration = Duration::from_millis(500);
+
+/// The result of a stop, or of its preview.
+#[derive(Default)]
+pub struct Stopped {
+    pub outcome: Outcome,
+    /// Those of the topics that had been stopped before.
+    pub earlier: Vec<String>,
+    /// Whether any of the topics had not been stopped before.
+    pub has_running_topics: bool,
+    /// What the topics lack; `None` unless the operation got that far.
+    pub report: Option<Report>,
+    /// Whether applications would work here; only in a preview.
+    pub readiness: Option<Readiness>,
+    /// Why a preview has no `readiness`.
+    pub check_error: Option<Error>,
+}
+
+impl Stopped {
+    /// Whether a drain was cancelled or gave up, so that nothing was stopped.
+    pub fn is_drain_abandoned(&self) -> bool {
+        matches!(
+            self.outcome.failures[..],
+            [OperationError::DrainAbandoned { .. } | OperationError::BelowMinIsr(_)]
+        )
+    }
+}
+
+/// Stops topics at once, whether or not the source is alive.
+pub async fn run(
+    admin: &MirrorAdmin,
+    request: &TopicRequest<'_>,
+    options: WaitOptions<WaitStatus>,
+) -> Result<Stopped> {
+    Box::pin(stop(admin, request, options, None)).await
+}
+
+/// Stops topics once the source is no longer in use, or stops nothing if the drain fails.
+pub async fn after_drain(
+    admin: &MirrorAdmin,
+    request: &TopicRequest<'_>,
+    quiet_period: Option<Duration>,
+    drain_options: WaitOptions<DrainProgress>,
+    options: WaitOptions<WaitStatus>,
+) -> Result<Stopped> {
+    let hold_writes = &tokio::sync::watch::Sender::new(false);
+    let work = async {
+        let draining = drain::wait(admin, request, quiet_period, hold_writes, drain_options);
+        let outcome = Box::pin(draining).await?;
+        if !outcome.failures.is_empty() {
+            return Ok(Stopped { outcome, ..Stopped::default() });
+        }
+        Box::pin(stop(admin, request, options, Some(outcome.notes))).await
+    };
+    lease::hold(admin, request, hold_writes, Box::pin(work)).await
+}
+
+/// `drain_notes` are those of the drain, if one came first.
+async fn stop(
+    admin: &MirrorAdmin,
+    request: &TopicRequest<'_>,
+    options: WaitOptions<WaitStatus>,
+    drain_notes: Option<Vec<Note>>,
+) -> Result<Stopped> {
+    let is_drained = drain_notes.is_some();
+    // After a drain the source has just been watched, and the clients are waiting.
+    let window = if is_drained { Duration::ZERO } else { WRITE_WINDOW };
+    let included = discovery::included(admin, request.mirror).await;
+    let before = source::rows_now(admin, request.mirror).await;
+    let outcomes = match is_drained {
+        true => admin.stop_drained(request).await?,
+        false => admin.stop(request).await?,
+    };
+    let names = succeeded(&outcomes);
+    let mut outcome = discovery::outcome(request, &outcomes, included);
+    outcome.notes.extend(drain_notes.unwrap_or_default());
+    if names.is_empty() {
+        return Ok(Stopped { outcome, ..Stopped::default() });
+    }
+    let mut description = match await_writable(admin, request.mirror, &names, options).await {
+        Ok(description) => description,
+        Err(cause) => {
+            outcome.failures.push(OperationError::StopPending(cause));
+            return Ok(Stopped { outcome, ..Stopped::default() });
+        }
+    };
+    let running = running(&outcomes);
+    let earlier = names.iter().copied().filter(|name| !running.contains(name));
+    let earlier = Vec::from_iter(earlier.map(str::to_owned));
+    if !earlier.is_empty() {
+        outcome.notes.push(Note::AlreadyStopped(earlier.clone()));
+        outcome.notes.extend(super::start::notes(&outcomes));
+    }
+    let names = names.into_iter().collect();
+    let (mut source, removals) = tokio::join!(
+        source::observe(admin, request, &names, window),
+        Removals::count(admin, request.mirror, &names, &running)
+    );
+    source.note_logs(&before, &description.rows, &running);
+    let is_alive = source.status.heard_ms >= 0;
+    let port_notes = stop_notes(admin, request, &description, false, is_alive).await;
+    outcome.notes.extend(port_notes.into_iter().map(Note::Port));
+    let grown = source.remove_moved_ends(&description.rows, &running);
+    let is_undrained = is_drained && running.is_empty();
+    if is_undrained && !is_alive {
+        outcome.failures.push(OperationError::SourceUnavailable);
+    }
+    if !grown.is_empty() {
+        match is_undrained {
+            true => outcome.failures.push(OperationError::SourceAhead(grown)),
+            false => outcome.notes.push(Note::SourceAhead(grown)),
+        }
+    }
+    gaps::add_groups(admin, &mut description.rows).await;
+    let report = Report::new(description, source, removals);
+    if is_drained && report.source_has_more() {
+        outcome.failures.push(OperationError::WrittenAfterDrain);
+    }
+    Ok(Stopped {
+        outcome,
+        earlier,
+        has_running_topics: !running.is_empty(),
+        report: Some(report),
+        ..Stopped::default()
+    })
+}
+
+/// What [`run`] would do, and whether applications would work here. Changes nothing.
+pub async fn preview(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> Result<Stopped> {
+    let mut stopped = Box::pin(preview_losses(admin, request)).await?;
+    let Some(report) = &stopped.report else { return Ok(stopped) };
+    let is_alive = report.source.status.heard_ms >= 0;
+    let timeout = if is_alive { check::TIMEOUT } else { Duration::ZERO };
+    match admin.check(request.mirror, timeout).await {
+        Ok(mut readiness) => {
+            if stopped.has_running_topics && !is_alive {
+                readiness.source_error = Some(Problem::ComparisonSkipped);
+            }
+            stopped.readiness = Some(readiness);
+        }
+        Err(error) => stopped.check_error = Some(error),
+    }
+    Ok(stopped)
+}
+
+/// Like [`preview`], without the check, which can take long.
+pub async fn preview_losses(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> Result<Stopped> {
+    let outcomes = admin.preview_stop(request).await?;
+    let included = discovery::included(admin, request.mirror).await;
+    let mut outcome = discovery::outcome(request, &outcomes, included);
+    outcome.change = None;
+    let names = succeeded(&outcomes);
+    let running = running(&outcomes);
+    if names.is_empty() {
+        return Ok(Stopped { outcome, ..Stopped::default() });
+    }
+    let mut source = source::observe(admin, request, &running, WRITE_WINDOW).await;
+    let removals = Removals::count(admin, request.mirror, &running, &running).await;
+    let mut description = admin.describe_all(Some(request.mirror)).await?;
+    description.rows.retain(|row| running.contains(row.topic.as_str()));
+    let is_alive = source.status.heard_ms >= 0;
+    let port_notes = stop_notes(admin, request, &description, true, is_alive).await;
+    outcome.notes.extend(port_notes.into_iter().map(Note::Port));
+    source.compared = source::mirroring(&description.rows);
+    gaps::add_groups(admin, &mut description.rows).await;
+    let report = Report::new(description, source, removals);
+    let earlier = names.into_iter().filter(|name| !running.contains(*name));
+    let earlier = earlier.map(str::to_owned).collect();
+    Ok(Stopped {
+        outcome,
+        earlier,
+        has_running_topics: !running.is_empty(),
+        report: Some(report),
+        ..Stopped::default()
+    })
+}
+
+/// The report on a mirror's stopped partitions, from what the cluster has recorded. It ignores the
+/// source and the syncs, whose present state says nothing about the stop.
+pub async fn review(admin: &MirrorAdmin, mirror: &str) -> Result<Report> {
+    let mut rows = admin.describe(Some(mirror)).await?;
+    rows.retain(|row| row.is(MirroringState::Stopped));
+    let topics = rows.iter().map(|row| row.topic.as_str()).collect();
+    let removals = Removals::count(admin, mirror, &topics, &BTreeSet::new()).await;
+    let description = Description { rows, ..Description::default() };
+    Ok(Report::new(description, source::Observation::default(), removals))
+}
+
+/// The topics that this request stops. For those stopped earlier, the source's end no longer says
+/// what is missing: it may have mirrored them back.
+fn running(outcomes: &[TopicOutcome]) -> BTreeSet<&str> {
+    let running = outcomes.iter().filter(|topic| topic.failure.is_none() && !topic.was_stopped);
+    running.map(|outcome| outcome.topic.as_str()).collect()
+}
+
+/// Describes the topics once all their partitions are STOPPED.
+pub async fn await_writable(
+    admin: &MirrorAdmin,
+    mirror: &str,
+    topics: &[&str],
+    options: WaitOptions<WaitStatus>,
+) -> Result<Description, WaitError> {
+    let is_stopped = |row: &PartitionRow| row.is(MirroringState::Stopped);
+    let status = |rows: &[PartitionRow]| WaitStatus::of(rows, is_stopped);
+    wait::follow(admin, mirror, topics, options, status).await
+}

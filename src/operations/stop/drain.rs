@@ -1,0 +1,468 @@
+//! Waits until the source's clients have left and everything is copied. Whatever is unknown counts
+//! as active. Forwarded writes do not count: they are held once nothing else is left to wait for.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use client::Result;
+use mirror::MirroringState;
+use mirror::patterns::ends_discovery;
+use mirror::problem::Problem;
+use protocol::ids::TopicPartition;
+use protocol::messages::DescribeMirrorDetailsRequest;
+use protocol::messages::check_mirror_source_request::SourceCheck;
+use protocol::messages::check_mirror_source_response::{SourcePartitionStatus, SourceStatus};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::activity::{Activity, GroupActivity, PartitionActivity};
+use super::discovery;
+use super::quiet_periods::QuietPeriods;
+use super::source::{end, ends};
+use crate::admin::MirrorAdmin;
+use crate::note::Note;
+use crate::outcome::{OperationError, Outcome};
+use crate::request::TopicRequest;
+use crate::rows::PartitionRow;
+use crate::selection::{Scope, select};
+use crate::wait::WaitOptions;
+
+/// Why a drain ends if its source has died, and somebody has failed over meanwhile.
+const OVERTAKEN: &str = "Another command has failed over meanwhile, so the topics are writable on \
+                         the standby. Keep applications away from the source.";
+
+/// Minimum pause between two checks. A slow source gets as long as its last response took.
+const PAUSE: Duration = Duration::from_millis(100);
+/// Pause after an error.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// Time limits for a check, and for one that copies the offsets first.
+const CHECK_TIMEOUT_MS: i32 = 10_000;
+const COPY_TIMEOUT_MS: i32 = 30_000;
+/// Intervals between reports of what is active: if that has changed, and if not.
+const REPORT_PERIOD_MIN: Duration = Duration::from_secs(1);
+const REPORT_PERIOD_MAX: Duration = Duration::from_secs(10);
+/// How long forwarded writes are held for the copy to become complete, and how long they then flow
+/// again if it does not.
+const HOLD_MAX: Duration = Duration::from_secs(5);
+/// Pause between two checks while they are held.
+const HOLD_PAUSE: Duration = Duration::from_millis(10);
+/// They are not held while the copy is further behind than this.
+const HOLD_LAG_MAX_MS: i64 = 1_000;
+
+/// The progress of a drain.
+pub enum DrainProgress {
+    /// The topics can be drained, and the source's clients should leave now.
+    Began,
+    /// The mirror forwards writes, so this cluster's clients can stay. Reported once.
+    Forwards,
+    /// What is still active. Reported every few seconds, and sooner after a change.
+    WaitingFor(Vec<Activity>),
+}
+
+/// Returns without failures once the topics may be stopped.
+pub(super) async fn wait(
+    admin: &MirrorAdmin,
+    request: &TopicRequest<'_>,
+    quiet_period: Option<Duration>,
+    hold_writes: &watch::Sender<bool>,
+    options: WaitOptions<DrainProgress>,
+) -> Result<Outcome> {
+    let WaitOptions { timeout, on_progress, cancelled } = options;
+    let mut active = vec![Activity::FirstResponse];
+    let draining = async {
+        let outcomes = admin.preview_stop(request).await?;
+        let included = discovery::included(admin, request.mirror).await;
+        let discovers = included
+            .iter()
+            .flatten()
+            .any(|pattern| ends_discovery(&request.topics.patterns, pattern));
+        let mut failures = discovery::outcome(request, &outcomes, included).failures;
+        if !failures.is_empty() {
+            failures.push(OperationError::DrainRefused);
+        } else if discovers || outcomes.is_empty() || !super::running(&outcomes).is_empty() {
+            // A pattern without running topics may be about to discover some.
+            return poll(admin, request, quiet_period, hold_writes, on_progress, &mut active)
+                .await;
+        }
+        Ok(Outcome { failures, ..Outcome::default() })
+    };
+    let is_interrupted = tokio::select! {
+        biased;
+        () = cancelled => true,
+        () = tokio::time::sleep(timeout) => false,
+        outcome = draining => return outcome,
+    };
+    Ok(OperationError::DrainAbandoned { is_interrupted, waiting_for: active }.into())
+}
+
+/// Returns once the source has been quiet, the offsets were copied, and it is still quiet.
+async fn poll(
+    admin: &MirrorAdmin,
+    request: &TopicRequest<'_>,
+    quiet_period: Option<Duration>,
+    hold_writes: &watch::Sender<bool>,
+    mut on_progress: Box<dyn FnMut(DrainProgress) + Send>,
+    active: &mut Vec<Activity>,
+) -> Result<Outcome> {
+    on_progress(DrainProgress::Began);
+    let mut drain = Drain { periods: QuietPeriods::new(quiet_period), ..Drain::default() };
+    let mut reported = Vec::new();
+    let mut reported_at = Instant::now();
+    let mut copy_offsets = false;
+    let mut forwards_reported = false;
+    let mut was_running = false;
+    loop {
+        let sent = Instant::now();
+        let gap_topics = drain.periods.topics_to_measure();
+        let (status, rows) = match sample(admin, request, gap_topics, copy_offsets).await {
+            Ok(sample) => sample,
+            Err(error) if error.refusal_code().is_some() => return Err(error),
+            Err(error) => {
+                let errors = vec![Problem::other(format!("{error:#}")).encode()];
+                (SourceStatus { errors, ..SourceStatus::default() }, Vec::new())
+            }
+        };
+        if let Some(failure) = refuse_below_min_isr(&status, &rows) {
+            return Ok(failure.into());
+        }
+        let is_running = !rows.iter().all(PartitionRow::has_left_source);
+        if was_running && !is_running && !rows.is_empty() && !status.errors.is_empty() {
+            return Err(client::Error::Failed(OVERTAKEN.to_owned()));
+        }
+        was_running |= is_running;
+        let mut found = drain.update(&status, &rows, sent, Instant::now());
+        let forwards = rows.iter().any(|row| row.forwarding.is_some());
+        if forwards && !std::mem::replace(&mut forwards_reported, true) {
+            on_progress(DrainProgress::Forwards);
+        }
+        if found.is_empty() && copy_offsets && forwards {
+            *active = vec![Activity::LastForwardedWrites];
+            hold_writes.send_replace(true);
+            let held_at = Instant::now();
+            found = Box::pin(settle(admin, request, &mut drain)).await;
+            if !found.is_empty() {
+                hold_writes.send_replace(false);
+                active.clone_from(&found);
+                tokio::time::sleep(held_at.elapsed()).await;
+            }
+        }
+        if found.is_empty() && copy_offsets {
+            let notes = drain.notes(forwards);
+            return Ok(Outcome { notes, ..Outcome::default() });
+        }
+        if found.is_empty() {
+            copy_offsets = true;
+            *active = vec![Activity::LastOffsetCopy];
+            continue;
+        }
+        // An incomplete copy is repeated. Its errors are not necessarily the source's.
+        copy_offsets &= !status.errors.is_empty();
+        let copy_errors = status.errors.iter().map(Problem::decode).map(Activity::StepFailed);
+        *active = if copy_offsets { copy_errors.collect() } else { found };
+        let period = if *active == reported { REPORT_PERIOD_MAX } else { REPORT_PERIOD_MIN };
+        if reported_at.elapsed() >= period {
+            on_progress(DrainProgress::WaitingFor(active.clone()));
+            (reported, reported_at) = (active.clone(), Instant::now());
+        }
+        let pause = if status.errors.is_empty() { sent.elapsed() } else { RETRY_PAUSE };
+        tokio::time::sleep(pause.clamp(PAUSE, RETRY_PAUSE)).await;
+    }
+}
+
+/// Waits, while forwarded writes are held, until both clusters end at the same offsets. Returns
+/// what prevents that.
+async fn settle(
+    admin: &MirrorAdmin,
+    request: &TopicRequest<'_>,
+    drain: &mut Drain,
+) -> Vec<Activity> {
+    let began = Instant::now();
+    loop {
+        tokio::time::sleep(HOLD_PAUSE).await;
+        let sent = Instant::now();
+        let (status, rows) = match sample(admin, request, Vec::new(), false).await {
+            Ok(sample) => sample,
+            Err(error) => return vec![Activity::StepFailed(Problem::other(error))],
+        };
+        let active = drain.update(&status, &rows, sent, Instant::now());
+        if !active.is_empty() {
+            return active;
+        }
+        let unsettled = active_partitions(&status, &rows, held_activity);
+        if unsettled.is_empty() || sent - began >= HOLD_MAX {
+            return unsettled;
+        }
+    }
+}
+
+/// Waiting would not help: the source stays like this until its operator repairs it.
+fn refuse_below_min_isr(status: &SourceStatus, rows: &[PartitionRow]) -> Option<OperationError> {
+    let stopped = stopped_topics(rows);
+    let below = status.partitions.iter().filter(|partition| {
+        partition.is_min_isr_denied
+            || partition.is_below_min_isr && !stopped.contains(partition.topic_name.as_str())
+    });
+    let below: Vec<SourcePartitionStatus> = below.cloned().collect();
+    (!below.is_empty()).then_some(OperationError::BelowMinIsr(below))
+}
+
+fn stopped_topics(rows: &[PartitionRow]) -> BTreeSet<&str> {
+    let stopped = rows.iter().filter(|row| row.partition == 0 && row.is(MirroringState::Stopped));
+    stopped.map(|row| row.topic.as_str()).collect()
+}
+
+/// The source's status, and the partitions here of the topics to stop.
+async fn sample(
+    admin: &MirrorAdmin,
+    request: &TopicRequest<'_>,
+    gap_topics: Vec<String>,
+    copy_offsets: bool,
+) -> Result<(SourceStatus, Vec<PartitionRow>)> {
+    let options =
+        DescribeMirrorDetailsRequest { write_gap_topics: gap_topics, ..Default::default() };
+    let mut rows = admin.describe_with(Some(request.mirror), options).await?.rows;
+    let names = select(request.topics, Scope::All, &rows)?.names;
+    rows.retain(|row| names.binary_search(&row.topic).is_ok() && !row.is_deleted_copy());
+    let timeout_ms = if copy_offsets { COPY_TIMEOUT_MS } else { CHECK_TIMEOUT_MS };
+    let check = SourceCheck { timeout_ms, include_groups: true, ..Default::default() };
+    let status = match copy_offsets {
+        true => admin.copy_offsets(request, check, true).await?,
+        false => admin.check_source(request, check).await?,
+    };
+    Ok((status, rows))
+}
+
+/// Decides from successive responses what is still active.
+#[derive(Default)]
+struct Drain {
+    periods: QuietPeriods,
+    /// The last complete response, and when the first one arrived.
+    last: Option<(SourceStatus, Instant)>,
+    /// When partitions were last seen to grow, and groups to commit or have members.
+    written: BTreeMap<(String, i32), Instant>,
+    used: BTreeMap<String, Instant>,
+}
+
+impl Drain {
+    /// Returns what to wait for. The source responded between `sent` and `received`, so a quiet
+    /// period counts from one response's arrival to a later request's departure.
+    fn update(
+        &mut self,
+        status: &SourceStatus,
+        rows: &[PartitionRow],
+        sent: Instant,
+        received: Instant,
+    ) -> Vec<Activity> {
+        if !status.errors.is_empty() {
+            let errors = status.errors.iter().map(Problem::decode).map(Activity::SourceError);
+            return errors.chain(lagging_followers(status)).collect();
+        }
+        let first_at = self.note_changes(status, received);
+        let stopped = stopped_topics(rows);
+        let running = || rows.iter().filter(|row| !stopped.contains(row.topic.as_str()));
+        self.periods.update(running());
+        let periods = &self.periods;
+        let is_recent = |at: Instant, period| at > sent || sent - at < period;
+        self.used.retain(|_, at| is_recent(*at, periods.shortest()));
+        let period = |row: &PartitionRow| periods.of(&row.topic, row.partition);
+        let is_written = |row: &PartitionRow| match row.forwarding {
+            Some(_) => direct_writers(row, period(row)).next().is_some(),
+            None => {
+                let at = self.written.get(&(row.topic.clone(), row.partition));
+                at.is_some_and(|at| is_recent(*at, period(row)))
+            }
+        };
+        let mut active = active_partitions(status, rows, |at_source, at_destination| {
+            match &at_destination.forwarding {
+                Some(_) if is_written(at_destination) => Some(PartitionActivity::WrittenDirectly),
+                Some(forwarding) if is_within(forwarding.observed_ms, period(at_destination)) => {
+                    Some(PartitionActivity::NewLeader)
+                }
+                Some(_) => forwarding_activity(at_source, at_destination),
+                None if is_written(at_destination) => Some(PartitionActivity::Written),
+                // The last copy of offsets lets it catch up, and waits for that.
+                None if at_destination.is_offset_topic => source_activity(at_source),
+                None => copy_activity(at_source, at_destination),
+            }
+        });
+        let writers = running().flat_map(|row| direct_writers(row, period(row)));
+        let writers = BTreeSet::from_iter(writers);
+        active.extend((!writers.is_empty()).then_some(Activity::DirectProducers(writers)));
+        active.extend(self.used_groups(status));
+        let new = status.unmirrored_topics.iter().filter(|topic| topic.awaits_discovery);
+        let new = Vec::from_iter(new.map(|topic| topic.topic_name.clone()));
+        active.extend((!new.is_empty()).then_some(Activity::NewTopics(new)));
+        active.extend(super::groups::special_cases(&status.groups));
+        let longest = running().map(period).max();
+        if is_recent(first_at, longest.unwrap_or(periods.shortest())) || running().any(is_written)
+        {
+            active.push(Activity::QuietPeriod(periods.longest()));
+        }
+        active
+    }
+
+    /// The groups that have members, and those that were in use within the quiet period.
+    fn used_groups(&self, status: &SourceStatus) -> impl Iterator<Item = Activity> {
+        let (joined, others): (Vec<String>, Vec<String>) =
+            self.used.keys().cloned().partition(|name| {
+                status.groups.iter().any(|group| group.has_members && group.group_id == *name)
+            });
+        [(GroupActivity::Members, joined), (GroupActivity::RecentlyUsed, others)]
+            .into_iter()
+            .filter(|(_, names)| !names.is_empty())
+            .map(|(why, names)| Activity::Groups(why, names))
+    }
+
+    /// The notes of a drain that has succeeded.
+    fn notes(&self, has_held_writes: bool) -> Vec<Note> {
+        let mut notes = vec![Note::DrainWaited(self.periods.longest())];
+        notes.extend(has_held_writes.then_some(Note::ForwardedWritesHeld));
+        let rare = self.periods.rarely_written();
+        notes.extend((!rare.is_empty()).then_some(Note::RareWrites(rare)));
+        notes
+    }
+
+    /// Compares a response with the previous one. Returns when the first arrived.
+    fn note_changes(&mut self, status: &SourceStatus, now: Instant) -> Instant {
+        let (last, first_at) = self.last.take().unwrap_or_else(|| (status.clone(), now));
+        let before = ends(&last);
+        for (key, end) in ends(status) {
+            if before.get(&key) != Some(&end) {
+                self.written.insert((key.0.to_owned(), key.1), now);
+            }
+        }
+        let before: BTreeMap<_, _> =
+            last.groups.iter().map(|group| (&group.group_id, group)).collect();
+        for group in &status.groups {
+            if group.has_members || before.get(&group.group_id) != Some(&group) {
+                self.used.insert(group.group_id.clone(), now);
+            }
+        }
+        self.last = Some((status.clone(), first_at));
+        first_at
+    }
+}
+
+/// A dead broker fails the query for groups, and also keeps the last records of its partitions
+/// from being committed. The operator should learn of both.
+fn lagging_followers(status: &SourceStatus) -> Option<Activity> {
+    let partitions = status.partitions.iter();
+    let behind =
+        partitions.filter(|at_source| (0..end(at_source)).contains(&at_source.high_watermark));
+    let names = behind
+        .map(|at_source| TopicPartition::new(&at_source.topic_name, at_source.partition_index));
+    let names = Vec::from_iter(names);
+    let why = PartitionActivity::SourceFollowersBehind;
+    (!names.is_empty()).then_some(Activity::Partitions(why, names))
+}
+
+fn is_within(age_ms: i64, period: Duration) -> bool {
+    u128::from(age_ms.unsigned_abs()) < period.as_millis()
+}
+
+/// The producers that have bypassed a forwarding partition within `period`.
+fn direct_writers(row: &PartitionRow, period: Duration) -> impl Iterator<Item = i64> {
+    let writers = row.forwarding.iter().flat_map(|forwarding| &forwarding.direct_producers);
+    writers.filter(move |writer| is_within(writer.age_ms, period)).map(|writer| writer.producer_id)
+}
+
+/// `judge` says why a partition is active that is MIRRORING, and whose end the source reported.
+fn active_partitions(
+    status: &SourceStatus,
+    rows: &[PartitionRow],
+    judge: impl Fn(&SourcePartitionStatus, &PartitionRow) -> Option<PartitionActivity>,
+) -> Vec<Activity> {
+    let mut pairs: BTreeMap<(&str, i32), (Option<_>, Option<_>)> = BTreeMap::new();
+    for at_source in &status.partitions {
+        pairs.entry((&at_source.topic_name, at_source.partition_index)).or_default().0 =
+            Some(at_source);
+    }
+    for at_destination in rows {
+        pairs.entry((&at_destination.topic, at_destination.partition)).or_default().1 =
+            Some(at_destination);
+    }
+    let stopped = stopped_topics(rows);
+    let mut active: BTreeMap<PartitionActivity, Vec<TopicPartition>> = BTreeMap::new();
+    for (&(topic, partition), &(at_source, at_destination)) in &pairs {
+        let why = activity(at_source, at_destination, &judge);
+        if let Some(why) = why.filter(|_| !stopped.contains(topic)) {
+            active.entry(why).or_default().push(TopicPartition::new(topic, partition));
+        }
+    }
+    active.into_iter().map(|(why, all)| Activity::Partitions(why, all)).collect()
+}
+
+fn activity(
+    at_source: Option<&SourcePartitionStatus>,
+    at_destination: Option<&PartitionRow>,
+    judge: impl Fn(&SourcePartitionStatus, &PartitionRow) -> Option<PartitionActivity>,
+) -> Option<PartitionActivity> {
+    let Some(at_destination) = at_destination else {
+        return Some(PartitionActivity::OnlyAtSource);
+    };
+    if !at_destination.is(MirroringState::Mirroring) {
+        return Some(PartitionActivity::NotMirroring {
+            state: at_destination.state.to_string(),
+            reason: at_destination.reason.clone(),
+        });
+    }
+    match at_source.filter(|at_source| at_source.high_watermark >= 0) {
+        None => Some(PartitionActivity::SourceEndUnknown),
+        Some(at_source) => judge(at_source, at_destination),
+    }
+}
+
+/// Why the copy of a partition that no longer grows is not complete.
+fn copy_activity(
+    at_source: &SourcePartitionStatus,
+    at_destination: &PartitionRow,
+) -> Option<PartitionActivity> {
+    source_activity(at_source)
+        .or((at_destination.destination.high_watermark != Some(at_source.high_watermark))
+            .then_some(PartitionActivity::Behind))
+}
+
+/// Why a partition that no longer grows is not final at the source.
+fn source_activity(at_source: &SourcePartitionStatus) -> Option<PartitionActivity> {
+    // A follower that has died stays in the ISR for a while.
+    if at_source.high_watermark < end(at_source) {
+        Some(PartitionActivity::SourceFollowersBehind)
+    } else {
+        (at_source.last_stable_offset < at_source.high_watermark)
+            .then_some(PartitionActivity::OpenTransaction)
+    }
+}
+
+/// Why holding a partition's writes would be in vain. Its offsets keep rising, so the source's can
+/// only be compared with ours, which were read before them.
+fn forwarding_activity(
+    at_source: &SourcePartitionStatus,
+    at_destination: &PartitionRow,
+) -> Option<PartitionActivity> {
+    // Forwarded transactions follow each other without a pause until the hold begins.
+    let has_transactions =
+        at_destination.forwarding.as_ref().is_some_and(|status| status.has_transactions);
+    let copied = at_destination.destination.high_watermark;
+    if copied.is_some_and(|copied| at_source.last_stable_offset < copied) && !has_transactions {
+        return Some(PartitionActivity::OpenTransaction);
+    }
+    at_destination
+        .lag_ms
+        .is_none_or(|lag_ms| lag_ms > HOLD_LAG_MAX_MS)
+        .then_some(PartitionActivity::Behind)
+}
+
+fn held_activity(
+    at_source: &SourcePartitionStatus,
+    at_destination: &PartitionRow,
+) -> Option<PartitionActivity> {
+    match &at_destination.forwarding {
+        Some(forwarding) if !forwarding.is_held || forwarding.pending_writes > 0 => {
+            Some(PartitionActivity::StillForwarding)
+        }
+        Some(_) | None => copy_activity(at_source, at_destination),
+    }
+}
+
+#[cfg(test)]
+mod tests;

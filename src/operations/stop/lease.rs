@@ -1,0 +1,77 @@
+//! Holds the lease of a drain. While it lasts, writes that come early get an error that clients
+//! retry, and a bootstrap port that is about to be redirected refuses connections.
+
+use std::hash::{BuildHasher, RandomState};
+use std::time::Duration;
+
+use protocol::messages::{LeaseMirrorDrainRequest, LeaseMirrorDrainResponse};
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use crate::admin::{MirrorAdmin, stop_request};
+use crate::request::TopicRequest;
+
+/// How long the lease outlives a tool that is killed.
+const LEASE_MS: i32 = 5_000;
+const RENEWAL_PAUSE: Duration = Duration::from_secs(1);
+/// Leaves time for another attempt before the lease runs out.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Runs `work` with the topics leased. While `hold_writes` is true, writes are not forwarded.
+pub(super) async fn hold<T>(
+    admin: &MirrorAdmin,
+    request: &TopicRequest<'_>,
+    hold_writes: &watch::Sender<bool>,
+    work: impl Future<Output = T>,
+) -> T {
+    let mut lease = Lease::new(admin, request);
+    let mut changes = hold_writes.subscribe();
+    lease.renew(LEASE_MS, false).await;
+    let renewals = async {
+        loop {
+            let _ = timeout(RENEWAL_PAUSE, changes.changed()).await;
+            let holds_writes = *hold_writes.borrow();
+            lease.renew(LEASE_MS, holds_writes).await;
+        }
+    };
+    let result = tokio::select! {
+        biased;
+        result = work => result,
+        never = renewals => never,
+    };
+    lease.renew(0, false).await;
+    result
+}
+
+/// The lease of one run of a drain.
+struct Lease {
+    admin: MirrorAdmin,
+    /// The last request that was sent.
+    request: LeaseMirrorDrainRequest,
+}
+
+impl Lease {
+    fn new(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> Lease {
+        let stop = stop_request(request);
+        let request = LeaseMirrorDrainRequest {
+            mirror_name: stop.mirror_name,
+            topics: stop.topics,
+            patterns: stop.patterns,
+            closes_port: stop.redirect_clients,
+            run_id: RandomState::new().hash_one(std::process::id()).cast_signed(),
+            ..LeaseMirrorDrainRequest::default()
+        };
+        // On a shared connection, renewals would wait behind the checks of a slow source.
+        Lease { admin: MirrorAdmin::new(admin.client().with_own_connections()), request }
+    }
+
+    /// Ignores errors. The drain itself reports what is wrong with the request or the cluster, and
+    /// it loses no record without a lease, because it sees the clients that reach the source.
+    async fn renew(&mut self, lease_ms: i32, hold_writes: bool) {
+        self.request.lease_ms = lease_ms;
+        self.request.hold_writes = hold_writes;
+        self.request.sequence = self.request.sequence.saturating_add(1);
+        let sending = self.admin.send::<LeaseMirrorDrainResponse>(self.request.clone().into());
+        drop(timeout(TIMEOUT, Box::pin(sending)).await);
+    }
+}

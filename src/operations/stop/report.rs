@@ -1,0 +1,225 @@
+//! What a stop leaves behind, or would. A loss is exact only if the source has just reported where
+//! the partition ends, is not being written to, and the partition was MIRRORING until the stop.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use mirror::MirroringState;
+use mirror::problem::Problem;
+use serde_json::{Value, json};
+
+use super::removals::Removals;
+use super::source::{Observation, ends};
+use crate::count::Count;
+use crate::description::{Description, OffsetsCopy};
+use crate::rows::{PartitionRow, Retries, known};
+
+/// The summary of a stop or its dry run.
+pub struct Report {
+    pub description: Description,
+    pub source: Observation,
+    pub removals: Removals,
+    /// Sorted by topic and partition; includes partitions that only the source has.
+    pub losses: Vec<Loss>,
+}
+
+/// What one partition lacks.
+pub struct Loss {
+    pub topic: String,
+    pub partition: i32,
+    /// The partition on the destination; `None` if only the source has it.
+    pub row: Option<PartitionRow>,
+    /// When the source last confirmed the partition's end, in ms since 1970.
+    pub source_heard_ms: Option<i64>,
+    /// The offsets that were not copied.
+    pub uncopied: Count,
+    /// The records that were, but are aborted by the stop.
+    pub aborted: Count,
+    /// Whether the source has just reported its end.
+    pub is_fresh: bool,
+}
+
+impl Loss {
+    pub fn records(&self) -> Count {
+        [self.uncopied, self.aborted].into_iter().sum()
+    }
+
+    /// The first offset that may stand for one record at the source, and for another one here.
+    pub fn rewind_offset(&self) -> Option<i64> {
+        let end = self.copied_end()?;
+        let start = self.row.as_ref().and_then(|row| row.destination.start_offset);
+        (self.uncopied != Count::Exact(0)).then_some(end.max(start.unwrap_or(0)))
+    }
+
+    /// The first offset that was not copied; `None` if the log is not known to be a copy.
+    pub fn copied_end(&self) -> Option<i64> {
+        self.row.as_ref().map_or(Some(0), copied_end)
+    }
+
+    /// The last copy of the groups' offsets in this partition.
+    pub fn offsets_copy(&self) -> OffsetsCopy {
+        self.row.as_ref().map_or(OffsetsCopy::Unknown, |row| row.topic_status.offsets_copy)
+    }
+
+    /// Whether the stop is complete, so that the loss is no longer a forecast.
+    pub fn is_stopped(&self) -> bool {
+        self.row.as_ref().is_some_and(|row| row.is(MirroringState::Stopped))
+    }
+}
+
+impl Report {
+    /// `description` has only the topics of the stop.
+    pub fn new(description: Description, source: Observation, removals: Removals) -> Report {
+        let mut ends = ends(&source.status);
+        let heard_ms = known(source.status.heard_ms);
+        let mut losses = Vec::new();
+        for row in &description.rows {
+            let end = ends.remove(&(row.topic.as_str(), row.partition)).filter(|end| *end >= 0);
+            let is_growing = source.may_grow(&row.topic);
+            let is_compared = source.compared.contains(&(row.topic.clone(), row.partition));
+            let uncopied = match (copied_end(row), end) {
+                (None, _) => Count::Unknown,
+                (Some(copied), Some(end)) if is_growing => Count::AtLeast((end - copied).max(0)),
+                (Some(copied), Some(end)) => {
+                    Count::new(end - copied, is_compared && row.retries != Retries::Never)
+                }
+                (Some(_), None) => row.missing().map_or(Count::Unknown, Count::AtLeast),
+            };
+            let uncopied = match (copied_end(row), past_copy(row, &source)) {
+                (Some(copied), maybe_there @ 1..) if uncopied != Count::Unknown => {
+                    let source_end = end.or(row.source.end_offset).unwrap_or(0);
+                    Count::AtLeast((source_end - copied - maybe_there).max(0))
+                }
+                (Some(_) | None, _) => uncopied,
+            };
+            losses.push(Loss {
+                topic: row.topic.clone(),
+                partition: row.partition,
+                row: Some(row.clone()),
+                source_heard_ms: if end.is_some() { heard_ms } else { row.source.heard_ms },
+                uncopied,
+                aborted: removals.aborted(row, aborted_producers(row)),
+                is_fresh: end.is_some(),
+            });
+        }
+        for ((topic, partition), end) in ends {
+            losses.push(Loss {
+                topic: topic.to_owned(),
+                partition,
+                row: None,
+                source_heard_ms: heard_ms,
+                uncopied: Count::new(end, !source.may_grow(topic)),
+                aborted: Count::Exact(0),
+                is_fresh: true,
+            });
+        }
+        losses.sort_by_cached_key(|loss| (loss.topic.clone(), loss.partition));
+        Report { description, source, removals, losses }
+    }
+
+    /// Whether it is certain that no record is missing.
+    pub fn is_complete(&self) -> bool {
+        self.losses.iter().all(|loss| loss.records() == Count::Exact(0))
+    }
+
+    /// Whether the source has just reported records that are not here.
+    pub fn source_has_more(&self) -> bool {
+        self.losses.iter().any(|loss| loss.is_fresh && loss.uncopied.minimum() > 0)
+    }
+
+    /// The report for scripts. What is unknown is null, except that the last mirrored offset and
+    /// its epoch are -1, as in a description.
+    pub fn json(&self) -> Value {
+        let partition = |loss: &Loss| {
+            let row = loss.row.as_ref();
+            let stop = row.filter(|_| loss.is_stopped()).map(|row| &row.stop);
+            let expired = row.map_or(Count::Unknown, |row| self.removals.expired(row));
+            let mut fields = json!({
+                "topic": loss.topic,
+                "partition": loss.partition,
+                "lastMirroredOffset": loss.copied_end().map_or(-1, |end| end - 1),
+                "lastMirrorEpoch": stop.and_then(|stop| stop.last_mirror_epoch).unwrap_or(-1),
+                "abortedProducers": stop.map(|stop| &stop.aborted_producers),
+                "recordsLost": loss.records().json(),
+                "rewindOffset": loss.rewind_offset(),
+                "recordsAborted": loss.aborted.json(),
+                "recordsExpired": expired.json(),
+                "recordsTruncated": row.map_or(0, |row| row.destination.records_truncated),
+                "sourceHeardMs": loss.source_heard_ms,
+                "offsetsCopiedMs": loss.offsets_copy().time_ms(),
+                "noOffsetsToCopy": loss.offsets_copy() == OffsetsCopy::NoGroups,
+            });
+            if let Some(gaps) = row.and_then(|row| row.destination.gaps.as_ref()) {
+                fields["gaps"] = json!(gaps);
+            }
+            fields
+        };
+        json!({
+            "partitions": self.losses.iter().map(partition).collect::<Vec<_>>(),
+            "tornTransactions": self.removals.torn_json(),
+            "source": {
+                "answered": self.source.status.heard_ms >= 0,
+                "errors": Vec::from_iter(self.source.status.errors.iter().map(Problem::decode)),
+                "growingTopics": self.source.growing,
+                "topicsWithOlderRecords":
+                    BTreeSet::from_iter(self.starting_later().iter().map(|row| &row.topic)),
+                "unmirroredTopics": self.unmirrored(),
+            },
+        })
+    }
+
+    /// The partitions whose log starts later here than at the source.
+    pub fn starting_later(&self) -> Vec<&PartitionRow> {
+        let partitions = self.source.status.partitions.iter();
+        let starts: BTreeMap<(&str, i32), i64> = partitions
+            .map(|status| {
+                ((status.topic_name.as_str(), status.partition_index), status.log_start_offset)
+            })
+            .collect();
+        let rows = self.description.rows.iter().filter(|row| {
+            let start = starts.get(&(row.topic.as_str(), row.partition));
+            start
+                .zip(row.destination.start_offset)
+                .is_some_and(|(source, copy)| (0..copy).contains(source))
+        });
+        rows.collect()
+    }
+
+    pub fn unmirrored(&self) -> Vec<&str> {
+        self.source
+            .status
+            .unmirrored_topics
+            .iter()
+            .map(|topic| topic.topic_name.as_str())
+            .collect()
+    }
+
+    /// Each topic with its total loss and its partitions.
+    pub fn topics(&self) -> impl Iterator<Item = (&str, Count, &[Loss])> {
+        self.losses.chunk_by(|a, b| a.topic == b.topic).map(|losses| {
+            (losses[0].topic.as_str(), losses.iter().map(Loss::records).sum(), losses)
+        })
+    }
+}
+
+/// The producers whose transactions the stop has aborted. Before it, a row has an earlier stop's.
+pub fn aborted_producers(row: &PartitionRow) -> &[i64] {
+    if row.is(MirroringState::Stopped) { &row.stop.aborted_producers } else { &[] }
+}
+
+/// How many offsets a log had past its copy when the stop began. The source may have them too.
+pub fn past_copy(row: &PartitionRow, source: &Observation) -> i64 {
+    let log_end = source.uncompared_ends.get(&(row.topic.clone(), row.partition));
+    log_end.zip(copied_end(row)).map_or(0, |(log_end, copied)| (log_end - copied).max(0))
+}
+
+/// The first offset that was not copied; `None` if the log is not known to be a copy.
+pub fn copied_end(row: &PartitionRow) -> Option<i64> {
+    if row.is(MirroringState::Stopped) {
+        let was_never_compared = row.source.end_offset.is_none() && row.lag == Some(0);
+        // Brokers other than Heliograph's report only the epoch.
+        let is_unreported =
+            row.stop.last_mirrored_offset.is_none() && row.stop.last_mirror_epoch.is_some();
+        return (!was_never_compared && !is_unreported).then_some(row.stop.mirrored_end());
+    }
+    row.source.end_offset.and(row.destination.end_offset)
+}

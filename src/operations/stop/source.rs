@@ -1,0 +1,183 @@
+//! Finds out within a second whether the source of stopped topics is alive and still written to.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use mirror::MirroringState;
+use mirror::problem::Problem;
+use protocol::messages::check_mirror_source_request::SourceCheck;
+use protocol::messages::check_mirror_source_response::{SourcePartitionStatus, SourceStatus};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+
+use crate::admin::MirrorAdmin;
+use crate::request::TopicRequest;
+use crate::rows::PartitionRow;
+
+/// Time limit for everything: in a disaster, the operator is waiting.
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The broker gives up earlier, so that its reason arrives.
+const BROKER_TIMEOUT_MS: i32 = 850;
+
+/// Two responses that are closer together than this would miss even a busy producer.
+const WINDOW_MIN: Duration = Duration::from_millis(100);
+
+/// How long a stop may be held up to find out which partitions are MIRRORING.
+const STATES_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// What was seen at the source.
+#[derive(Clone, Default)]
+pub struct Observation {
+    /// The latest response.
+    pub status: SourceStatus,
+    /// The topics that grew between two responses.
+    pub growing: BTreeSet<String>,
+    /// The topics with partitions that may be below their minimum ISR, where producers wait.
+    pub below_min_isr: BTreeSet<String>,
+    /// One of the two responses did not arrive in time, so any topic may be growing.
+    pub is_unconfirmed: bool,
+    /// The partitions that were MIRRORING when the stop began. Nothing has compared the others
+    /// with the source, which may have lost records and taken new ones at the same offsets.
+    pub compared: BTreeSet<(String, i32)>,
+    /// Where the logs of those others ended here. If a start had not truncated one yet, it has
+    /// records past its copy, and a backfill or a failback may have taken them to the source.
+    pub uncompared_ends: BTreeMap<(String, i32), i64>,
+}
+
+impl Observation {
+    fn of(status: SourceStatus) -> Observation {
+        let below =
+            status.partitions.iter().filter(|it| it.is_below_min_isr || it.is_min_isr_unknown);
+        let below_min_isr = below.map(|partition| partition.topic_name.clone()).collect();
+        Observation { status, below_min_isr, ..Observation::default() }
+    }
+
+    /// Forgets the ends of topics that were stopped earlier, unless they are where the copy ended:
+    /// the source may have mirrored those topics back. Returns the ones that have grown there.
+    pub fn remove_moved_ends(
+        &mut self,
+        rows: &[PartitionRow],
+        running: &BTreeSet<&str>,
+    ) -> Vec<String> {
+        let (mut moved, mut grown, ends) = (BTreeSet::new(), BTreeSet::new(), ends(&self.status));
+        for row in rows.iter().filter(|row| !running.contains(row.topic.as_str())) {
+            let end = ends.get(&(row.topic.as_str(), row.partition)).copied().unwrap_or(-1);
+            moved.extend((end != row.stop.mirrored_end()).then_some(row.topic.as_str()));
+            let has_grown = end > row.stop.mirrored_end() && row.backfill.is_none();
+            grown.extend(has_grown.then_some(row.topic.as_str()));
+        }
+        self.status.partitions.retain(|partition| !moved.contains(partition.topic_name.as_str()));
+        self.growing.retain(|topic| !moved.contains(topic.as_str()));
+        grown.into_iter().map(str::to_owned).collect()
+    }
+
+    /// Notes what the partitions of the `running` topics held, from rows `before` and `after`
+    /// the stop. Either log end may be too high: a truncation or a write may lie between them.
+    pub fn note_logs(
+        &mut self,
+        before: &[PartitionRow],
+        after: &[PartitionRow],
+        running: &BTreeSet<&str>,
+    ) {
+        self.compared = mirroring(before);
+        for row in before.iter().chain(after) {
+            let Some(end) = row.destination.end_offset else { continue };
+            let key = (row.topic.clone(), row.partition);
+            if running.contains(row.topic.as_str()) && !self.compared.contains(&key) {
+                let lowest = self.uncompared_ends.entry(key).or_insert(end);
+                *lowest = end.min(*lowest);
+            }
+        }
+    }
+
+    /// Whether the source may have more of a topic than it reported.
+    pub fn may_grow(&self, topic: &str) -> bool {
+        self.is_unconfirmed || self.growing.contains(topic) || self.below_min_isr.contains(topic)
+    }
+}
+
+/// The partitions that are MIRRORING.
+pub fn mirroring(rows: &[PartitionRow]) -> BTreeSet<(String, i32)> {
+    let rows = rows.iter().filter(|row| row.is(MirroringState::Mirroring));
+    rows.map(|row| (row.topic.clone(), row.partition)).collect()
+}
+
+/// The partitions of a mirror. None if the cluster does not say in time: the stop matters more.
+pub async fn rows_now(admin: &MirrorAdmin, mirror: &str) -> Vec<PartitionRow> {
+    let rows = timeout(STATES_TIMEOUT, Box::pin(admin.describe(Some(mirror)))).await;
+    rows.ok().and_then(Result::ok).unwrap_or_default()
+}
+
+/// Queries the source about `topics`, and again after `window` unless that is zero.
+pub async fn observe(
+    admin: &MirrorAdmin,
+    request: &TopicRequest<'_>,
+    topics: &BTreeSet<&str>,
+    window: Duration,
+) -> Observation {
+    let began = Instant::now();
+    let query = async || {
+        let check = SourceCheck { timeout_ms: BROKER_TIMEOUT_MS, ..SourceCheck::default() };
+        let failed = |problem: Problem| SourceStatus {
+            errors: vec![problem.encode()],
+            ..SourceStatus::default()
+        };
+        let mut status =
+            match timeout_at(began + TIMEOUT, admin.check_source(request, check)).await {
+                Ok(Ok(status)) => status,
+                Ok(Err(error)) => failed(Problem::other(error)),
+                Err(_) => failed(Problem::SourceTimedOut),
+            };
+        status.partitions.retain(|partition| topics.contains(partition.topic_name.as_str()));
+        status
+    };
+    let first = query().await;
+    if window.is_zero() {
+        return Observation::of(first);
+    }
+    if first.partitions.is_empty() {
+        let is_unconfirmed = first.errors.iter().any(|error| is_timeout(&Problem::decode(error)));
+        return Observation { is_unconfirmed, ..Observation::of(first) };
+    }
+    let earliest = Instant::now() + WINDOW_MIN;
+    // A distant source needs as long again for its second response.
+    sleep_until(began + window.min(TIMEOUT.saturating_sub(began.elapsed() * 2))).await;
+    let mut second = query().await;
+    if Instant::now() < earliest {
+        sleep_until(earliest).await;
+        second = query().await;
+    }
+    if second.heard_ms < 0 {
+        return Observation { is_unconfirmed: true, ..Observation::of(first) };
+    }
+    // An end that only the second response has cannot show growth.
+    let before = ends(&first);
+    let is_unconfirmed =
+        ends(&second).iter().any(|(key, end)| *end >= 0 && before.get(key) == Some(&-1));
+    Observation { growing: growing(&first, &second), is_unconfirmed, ..Observation::of(second) }
+}
+
+/// Whether an error of a query leaves open that the source works, and is only slow.
+pub fn is_timeout(error: &Problem) -> bool {
+    matches!(error, Problem::SourceTimedOut | Problem::NetworkTimedOut { .. })
+}
+
+/// The end of each partition; -1 if unknown.
+pub fn ends(status: &SourceStatus) -> BTreeMap<(&str, i32), i64> {
+    let partitions = status.partitions.iter();
+    partitions.map(|it| ((it.topic_name.as_str(), it.partition_index), end(it))).collect()
+}
+
+/// Includes what is not committed yet: with acks=1, that may have been acknowledged.
+pub fn end(partition: &SourcePartitionStatus) -> i64 {
+    match partition.high_watermark {
+        ..0 => -1,
+        high_watermark => high_watermark.max(partition.log_end_offset),
+    }
+}
+
+fn growing(first: &SourceStatus, second: &SourceStatus) -> BTreeSet<String> {
+    let (before, mut after) = (ends(first), ends(second));
+    after.retain(|key, end| before.get(key).is_some_and(|before| (0..*end).contains(before)));
+    after.into_keys().map(|(topic, _)| topic.to_owned()).collect()
+}

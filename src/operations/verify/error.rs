@@ -1,0 +1,32 @@
+//! Why a partition could not be compared with its source.
+
+use std::sync::Arc;
+
+use crate::source::OtherTopic;
+
+/// Why one partition was not compared.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error(transparent)]
+    Client(#[from] client::Error),
+    /// All partitions of the topic share this error.
+    #[error(transparent)]
+    Topic(Arc<TopicError>),
+    #[error("offset {offset} is in both logs but cannot be read")]
+    Unreadable { offset: i64 },
+}
+
+/// Why no partition of a topic can be compared.
+#[derive(Debug, thiserror::Error)]
+pub enum TopicError {
+    #[error("at the source: {0}")]
+    OpenAtSource(client::Error),
+    #[error("here: {0}")]
+    OpenAtDestination(client::Error),
+    #[error("at the source: cannot read cleanup.policy: {0}")]
+    PolicyAtSource(client::Error),
+    #[error("on this cluster: cannot read cleanup.policy: {0}")]
+    PolicyAtDestination(client::Error),
+    #[error(transparent)]
+    OtherTopic(#[from] OtherTopic),
+}

@@ -1,0 +1,519 @@
+//! How far one partition has been backfilled, and the rules that advance it. No I/O.
+//!
+//! All runs produce with the same producer id and epoch, and a record's sequence is the number of
+//! records backfilled before it. So the source itself refuses or deduplicates a late request of an
+//! earlier run. The offsets of the next records are stored before they are sent; afterwards the
+//! sequences in the source's log say which of them have arrived, whatever compaction has removed
+//! here meanwhile.
+
+pub(super) mod known_offsets;
+pub(super) mod mapping;
+pub(super) mod restoration;
+pub(super) mod rewind;
+pub(super) mod store;
+
+use std::collections::VecDeque;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::ops::Range;
+
+use client::topic::LogMark;
+use protocol::batch::BatchHeader;
+use protocol::ids::{ProducerId, Sequence, TimestampMs};
+use serde::{Deserialize, Serialize};
+
+use self::known_offsets::KnownOffsets;
+use self::restoration::{SettingChanges, SourceIdentity};
+use self::rewind::Fingerprint;
+
+/// The number of fillers that [`Fillers::Limited`] allows in any case.
+const FILLERS_FREE: i64 = 10_000;
+/// The number of further fillers that it allows for each backfilled record.
+const FILLERS_PER_RECORD: i64 = 4;
+/// The producer ids of backfills lie between this and its double. Kafka counts from 0, and
+/// Heliograph begins above them.
+pub const PRODUCER_IDS_START: i64 = 1 << 39;
+/// Sequences wrap around at this number.
+pub const SEQUENCES: i64 = 1 << 31;
+
+/// Why records get other offsets at the source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Shift {
+    /// The source has records or markers of its own at those offsets, or it has refused a write
+    /// and accepted a later one.
+    Occupied,
+    /// The login at the source may not write the markers that serve as fillers.
+    NoPermission,
+    /// Compaction or retention has left gaps that are too large to fill.
+    LargeGaps,
+    /// The operator has chosen to write no fillers.
+    Requested,
+    /// Records that the source has aborted, but this cluster has committed, are written again.
+    Stranded,
+}
+
+/// Whether offsets without a visible record get an abort marker at the source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fillers {
+    Always,
+    /// For a log whose gaps may be far larger than its content.
+    Limited,
+    Never(Shift),
+}
+
+/// A point up to which the backfill was seen in the source's log. If the source loses its tail and
+/// writes again, it does so in a later leader epoch, so `source_epoch` then ends earlier.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Verified {
+    /// The offset here.
+    pub end: i64,
+    pub source_end: i64,
+    /// -1 if the source has none of the backfilled records.
+    pub source_epoch: i32,
+}
+
+/// The producer ids with which a partition is written at the source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProducerIds {
+    /// Earlier records may have any id between `fillers` and this one.
+    pub records: i64,
+    pub fillers: i64,
+}
+
+impl ProducerIds {
+    /// Derives ids that no other producer has from one that the source has `issued`. That one
+    /// would not do, because a source that is restored from a snapshot issues it again.
+    pub fn derive(issued: ProducerId, now: TimestampMs) -> ProducerIds {
+        let mut hasher = DefaultHasher::new();
+        (issued.0, now.0).hash(&mut hasher);
+        let random = hasher.finish().cast_signed().rem_euclid(PRODUCER_IDS_START / 2);
+        let fillers = PRODUCER_IDS_START + random;
+        ProducerIds { records: fillers + 1, fillers }
+    }
+}
+
+/// The offsets of this cluster that a stored checkpoint counts as backfilled; `None` if it is
+/// invalid.
+pub fn backfilled_offsets(stored: &str) -> Option<Range<i64>> {
+    let checkpoint: Checkpoint = serde_json::from_str(stored).ok()?;
+    Some(checkpoint.start..checkpoint.next.max(checkpoint.start))
+}
+
+/// What was sent to the source, but is not included in the checkpoint yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Unconfirmed {
+    pub records: i64,
+    pub fillers: i64,
+}
+
+impl Unconfirmed {
+    pub const NONE: Unconfirmed = Unconfirmed { records: 0, fillers: 0 };
+}
+
+/// Records that both clusters have stored, because their producer retried a write. They are
+/// consecutive in both logs. They are stored as an array, because a checkpoint has a size limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "[i64; 3]", into = "[i64; 3]")]
+pub struct Retried {
+    /// The offset of the first one here.
+    pub offset: i64,
+    pub source_offset: i64,
+    pub count: i64,
+}
+
+impl From<[i64; 3]> for Retried {
+    fn from([offset, source_offset, count]: [i64; 3]) -> Retried {
+        Retried { offset, source_offset, count }
+    }
+}
+
+impl From<Retried> for [i64; 3] {
+    fn from(run: Retried) -> [i64; 3] {
+        [run.offset, run.source_offset, run.count]
+    }
+}
+
+/// The progress of one partition.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Checkpoint {
+    /// The run that has stored it.
+    pub run: i64,
+    /// The values that replace the relaxed settings of a lost topic. Only partition 0 has them.
+    #[serde(default, skip_serializing_if = "SettingChanges::is_empty")]
+    pub final_settings: SettingChanges,
+    /// `None` until the checkpoint is first stored.
+    pub producer_ids: Option<ProducerIds>,
+    /// The topic that it was stored for. It says nothing about any other.
+    pub source: Option<SourceIdentity>,
+    /// The offset at which the two logs diverge.
+    pub start: i64,
+    /// If the whole log is restored, the offset at which it began here. `start` is 0 then.
+    pub restored_from: Option<i64>,
+    /// The offset up to which padding has yet to be written and deleted, before any record.
+    pub pending_padding: Option<i64>,
+    /// The stable end and the end of a frozen copy with open transactions, which a restore skips.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unstable_tail: Option<(i64, i64)>,
+    /// Whether the staging log may have copied padding, or records that are written again.
+    pub is_staging_stale: bool,
+    /// The first offset here that has not been backfilled. Below `start`, only stranded records
+    /// count.
+    pub next: i64,
+    /// The offset of the first stranded record, if there are any.
+    pub first_stranded: Option<i64>,
+    /// How many of the backfilled records were stranded.
+    pub stranded_records: i64,
+    /// The records that are not backfilled because the source has them, by their offsets here.
+    pub retried: Vec<Retried>,
+    /// How far the log here was read. It shows whether this cluster has lost records since.
+    pub read: Option<LogMark>,
+    /// At least this many offsets were deleted here before they could be backfilled.
+    pub expired: i64,
+    /// The number of records backfilled.
+    pub records: i64,
+    /// The offset after the last backfilled record here, but at least `start`.
+    pub after_last_at_destination: i64,
+    /// The source's end before the first run wrote anything.
+    pub origin: i64,
+    /// A wall time at which the source had nothing from `origin` on.
+    pub began_ms: i64,
+    /// The offset after the last backfilled record at the source; `origin` before the first.
+    pub after_last: i64,
+    /// Whatever the source has below this offset was backfilled or exported, or is invisible.
+    pub source_end: i64,
+    /// The backfilled records below this offset have the same offsets on both sides.
+    pub equal_end: i64,
+    /// The number of those records.
+    pub equal_records: i64,
+    pub shift: Option<Shift>,
+    /// The source's end when records of its own were last exported; 0 if it never had any.
+    pub exported_end: i64,
+    pub verified: Option<Verified>,
+    /// The source's log when it was last compared or verified.
+    pub last_seen: Fingerprint,
+    /// The source's log when the backfill began, or when records of its own were last exported.
+    pub baseline: Option<Fingerprint>,
+    pub known_offsets: KnownOffsets,
+    /// The offsets of the records that may be in flight, as half-open ranges. These are pairs
+    /// because the JSON of a `Range` is much longer, and a stored checkpoint has a size limit.
+    pub planned: VecDeque<(i64, i64)>,
+    /// Whether fillers for the end of the log may be in flight.
+    pub is_filling_end: bool,
+}
+
+impl Checkpoint {
+    /// The first checkpoint of logs that diverge at `start`. The source's log ends at `origin`.
+    pub fn new(start: i64, origin: i64) -> Checkpoint {
+        Checkpoint {
+            start,
+            next: start,
+            after_last_at_destination: start,
+            origin,
+            after_last: origin,
+            source_end: start,
+            equal_end: start,
+            ..Self::default()
+        }
+    }
+
+    /// Whether it has not been stored since the two logs were compared.
+    pub fn is_new(&self) -> bool {
+        self.producer_ids.is_none()
+    }
+
+    /// Continues with a producer id for which the source remembers no sequence.
+    pub fn renew_producer_id(&mut self) {
+        if let Some(ids) = &mut self.producer_ids {
+            ids.records += 1;
+        }
+    }
+
+    /// The offsets at which the source has the retried records.
+    pub fn retried_at_source(&self) -> Vec<Range<i64>> {
+        self.retried.iter().map(|run| run.source_offset..run.source_offset + run.count).collect()
+    }
+
+    /// Makes a new checkpoint begin with the stranded record at this offset.
+    pub fn begin_with_stranded(&mut self, offset: i64) {
+        self.first_stranded = Some(offset);
+        self.next = offset;
+        self.shift = Some(Shift::Stranded);
+    }
+
+    /// The number of backfilled records that lie below `equal_end` here.
+    pub fn records_below_equal_end(&self) -> i64 {
+        self.equal_records + self.stranded_records
+    }
+
+    /// Whether a request of the run that stored it may still arrive at the source.
+    pub fn may_be_writing(&self) -> bool {
+        !self.planned.is_empty() || self.is_filling_end
+    }
+
+    /// Whether every position means the same on both clusters. That includes the log's end, where
+    /// an application waits for its next record.
+    pub fn has_equal_offsets(&self) -> bool {
+        self.shift.is_none()
+            && self.next == self.source_end
+            && self.retried.iter().all(|run| run.offset == run.source_offset)
+    }
+
+    /// The sequence of the record that follows the unconfirmed ones.
+    pub fn sequence(&self, unconfirmed: Unconfirmed) -> Sequence {
+        let records = self.records + unconfirmed.records;
+        Sequence(i32::try_from(records % SEQUENCES).expect("the remainder has 31 bits"))
+    }
+
+    /// Announces the offsets of the next records. Higher offsets that were announced earlier stay
+    /// in the plan, because their records may still be in flight.
+    pub fn plan(&mut self, offsets: impl IntoIterator<Item = i64>) {
+        let earlier = std::mem::take(&mut self.planned);
+        for offset in offsets {
+            match self.planned.back_mut() {
+                Some((_, end)) if *end == offset => *end += 1,
+                _ => self.planned.push_back((offset, offset + 1)),
+            }
+        }
+        let covered = self.planned.back().map_or(self.next, |(_, end)| *end);
+        let later = earlier.into_iter().filter(|(_, end)| *end > covered);
+        self.planned.extend(later.map(|(start, end)| (start.max(covered), end)));
+    }
+
+    /// The number of fillers that give a record its `offset` at the source. If fillers cannot do
+    /// that, the result is 0, and offsets shift from here on.
+    pub fn fillers_before(&mut self, offset: i64, fillers: Fillers) -> i64 {
+        let count = self.fillers_between(Unconfirmed::NONE, offset, fillers);
+        self.shift = self.shift.or(count.err());
+        count.unwrap_or(0)
+    }
+
+    /// The number of fillers between the unconfirmed writes and the record at `offset`, or the
+    /// reason why offsets begin to shift with that record.
+    pub fn fillers_between(
+        &self,
+        unconfirmed: Unconfirmed,
+        offset: i64,
+        fillers: Fillers,
+    ) -> Result<i64, Shift> {
+        let records = self.records + unconfirmed.records;
+        let gap = offset - self.source_end - unconfirmed.records - unconfirmed.fillers;
+        let fillers_total = offset - self.origin - records;
+        let fillers_max = FILLERS_FREE + FILLERS_PER_RECORD * records;
+        match fillers {
+            _ if self.shift.is_some() || gap == 0 => Ok(0),
+            _ if gap < 0 => Err(Shift::Occupied),
+            Fillers::Limited if fillers_total > fillers_max => Err(Shift::LargeGaps),
+            Fillers::Always | Fillers::Limited => Ok(gap),
+            Fillers::Never(shift) => Err(shift),
+        }
+    }
+
+    /// Whether a batch at the source has a producer id of the backfilled records.
+    pub fn is_backfilled(&self, batch: &BatchHeader) -> bool {
+        self.producer_ids
+            .is_some_and(|ids| (ids.fillers + 1..=ids.records).contains(&batch.producer_id.0))
+    }
+
+    /// Advances past a batch at the source if it was planned, and returns whether it was.
+    pub fn confirm(&mut self, batch: &BatchHeader) -> bool {
+        // This includes the records of earlier batches that the source has already cleaned up.
+        let count = records_between(self.records, batch.last_sequence()) + 1;
+        let planned: i64 = self.planned.iter().map(|(start, end)| end - start).sum();
+        let is_planned = self.is_backfilled(batch) && count <= planned;
+        if is_planned {
+            self.advance(count, batch.base_offset.0, batch.next_offset().0);
+        }
+        is_planned
+    }
+
+    /// Notes that `count` planned records have arrived, the last ones in a batch from `base` to
+    /// below `end`.
+    pub fn advance(&mut self, count: i64, base: i64, end: i64) {
+        let contiguous_from = self.take_planned(count);
+        self.records += count;
+        self.after_last = end;
+        self.source_end = end;
+        self.after_last_at_destination = self.next.max(self.start);
+        // The batch has the same offsets here if it has the same end, and spans no gap.
+        if self.shift.is_none() && self.next == end && contiguous_from <= base {
+            self.equal_end = end;
+            self.equal_records = self.records;
+        } else {
+            self.shift.get_or_insert(Shift::Occupied);
+        }
+    }
+
+    /// Moves `next` past `count` planned records. Returns the offset from which they have no gap.
+    fn take_planned(&mut self, count: i64) -> i64 {
+        let mut remaining = count;
+        let mut contiguous_from = self.next;
+        while remaining > 0
+            && let Some((start, end)) = self.planned.pop_front()
+        {
+            if start != self.next {
+                contiguous_from = start;
+            }
+            self.next = end.min(start + remaining);
+            remaining -= self.next - start;
+            self.stranded_records += (self.next.min(self.start) - start).max(0);
+            if self.next < end {
+                self.planned.push_front((self.next, end));
+            }
+        }
+        contiguous_from
+    }
+
+    /// Where a group with this committed offset resumes at the source; `None` if that has to be
+    /// looked up in the logs.
+    pub fn translate(&self, offset: i64) -> Option<i64> {
+        if offset < self.start {
+            Some(offset)
+        } else if offset < self.equal_end {
+            Some(offset.max(self.origin))
+        } else if offset >= self.after_last_at_destination || self.records == self.equal_records {
+            // Between the tail and the source's end there are only markers.
+            Some(offset.min(self.source_end).max(self.tail()))
+        } else {
+            None
+        }
+    }
+
+    /// The offset from which the source's log has to be read. The response to a marker has no
+    /// offset, so another writer may have taken the place of a filler that was written last.
+    pub fn first_unconfirmed(&self) -> i64 {
+        if self.source_end > self.tail() { self.source_end - 1 } else { self.source_end }
+    }
+
+    /// The offset after the last record at the source, whether that was backfilled or exported.
+    pub fn tail(&self) -> i64 {
+        self.after_last.max(self.exported_end)
+    }
+}
+
+/// How many records lie between the one with number `record` and the next with this sequence.
+pub fn records_between(record: i64, sequence: Sequence) -> i64 {
+    (i64::from(sequence.0) - record).rem_euclid(SEQUENCES)
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::batch::BatchBuilder;
+    use protocol::ids::{Offset, ProducerEpoch, ProducerId, TimestampMs};
+
+    use super::*;
+
+    fn planned(origin: i64, offsets: &[i64]) -> Checkpoint {
+        let mut checkpoint = Checkpoint::new(10, origin);
+        checkpoint.producer_ids = Some(ProducerIds { records: 7, fillers: 6 });
+        checkpoint.source_end = origin;
+        checkpoint.plan(offsets.iter().copied());
+        checkpoint
+    }
+
+    fn batch(offset: i64, sequence: i32, count: i32) -> BatchHeader {
+        let batch = BatchBuilder::new().base_offset(Offset(offset)).last_offset_delta(count - 1);
+        let batch = batch.producer(ProducerId(7), ProducerEpoch(0), Sequence(sequence));
+        batch.record(TimestampMs(0), None, None).build_batch().header
+    }
+
+    #[test]
+    fn sequences_at_the_source_say_which_planned_records_arrived() {
+        let mut checkpoint = planned(10, &[11, 12, 15, 16, 20]);
+        // The source has compacted the first batch away.
+        assert!(checkpoint.confirm(&batch(15, 2, 2)));
+        assert_eq!((checkpoint.next, checkpoint.records, checkpoint.shift), (17, 4, None));
+        assert!(!checkpoint.confirm(&batch(17, 2, 2)), "a duplicate");
+        assert!(!checkpoint.confirm(&batch(20, 4, 2)), "more than was planned");
+        let foreign = BatchHeader { producer_id: ProducerId(9), ..batch(20, 4, 1) };
+        assert!(!checkpoint.confirm(&foreign));
+        assert_eq!(checkpoint.planned, [(20, 21)]);
+    }
+
+    #[test]
+    fn late_batch_of_a_longer_earlier_plan_is_recognized() {
+        let mut checkpoint = planned(10, &[10, 11, 12, 13]);
+        checkpoint.plan([10, 11]);
+        assert!(checkpoint.confirm(&batch(10, 0, 4)));
+        assert_eq!((checkpoint.next, checkpoint.shift), (14, None));
+    }
+
+    #[test]
+    fn batch_that_only_ends_at_the_same_offset_is_shifted() {
+        let mut checkpoint = planned(13, &[11, 14]);
+        assert!(checkpoint.confirm(&batch(13, 0, 2)));
+        assert_eq!((checkpoint.shift, checkpoint.translate(12)), (Some(Shift::Occupied), None));
+    }
+
+    #[test]
+    fn stranded_records_share_the_sequences_of_the_others() {
+        let mut checkpoint = planned(11, &[]);
+        checkpoint.begin_with_stranded(4);
+        checkpoint.plan([4, 5, 9, 10, 12]);
+        assert!(checkpoint.confirm(&batch(11, 0, 1)));
+        assert_eq!((checkpoint.next, checkpoint.stranded_records), (5, 1));
+        assert_eq!([5, 10].map(|offset| checkpoint.translate(offset)), [Some(5), Some(12)]);
+        assert!(checkpoint.confirm(&batch(12, 1, 4)));
+        assert_eq!((checkpoint.next, checkpoint.stranded_records, checkpoint.records), (13, 3, 5));
+    }
+
+    #[test]
+    fn source_that_issues_a_producer_id_again_does_not_repeat_ours() {
+        let [first, second] = [1, 2].map(|ms| ProducerIds::derive(ProducerId(7), TimestampMs(ms)));
+        assert_ne!(first, second);
+        let mut checkpoint = Checkpoint { producer_ids: Some(first), ..Checkpoint::default() };
+        checkpoint.renew_producer_id();
+        let is_backfilled = |id| {
+            checkpoint
+                .is_backfilled(&BatchHeader { producer_id: ProducerId(id), ..batch(0, 0, 1) })
+        };
+        let ids = [7, first.fillers, first.records, first.records + 1];
+        assert_eq!(ids.map(is_backfilled), [false, false, true, true]);
+    }
+
+    #[test]
+    fn sequences_wrap_around() {
+        let mut checkpoint = Checkpoint { records: SEQUENCES - 1, ..planned(10, &[10, 11, 12]) };
+        assert!(checkpoint.confirm(&batch(10, i32::MAX, 3)));
+        assert_eq!((checkpoint.next, checkpoint.sequence(Unconfirmed::NONE)), (13, Sequence(2)));
+    }
+
+    #[test]
+    fn offsets_shift_only_where_fillers_are_needed_and_impossible() {
+        let no_permission = Fillers::Never(Shift::NoPermission);
+        let cases = [
+            (12, no_permission, 0, None),
+            (13, no_permission, 0, Some(Shift::NoPermission)),
+            (11, Fillers::Always, 0, Some(Shift::Occupied)),
+            (50_012, Fillers::Always, 50_000, None),
+            (512, Fillers::Limited, 500, None),
+            (50_012, Fillers::Limited, 0, Some(Shift::LargeGaps)),
+        ];
+        for (offset, fillers, count, shift) in cases {
+            let mut checkpoint = planned(12, &[]);
+            let found = checkpoint.fillers_before(offset, fillers);
+            assert_eq!((found, checkpoint.shift), (count, shift), "{offset}");
+        }
+    }
+
+    #[test]
+    fn groups_skip_the_sources_own_records_and_never_pass_its_end() {
+        let mut checkpoint = planned(11, &[11, 12]);
+        assert!(checkpoint.confirm(&batch(11, 0, 2)));
+        checkpoint.next = 14;
+        let translated = [4, 10, 12, 13, 14].map(|offset| checkpoint.translate(offset));
+        assert_eq!(translated, [4, 11, 12, 13, 13].map(Some));
+    }
+
+    #[test]
+    fn offsets_are_equal_only_once_the_last_marker_has_its_filler() {
+        let mut checkpoint = planned(10, &[10, 11]);
+        assert!(checkpoint.confirm(&batch(10, 0, 2)));
+        checkpoint.next = 13;
+        assert!(!checkpoint.has_equal_offsets());
+        checkpoint.source_end += checkpoint.fillers_before(13, Fillers::Always);
+        assert!(checkpoint.has_equal_offsets());
+        assert_eq!(
+            [12, 13, 99].map(|offset| checkpoint.translate(offset)),
+            [12, 13, 13].map(Some)
+        );
+    }
+}

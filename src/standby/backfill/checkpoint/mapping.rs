@@ -1,0 +1,136 @@
+//! Maps positions here to positions at the source, for applications that store their own. No I/O.
+//!
+//! The mapping has four ranges at most, however many transactions there were. To stay that small,
+//! it counts back from the last backfilled record as if every offset had a record. If some offsets
+//! had none, an application reads records again, but it never skips one.
+
+use super::Checkpoint;
+use crate::backfill::groups::retries;
+
+/// The positions from `first` to `last`, and what they become at the source: either all the same
+/// position, or as many consecutive ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MappedRange {
+    pub first: i64,
+    pub last: i64,
+    pub source_first: i64,
+    pub source_last: i64,
+}
+
+impl MappedRange {
+    /// A range whose positions all become the same one.
+    fn collapsed(first: i64, last: i64, position: i64) -> MappedRange {
+        MappedRange { first, last, source_first: position, source_last: position }
+    }
+
+    fn cut_below(&mut self, first: i64) {
+        let count = (first - self.first).max(0);
+        self.first += count;
+        self.source_first = (self.source_first + count).min(self.source_last);
+    }
+}
+
+/// The ranges in ascending order; none if offsets are equal. Lower positions stay as they are.
+pub fn ranges(checkpoint: &Checkpoint) -> Vec<MappedRange> {
+    if checkpoint.has_equal_offsets() {
+        return Vec::new();
+    }
+    let &Checkpoint { equal_end, after_last, after_last_at_destination, .. } = checkpoint;
+    let shifted = checkpoint.records - checkpoint.records_below_equal_end();
+    let source_first = equal_end.max(checkpoint.origin) + checkpoint.stranded_records;
+    // Counting back would skip records if the source had anything else between them.
+    let counted = if after_last - source_first == shifted { shifted } else { 0 };
+    let first_counted = after_last_at_destination - counted;
+    let ranges = [
+        MappedRange::collapsed(equal_end, first_counted - 1, source_first),
+        MappedRange {
+            first: first_counted,
+            last: after_last_at_destination - 1,
+            source_first,
+            source_last: after_last - 1,
+        },
+        MappedRange::collapsed(after_last_at_destination, checkpoint.next, checkpoint.source_end),
+    ];
+    let mut ranges = Vec::from(ranges);
+    let first_retried = retries::first_unread(checkpoint, checkpoint.start);
+    if let Some((end, position)) = retries::end(checkpoint).zip(first_retried) {
+        // Up to the last retried record, an application must resume in front of them all.
+        ranges.iter_mut().for_each(|range| range.cut_below(end));
+        ranges.insert(0, MappedRange::collapsed(checkpoint.start, end - 1, position));
+    }
+    ranges.retain(|range| range.first <= range.last);
+    ranges
+}
+
+/// The ranges if applications have to read the source's own records too, which begin at `first`.
+pub fn ranges_before_newer_records(checkpoint: &Checkpoint, first: i64) -> Vec<MappedRange> {
+    let &Checkpoint { start, next, records, equal_records, .. } = checkpoint;
+    if first == start || records == equal_records {
+        return Vec::from_iter((first < next).then(|| MappedRange::collapsed(first, next, first)));
+    }
+    let lower = |range: MappedRange| MappedRange {
+        source_first: range.source_first.min(first),
+        source_last: range.source_last.min(first),
+        ..range
+    };
+    ranges(checkpoint).into_iter().map(lower).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The logs diverge at offset 10. Each pair is a record's offset here and at the source.
+    fn backfilled(origin: i64, records: &[(i64, i64)], end: i64) -> Vec<[i64; 4]> {
+        let mut checkpoint = Checkpoint { source_end: origin, ..Checkpoint::new(10, origin) };
+        if let Some(&(first @ ..10, _)) = records.first() {
+            checkpoint.begin_with_stranded(first);
+        }
+        for &(destination, source) in records {
+            checkpoint.plan([destination]);
+            checkpoint.advance(1, source, source + 1);
+        }
+        checkpoint.next = end;
+        let bounds =
+            |range: MappedRange| [range.first, range.last, range.source_first, range.source_last];
+        ranges(&checkpoint).into_iter().map(bounds).collect()
+    }
+
+    #[test]
+    fn equal_offsets_need_no_mapping_unless_the_ends_differ() {
+        assert!(backfilled(10, &[(11, 11)], 12).is_empty());
+        assert_eq!(backfilled(10, &[], 11), [[10, 11, 10, 10]]);
+    }
+
+    #[test]
+    fn shifted_records_without_gaps_are_mapped_exactly() {
+        let found = backfilled(60, &[(11, 60), (12, 61)], 14);
+        assert_eq!(found, [[10, 10, 60, 60], [11, 12, 60, 61], [13, 14, 62, 62]]);
+    }
+
+    #[test]
+    fn positions_from_the_divergence_on_are_mapped_behind_stranded_records() {
+        assert_eq!(backfilled(11, &[(4, 11), (7, 12)], 11), [[10, 11, 13, 13]]);
+        let found = backfilled(11, &[(4, 11), (7, 12), (12, 13)], 13);
+        assert_eq!(found, [[10, 11, 13, 13], [12, 12, 13, 13], [13, 13, 14, 14]]);
+    }
+
+    #[test]
+    fn position_before_a_retried_record_is_mapped_to_the_sources_copy_of_it() {
+        let mut checkpoint = Checkpoint { source_end: 12, ..Checkpoint::new(10, 12) };
+        checkpoint.retried.push(super::super::Retried { offset: 11, source_offset: 10, count: 1 });
+        checkpoint.plan([10, 12]);
+        checkpoint.advance(2, 12, 14);
+        let expected = [(10, 11, 10), (12, 12, 13), (13, 13, 14)];
+        let expected = expected.map(|(first, last, to)| MappedRange::collapsed(first, last, to));
+        assert_eq!(ranges(&checkpoint), expected);
+    }
+
+    #[test]
+    fn gaps_on_either_side_make_no_position_skip_a_record() {
+        let found = backfilled(60, &[(11, 60), (15, 61)], 16);
+        assert_eq!(found, [[10, 13, 60, 60], [14, 15, 60, 61], [16, 16, 62, 62]]);
+        let found = backfilled(60, &[(11, 60), (12, 65)], 13);
+        assert_eq!(found, [[10, 12, 60, 60], [13, 13, 66, 66]]);
+    }
+}

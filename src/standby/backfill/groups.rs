@@ -1,0 +1,151 @@
+//! What a backfill knows about a group that reads the backfilled topics. No I/O.
+
+mod counts;
+pub(super) mod lost_offsets;
+pub(super) mod moves;
+pub(super) mod placement;
+pub(super) mod positions;
+pub(super) mod retries;
+pub(super) mod search;
+pub(super) mod source_offsets;
+pub(super) mod translate;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use client::admin::group::commits::{CommitMetadata, Commits};
+use protocol::ids::TopicPartition;
+
+use self::placement::Placement;
+
+/// A group that reads backfilled partitions here.
+#[derive(Clone, Debug, Default)]
+pub struct Group {
+    pub id: String,
+    pub group_type: String,
+    /// Its offsets here, in the backfilled partitions.
+    pub commits: Commits,
+    pub(crate) metadata: CommitMetadata,
+    pub obstacle: Option<Obstacle>,
+    /// The partitions in which it keeps the offset that it has at the source.
+    pub left_alone: BTreeSet<TopicPartition>,
+    /// Whether such an offset lies between stranded records and their second copies.
+    pub(crate) stays_before_second_copies: bool,
+    /// The offsets that the mirror has copied from the source, where the source now has a lower
+    /// one or none. It has lost a commit, unless somebody has rewound the group.
+    pub forgotten: BTreeMap<TopicPartition, i64>,
+    /// The offsets that this run has committed for it at the source.
+    pub moved: Commits,
+    /// Whether it may read records again.
+    pub is_inexact: bool,
+    /// Its offsets at the source that this run has replaced with lower ones.
+    pub replaced: Commits,
+    /// Its offsets beyond the end of the source's log, which this run lowered before the copy.
+    pub(crate) lowered_from: Commits,
+    /// Where it resumes at the source. A dry run does not know the offsets of shifted records.
+    pub placements: BTreeMap<TopicPartition, Placement>,
+}
+
+/// Why a group's offsets cannot be moved.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Obstacle {
+    /// The mirror's group patterns leave it out.
+    Excluded,
+    /// It is a share group, and the source serves none.
+    Unsupported,
+    MembersAtDestination,
+    /// It runs at the source, and has not committed here.
+    StaysAtSource,
+    MembersAtSource,
+}
+
+impl Group {
+    /// Whether it will never be moved, so that a drain does not wait for it.
+    pub fn is_left_out(&self) -> bool {
+        matches!(
+            self.obstacle,
+            Some(Obstacle::Excluded | Obstacle::Unsupported | Obstacle::StaysAtSource)
+        )
+    }
+
+    /// Whether it will read records again that only this cluster had committed.
+    pub fn repeats_stranded(&self) -> bool {
+        self.stays_before_second_copies
+            || self.placements.values().any(|placement| placement.repeats_stranded)
+    }
+
+    /// Whether it reads records again, because it must resume at a write that both clusters have
+    /// stored. In a dry run, that depends on where the group stops.
+    pub fn repeats_around_retries(&self) -> bool {
+        self.placements.values().any(|placement| placement.repeats_around_retries)
+    }
+
+    /// Whether its offset here replaces one that the source has forgotten.
+    pub fn is_restored(&self) -> bool {
+        self.forgotten.keys().any(|id| !self.left_alone.contains(id))
+    }
+
+    /// Whether the source has lost this run's commit. If that commit has rewound the group, the
+    /// source is back at the higher offset, from which the group would skip backfilled records.
+    fn is_move_lost(&self, id: &TopicPartition, at_source: &Commits) -> bool {
+        let offset = |commits: &Commits| commits.get(id).map(|commit| commit.offset);
+        let (theirs, moved) = (offset(at_source), offset(&self.moved));
+        let earlier = [offset(&self.replaced), offset(&self.lowered_from)];
+        theirs < moved || (theirs > moved && earlier.contains(&theirs))
+    }
+
+    /// Whether its offsets here have nothing to do with any at the source.
+    pub(crate) fn is_local(&self) -> bool {
+        matches!(self.obstacle, Some(Obstacle::Excluded | Obstacle::Unsupported))
+    }
+
+    pub(crate) fn is_share_group(&self) -> bool {
+        self.group_type == "share"
+    }
+}
+
+/// Groups that cannot be moved for the same reason.
+#[derive(Debug)]
+pub struct BlockedGroups {
+    pub obstacle: Obstacle,
+    pub ids: Vec<String>,
+}
+
+impl BlockedGroups {
+    /// One entry for each obstacle that any of the groups has.
+    pub fn among(groups: &[Group]) -> Vec<BlockedGroups> {
+        let mut by_obstacle: BTreeMap<Obstacle, Vec<String>> = BTreeMap::new();
+        for group in groups {
+            if let Some(obstacle) = group.obstacle {
+                by_obstacle.entry(obstacle).or_default().push(group.id.clone());
+            }
+        }
+        by_obstacle.into_iter().map(|(obstacle, ids)| BlockedGroups { obstacle, ids }).collect()
+    }
+}
+
+/// The offsets of the groups that are not left out. A change in them is the only sign of a
+/// consumer that joins no group, such as Flink's.
+pub fn commits_to_move(groups: &[Group]) -> Vec<Commits> {
+    let included = groups.iter().filter(|group| !group.is_left_out());
+    included.map(|group| group.commits.clone()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use client::admin::group::commits::Commit;
+
+    #[test]
+    fn move_is_lost_if_the_source_is_behind_it_or_back_at_an_earlier_offset() {
+        let id = TopicPartition::new("t", 0);
+        let at = |offset| Commits::from([(id.clone(), Commit { offset, leader_epoch: -1 })]);
+        let group =
+            Group { moved: at(2), replaced: at(6), lowered_from: at(9), ..Group::default() };
+        let is_lost = |offset| group.is_move_lost(&id, &at(offset));
+        assert_eq!([1, 2, 3, 6, 9].map(is_lost), [true, false, false, true, true]);
+        let returned = Group { moved: at(9), lowered_from: at(9), ..Group::default() };
+        assert!(!returned.is_move_lost(&id, &at(9)));
+        assert!(group.is_move_lost(&id, &Commits::new()));
+        assert!(!Group::default().is_move_lost(&id, &Commits::new()));
+    }
+}

@@ -1,0 +1,142 @@
+//! Counts the backfilled records before and after an offset of this cluster.
+//!
+//! That takes a read of a lagging group's whole backlog. It is done once, while the applications
+//! still run, and leaves marks. Later, only new records and those between two marks are read.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use protocol::record::Record;
+
+use crate::backfill::error::Result;
+use crate::backfill::records::Chunks;
+use crate::backfill::topics::partition::Partition;
+
+/// The size of the records between two marks, and of the fetches that read them again.
+const INTERVAL_BYTES: u16 = u16::MAX;
+/// Intervals grow by their first size after this many marks, so that a huge log needs few.
+const MARKS_PER_SIZE: usize = 1_000;
+
+/// A committed offset among the shifted records. If records were removed here before they were
+/// counted, both counts are lower limits.
+pub struct Position {
+    pub offset: i64,
+    /// How many of the counted records lie below the offset.
+    pub records_before: i64,
+    /// The next backfilled record that this cluster still has.
+    pub next_record: Option<Rc<Record>>,
+    /// How many records were backfilled from that one on.
+    pub unread: i64,
+}
+
+#[derive(Clone, Copy)]
+struct Mark {
+    offset: i64,
+    records_before: i64,
+}
+
+/// Marks in ascending order. The first and the last enclose what has been counted.
+#[derive(Default)]
+pub struct Counts(Vec<Mark>);
+
+impl Counts {
+    /// Counts the records from the offset `from` on, unless that has been done.
+    pub async fn extend(
+        &mut self,
+        partition: &Partition,
+        from: i64,
+        log_start: i64,
+    ) -> Result<()> {
+        let Partition { topic, checkpoint, .. } = partition;
+        let from = from.max(log_start).min(checkpoint.next);
+        if self.0.first().is_none_or(|first| from < first.offset) {
+            self.0 = vec![Mark { offset: from, records_before: 0 }];
+        }
+        let Mark { offset: counted_end, mut records_before } = self.end();
+        let new = counted_end.max(log_start)..checkpoint.next;
+        let mut chunks =
+            Chunks::new(&topic.destination, partition.index(), new).without(&checkpoint.retried);
+        let mut bytes = 0;
+        while let Some(chunk) = chunks.next().await? {
+            for local in chunk {
+                if bytes > usize::from(INTERVAL_BYTES) * (1 + self.0.len() / MARKS_PER_SIZE) {
+                    self.0.push(Mark { offset: local.offset(), records_before });
+                    bytes = 0;
+                }
+                bytes += local.content_bytes() + size_of::<Record>();
+                records_before += 1;
+            }
+        }
+        if counted_end < checkpoint.next {
+            self.0.push(Mark { offset: checkpoint.next, records_before });
+        }
+        debug_assert!(self.0.is_sorted_by(|low, high| low.offset < high.offset));
+        Ok(())
+    }
+
+    /// Locates offsets from which [`Counts::extend`] has counted.
+    pub async fn locate(
+        &self,
+        partition: &Partition,
+        offsets: BTreeSet<i64>,
+        log_start: i64,
+    ) -> Result<Vec<Position>> {
+        let mut offsets = offsets.into_iter().peekable();
+        let mut positions: Vec<Position> = Vec::new();
+        // The positions from this index on still lack their next record.
+        let mut complete = 0;
+        for (low, high) in self.0.iter().zip(&self.0[1..]) {
+            let has_offset = offsets.peek().is_some_and(|offset| *offset < high.offset);
+            if !has_offset && complete == positions.len() {
+                continue;
+            }
+            let records = read(partition, low.offset.max(log_start)..high.offset).await?;
+            let below = |offset| records.partition_point(|record| record.offset.0 < offset);
+            while let Some(offset) = offsets.next_if(|offset| *offset < high.offset) {
+                let records_before = low.records_before + i64::try_from(below(offset))?;
+                positions.push(Position { offset, records_before, next_record: None, unread: 0 });
+            }
+            let later = self.end().records_before - high.records_before;
+            while let Some(position) = positions.get_mut(complete)
+                && let unread @ [next, ..] = &records[below(position.offset)..]
+            {
+                position.next_record = Some(Rc::clone(next));
+                position.unread = i64::try_from(unread.len())? + later;
+                complete += 1;
+            }
+        }
+        let records_before = self.end().records_before;
+        for offset in offsets {
+            positions.push(Position { offset, records_before, next_record: None, unread: 0 });
+        }
+        Ok(positions)
+    }
+
+    fn end(&self) -> Mark {
+        *self.0.last().expect("counting begins with a mark")
+    }
+}
+
+/// The backfilled records at these offsets.
+async fn read(partition: &Partition, offsets: Range<i64>) -> Result<Vec<Rc<Record>>> {
+    let mut chunks = Chunks::new(&partition.topic.destination, partition.index(), offsets)
+        .without(&partition.checkpoint.retried)
+        .with_fetch_bytes(INTERVAL_BYTES.into());
+    let mut records = Vec::new();
+    while let Some(chunk) = chunks.next().await? {
+        records.extend(chunk.iter().map(|local| Rc::new(detached(&local.record))));
+    }
+    Ok(records)
+}
+
+/// Copies what a search needs. A clone would keep the whole fetch response in memory.
+fn detached(record: &Record) -> Record {
+    Record {
+        key: record.key.as_deref().map(Bytes::copy_from_slice),
+        value: record.value.as_deref().map(Bytes::copy_from_slice),
+        headers: Vec::new(),
+        ..*record
+    }
+}

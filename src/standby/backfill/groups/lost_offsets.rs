@@ -1,0 +1,178 @@
+//! Lowers the offsets that lie beyond the end of a log in which the source has lost records.
+//!
+//! Once the backfill has put other records in front of such an offset, it looks valid, and its
+//! group would skip those records. The hand-over replaces it, but that is too late if the run is
+//! interrupted, or if another crash of the source loses the commits of the hand-over.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use client::admin::group::commits::{Commit, Commits, Committer};
+use client::admin::offsets::OffsetSpec;
+use client::topic::Isolation;
+use protocol::error_code::ErrorCode;
+
+use super::Group;
+use super::search::PendingOffsets;
+use crate::backfill::Backfill;
+use crate::backfill::checkpoint::{Checkpoint, Fillers};
+use crate::backfill::concurrency::concurrently;
+use crate::backfill::error::{Error, Result};
+use crate::backfill::event::Event;
+use crate::backfill::report::Warning;
+use crate::backfill::topics::log_offsets::log_offsets;
+use crate::backfill::topics::partition::Partition;
+
+/// The groups that this run has found beyond the end of a log at the source.
+#[derive(Default)]
+pub(crate) struct GroupsBeyondEnd {
+    /// The groups that were lowered, each with the offsets that it had before.
+    lowered: BTreeMap<String, Commits>,
+    /// The groups for which the source has refused the last attempt.
+    refused: BTreeSet<String>,
+}
+
+impl GroupsBeyondEnd {
+    pub(super) fn lowered_from(&self, group: &str) -> Commits {
+        self.lowered.get(group).cloned().unwrap_or_default()
+    }
+}
+
+/// The offsets of one group that have to be lowered.
+struct Lowering<'g> {
+    group: &'g Group,
+    from: Commits,
+    to: Commits,
+}
+
+impl Backfill<'_> {
+    /// Moves those groups to the end of the source's log, before any record is appended to it.
+    pub(crate) async fn lower_lost_offsets(&mut self) -> Result<()> {
+        // A restore writes the lost records themselves again, so it makes those offsets right.
+        if self.options.is_restore || !self.partitions.iter().any(has_offsets_to_lower) {
+            return Ok(());
+        }
+        let mut groups = self.find_groups(PendingOffsets::Ignore).await?;
+        groups.retain(|group| !group.is_local());
+        let plans = Box::pin(self.plan_lowering(&groups)).await?;
+        if plans.is_empty() {
+            return Ok(());
+        }
+        // This is stored first, so that no run mistakes these commits for those of clients.
+        for Partition { id, checkpoint, .. } in &mut self.partitions {
+            let moved = plans
+                .iter()
+                .filter_map(|plan| Some((plan.group.id.as_str(), plan.to.get(id)?.offset)));
+            checkpoint.known_offsets.note_moved(moved);
+        }
+        self.store.save(&mut self.partitions).await?;
+        let commits = plans.iter().map(async |plan| {
+            match self.group_at_source(plan.group).commit(&Committer::OUTSIDER, &plan.to).await {
+                Ok(()) => Ok((plan, true)),
+                Err(error) if is_refusal(&error) => Ok((plan, false)),
+                Err(error) => Err(Error::MoveGroup(error)),
+            }
+        });
+        let mut newly_refused = Vec::new();
+        for (Lowering { group, from, .. }, is_lowered) in concurrently(commits).await? {
+            let GroupsBeyondEnd { lowered, refused } = &mut self.groups_beyond_end;
+            if is_lowered {
+                lowered.entry(group.id.clone()).or_default().extend(from.clone());
+                refused.remove(&group.id);
+            } else if refused.insert(group.id.clone()) {
+                newly_refused.push(group.id.clone());
+            }
+        }
+        // An interrupted run has no report, and these offsets will look valid to the next run.
+        if !newly_refused.is_empty() {
+            self.events.send(Event::OffsetsNotLowered(&newly_refused));
+        }
+        Ok(())
+    }
+
+    /// Finds the groups that are beyond the end of a log.
+    async fn plan_lowering<'g>(&self, groups: &'g [Group]) -> Result<Vec<Lowering<'g>>> {
+        let offsets = concurrently(groups.iter().map(|it| self.offsets_at_source(it))).await?;
+        // The ends are read after the offsets, because applications may still run at the source.
+        let (ids, latest) = (self.ids_at_source(), OffsetSpec::Latest(Isolation::Uncommitted));
+        let read = async |spec| log_offsets(&self.source, &ids, spec).await;
+        let starts = read(OffsetSpec::Earliest).await.map_err(Error::at_source)?;
+        let ends = read(latest).await.map_err(Error::at_source)?;
+        let partitions = self.partitions.iter().filter(|it| has_offsets_to_lower(it));
+        let partitions = BTreeMap::from_iter(partitions.map(|it| (&it.id, it)));
+        let plans = groups.iter().zip(offsets).map(|(group, mut from)| {
+            let commits = group.commits.keys().filter_map(|id| {
+                let log = *starts.get(id)?..*ends.get(id)?;
+                let offset = lowered(partitions.get(id)?, from.get(id)?.offset, log)?;
+                Some((id.clone(), Commit { offset, leader_epoch: -1 }))
+            });
+            let to = Commits::from_iter(commits);
+            from.retain(|id, _| to.contains_key(id));
+            Lowering { group, from, to }
+        });
+        Ok(plans.filter(|plan| !plan.to.is_empty()).collect())
+    }
+
+    /// Names the groups that were lowered, and those that not even the hand-over could move.
+    pub(crate) fn lost_offset_warnings(&self) -> Vec<Warning> {
+        let GroupsBeyondEnd { lowered, refused } = &self.groups_beyond_end;
+        let is_moved = |id: &str| self.groups.iter().any(|it| it.id == id && !it.moved.is_empty());
+        let lowered = Vec::from_iter(lowered.keys().filter(|id| !refused.contains(*id)).cloned());
+        let left = Vec::from_iter(refused.iter().filter(|id| !is_moved(id)).cloned());
+        let lowered = (!lowered.is_empty()).then_some(Warning::GroupsMovedToEnd(lowered));
+        let left = (!left.is_empty()).then_some(Warning::GroupsBeyondEnd(left));
+        lowered.into_iter().chain(left).collect()
+    }
+}
+
+/// A log that is written again as a whole has no offset that stays valid, because its padding is
+/// deleted.
+fn has_offsets_to_lower(Partition { topic, checkpoint, .. }: &Partition) -> bool {
+    let is_rewritten = topic.is_lost || checkpoint.restored_from.is_some();
+    checkpoint.known_offsets.has_lost_offsets() && !is_rewritten
+}
+
+/// The replacement for a group's offset at the source, if it needs one.
+fn lowered(partition: &Partition, offset: i64, log: Range<i64>) -> Option<i64> {
+    let Partition { checkpoint, mirrored_end, .. } = partition;
+    // Lost records that were mirrored can return to their offsets.
+    let becomes_valid = offset <= *mirrored_end && keeps_offsets(checkpoint, partition.fillers());
+    // An earlier run may have appended records since the loss.
+    let end_after_loss = checkpoint.known_offsets.start_of_loss(offset)?.max(checkpoint.origin);
+    (offset > log.end && !becomes_valid).then_some(end_after_loss.min(log.end).max(log.start))
+}
+
+/// Whether every record is certain to get its own offset at the source. With a limited number of
+/// fillers, offsets can begin to shift in the middle of the copy.
+fn keeps_offsets(checkpoint: &Checkpoint, fillers: Fillers) -> bool {
+    checkpoint.origin == checkpoint.start
+        && checkpoint.shift.is_none()
+        && fillers == Fillers::Always
+}
+
+/// Whether the group has members, or may not be changed. Neither is a reason to delay the copy.
+fn is_refusal(error: &client::Error) -> bool {
+    let refusals = [
+        ErrorCode::UnknownMemberId,
+        ErrorCode::NonEmptyGroup,
+        ErrorCode::RebalanceInProgress,
+        ErrorCode::GroupAuthorizationFailed,
+    ];
+    error.code().is_some_and(|code| refusals.contains(&code))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backfill::checkpoint::Shift;
+
+    #[test]
+    fn offsets_count_as_kept_only_if_no_gap_in_the_log_can_shift_them() {
+        for fillers in [Fillers::Always, Fillers::Limited, Fillers::Never(Shift::Requested)] {
+            let mut checkpoint = Checkpoint::default();
+            let predicted = keeps_offsets(&checkpoint, fillers);
+            checkpoint.fillers_before(1_000_000, fillers);
+            assert_eq!(predicted, checkpoint.shift.is_none(), "{fillers:?}");
+        }
+    }
+}

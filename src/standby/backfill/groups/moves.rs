@@ -1,0 +1,154 @@
+//! Plans where each group resumes at the source, and commits those offsets there.
+
+use std::collections::BTreeMap;
+
+use client::admin::group::commits::{Commit, Commits, Committer};
+use client::admin::offsets::OffsetSpec;
+use protocol::ids::TopicPartition;
+
+use super::placement::{LogStarts, Placement, Translation, place};
+use super::translate::{ShiftedOffsets, translate};
+use super::{Group, Obstacle};
+use crate::backfill::Backfill;
+use crate::backfill::checkpoint::Checkpoint;
+use crate::backfill::concurrency::concurrently;
+use crate::backfill::error::{Error, Result};
+use crate::backfill::event::Stage;
+use crate::backfill::topics::log_offsets::log_offsets;
+
+/// What is needed to place groups in one partition.
+struct TranslatedPartition<'a> {
+    checkpoint: &'a Checkpoint,
+    starts: LogStarts,
+    has_lost_records: bool,
+    /// The translation of each offset that a group has committed here.
+    offsets: BTreeMap<i64, Translation>,
+}
+
+type Translations<'a> = BTreeMap<&'a TopicPartition, TranslatedPartition<'a>>;
+
+impl Backfill<'_> {
+    /// Places the groups that will move once their members here have left, and commits nothing.
+    pub(crate) async fn preview_moves(&self, groups: &mut [Group]) -> Result<()> {
+        let groups = groups
+            .iter_mut()
+            .filter(|group| matches!(group.obstacle, None | Some(Obstacle::MembersAtDestination)));
+        let groups = Vec::from_iter(groups);
+        let translations = self.translate_commits(&groups, ShiftedOffsets::Estimate).await?;
+        let previews = groups.into_iter().map(async |group| {
+            let theirs = self.group_at_source(group).committed(false).await;
+            place_group(group, &theirs.map_err(Error::MoveGroup)?, &translations);
+            Ok(())
+        });
+        concurrently(previews).await?;
+        Ok(())
+    }
+
+    /// Places the groups that have no obstacle, and commits their offsets at the source.
+    pub(crate) async fn move_groups(&self, groups: &mut [Group]) -> Result<()> {
+        let _stage = self.events.begin(Stage::MovingGroups);
+        let groups = Vec::from_iter(groups.iter_mut().filter(|group| group.obstacle.is_none()));
+        let translations = self.translate_commits(&groups, ShiftedOffsets::LookUp).await?;
+        concurrently(groups.into_iter().map(|group| self.move_group(group, &translations)))
+            .await?;
+        Ok(())
+    }
+
+    async fn move_group(&self, group: &mut Group, translations: &Translations<'_>) -> Result<()> {
+        let at_source = self.group_at_source(group);
+        let theirs = at_source.committed(true).await.map_err(Error::MoveGroup)?;
+        place_group(group, &theirs, translations);
+        let mut commits = Commits::new();
+        for (id, &Placement { offset, .. }) in &group.placements {
+            if let Some(later) = theirs.get(id).filter(|commit| commit.offset > offset) {
+                group.replaced.insert(id.clone(), *later);
+            }
+            // The leader epoch is left out, because ours are higher than any at the source.
+            commits.insert(id.clone(), Commit { offset, leader_epoch: -1 });
+        }
+        // A source that has gone back in time can have the right offset with the leader epoch of
+        // records that were backfilled since. A consumer would go back to that epoch's end.
+        let mut requested = commits.clone();
+        if translations.values().any(|partition| partition.has_lost_records) {
+            for (id, &Commit { offset, leader_epoch }) in &theirs {
+                let is_same = group.commits.get(id).is_some_and(|ours| ours.offset == offset);
+                if is_same && leader_epoch >= 0 {
+                    requested.entry(id.clone()).or_insert(Commit { offset, leader_epoch: -1 });
+                }
+            }
+        }
+        at_source
+            .commit_with_metadata(&Committer::OUTSIDER, &requested, &group.metadata)
+            .await
+            .map_err(Error::MoveGroup)?;
+        group.moved = commits;
+        group.lowered_from = self.groups_beyond_end.lowered_from(&group.id);
+        Ok(())
+    }
+
+    async fn translate_commits(
+        &self,
+        groups: &[&mut Group],
+        shifted: ShiftedOffsets,
+    ) -> Result<Translations<'_>> {
+        let mut translations = Translations::new();
+        if groups.is_empty() {
+            return Ok(translations);
+        }
+        let searches = self.partitions.iter().map(async |partition| {
+            let commits = groups.iter().filter_map(|group| group.commits.get(&partition.id));
+            let offsets = commits.map(|commit| commit.offset).collect();
+            let translated = translate(partition, offsets, shifted).await;
+            translated.map_err(|error| error.in_partition(&partition.id))
+        });
+        let translated = concurrently(searches).await?;
+        // The starts are read as late as possible, because the source's retention moves them.
+        let source_starts = log_offsets(&self.source, &self.ids_at_source(), OffsetSpec::Earliest)
+            .await
+            .map_err(Error::at_source)?;
+        for (partition, offsets) in self.partitions.iter().zip(translated) {
+            let source = source_starts.get(&partition.id).copied().unwrap_or(0);
+            let starts = LogStarts { source, copy: partition.failover.log_start_offset };
+            let checkpoint = &partition.checkpoint;
+            let has_lost_records = partition.source_lost_mirrored_records()
+                || checkpoint.known_offsets.has_lost_offsets();
+            translations.insert(
+                &partition.id,
+                TranslatedPartition { checkpoint, starts, has_lost_records, offsets },
+            );
+        }
+        Ok(translations)
+    }
+}
+
+/// Fills in the placements of a group that has the offsets `theirs` at the source.
+fn place_group(group: &mut Group, theirs: &Commits, translations: &Translations<'_>) {
+    for (id, ours) in &group.commits {
+        let TranslatedPartition { checkpoint, starts, has_lost_records, offsets } =
+            &translations[id];
+        let their_offset = theirs.get(id).map(|commit| commit.offset);
+        // A share group may have acknowledged lost records above its start offset, and would skip
+        // their replacements. Setting the start offset clears that.
+        let needs_reset = *has_lost_records && group.is_share_group();
+        let translation = if !group.left_alone.contains(id) {
+            offsets[&ours.offset]
+        } else if let Some(offset) =
+            their_offset.filter(|offset| needs_reset || *offset < starts.source)
+        {
+            // The source's own offset must be inside its log too, or consumers reset it.
+            group.left_alone.remove(id);
+            group.forgotten.remove(id);
+            Translation::exact(offset)
+        } else {
+            continue;
+        };
+        // The group has read up to a forgotten offset, even the records that the copy lacked.
+        let their_offset = their_offset.map(|offset| *group.forgotten.get(id).unwrap_or(&offset));
+        group.is_inexact |= !translation.is_exact;
+        let placement = place(checkpoint, *starts, translation, their_offset);
+        // The start was read after the end, and may have passed it.
+        let log = starts.source..=checkpoint.source_end.max(starts.source);
+        debug_assert!(log.contains(&placement.offset), "a group resumes inside the source's log");
+        group.placements.insert(id.clone(), placement);
+    }
+}

@@ -1,0 +1,234 @@
+//! Decides where all groups resume on this cluster once its logs are swapped for copies of the
+//! source's. The record of the swap carries the result, so that a failover right after it finds
+//! positions that belong to the new logs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use client::admin::group::commits::Commits;
+use client::admin::group::origins::StoredOffsets;
+use client::admin::offsets::{OffsetSpec, Offsets};
+use client::topic::Isolation;
+use mirror::positions::{Point, Translation};
+use protocol::ids::TopicPartition;
+
+use super::search::PendingOffsets;
+use super::translate::{ShiftedOffsets, translate};
+use super::{Group, Obstacle};
+use crate::backfill::Backfill;
+use crate::backfill::concurrency::concurrently;
+use crate::backfill::error::{Error, Result};
+use crate::backfill::options::Cluster;
+use crate::backfill::topics::log_offsets::log_offsets;
+use crate::backfill::topics::partition::Partition;
+
+/// What a swap needs to know about the groups.
+#[derive(Debug)]
+pub struct Positions {
+    pub partitions: BTreeMap<TopicPartition, PartitionPositions>,
+    /// The offsets that were translated; `None` if the hand-over must be repeated.
+    translated: Option<GroupOffsets>,
+    /// The groups that the source does not serve.
+    unsupported: BTreeSet<String>,
+}
+
+/// The positions in one partition.
+#[derive(Clone, Debug)]
+pub struct PartitionPositions {
+    pub translation: Translation,
+    /// The offset that the staging log must reach before these positions are valid.
+    pub required_end: i64,
+}
+
+/// The stored offsets of this cluster's groups.
+type GroupOffsets = BTreeMap<String, StoredOffsets>;
+
+/// A group's offsets on both clusters.
+struct Reader<'a> {
+    group: &'a Group,
+    stored: &'a StoredOffsets,
+    /// What this run's hand-over has done with it.
+    handed_over: Option<&'a Group>,
+    /// Empty if they do not belong to the mirror.
+    at_source: Commits,
+}
+
+impl Backfill<'_> {
+    /// Looks up the groups' current offsets, so that little is left to read once the applications
+    /// have stopped.
+    pub async fn locate_groups(&self) -> Result<()> {
+        let groups = self.find_groups(PendingOffsets::Ignore).await?;
+        Box::pin(self.locate(&groups)).await
+    }
+
+    /// Like [`Backfill::locate_groups`], for groups that have already been found.
+    pub(crate) async fn locate(&self, groups: &[Group]) -> Result<()> {
+        let lookups = self.partitions.iter().map(async |partition| {
+            // A group that has caught up for now may still stop in front of its last records.
+            let last_record = (partition.checkpoint.after_last_at_destination - 1).max(0);
+            let commits = groups.iter().filter_map(|group| group.commits.get(&partition.id));
+            let offsets = commits.map(|commit| commit.offset.min(last_record)).collect();
+            let translated = translate(partition, offsets, ShiftedOffsets::LookUp).await;
+            translated.map(drop).map_err(|error| error.in_partition(&partition.id))
+        });
+        concurrently(lookups).await.map(drop)
+    }
+
+    /// The positions in all partitions. It reads the logs, so it comes after
+    /// [`Backfill::hand_over`] and before the seal.
+    pub async fn positions(&self) -> Result<Positions> {
+        let ids = self.ids();
+        // These are read first, so that the check after the seal notices any later commit.
+        let stored = Box::pin(self.stored_offsets(&ids.iter().collect(), |_| true)).await?;
+        let search = self.find_groups(PendingOffsets::Await);
+        let groups = Box::pin(search).await?;
+        let readers = Box::pin(self.readers(&groups, &stored)).await?;
+        let source_ends =
+            log_offsets(&self.source, &ids, OffsetSpec::Latest(Isolation::Uncommitted));
+        let source_ends = source_ends.await.map_err(Error::at_source)?;
+        let translations = self.partitions.iter().map(async |partition| {
+            let translation = self.translation(partition, &readers, &source_ends).await;
+            translation.map_err(|error| error.in_partition(&partition.id))
+        });
+        let translations = Box::pin(concurrently(translations)).await?;
+        // A group that has gone on at the source may have written its results to any partition.
+        let has_gone_on = translations.iter().any(|(_, has_gone_on)| *has_gone_on);
+        let partitions = ids.iter().zip(translations).map(|(id, (translation, _))| {
+            let results_end = if has_gone_on { source_ends[id] } else { 0 };
+            let required_end = translation.highest_offset().max(results_end);
+            (id.clone(), PartitionPositions { translation, required_end })
+        });
+        let unsupported =
+            groups.iter().filter(|group| group.obstacle == Some(Obstacle::Unsupported));
+        let is_handed_over = readers.iter().all(|reader| reader.is_handed_over(&self.partitions));
+        Ok(Positions {
+            partitions: partitions.collect(),
+            unsupported: unsupported.map(|group| group.id.clone()).collect(),
+            translated: is_handed_over.then_some(stored),
+        })
+    }
+
+    /// Whether no group has committed since the hand-over. It works while the topics are sealed,
+    /// and without the source. Groups that cannot move are ignored, because they need not stop.
+    pub async fn are_positions_current(&self, positions: &Positions) -> Result<bool> {
+        let Some(before) = &positions.translated else { return Ok(false) };
+        let patterns = self.group_patterns().await?;
+        let can_move = |id: &str| patterns.matches(id) && !positions.unsupported.contains(id);
+        let ids = positions.partitions.keys().collect();
+        let now = Box::pin(self.stored_offsets(&ids, can_move)).await?;
+        Ok(now.iter().all(|(id, offsets)| before.get(id) == Some(offsets)))
+    }
+
+    async fn stored_offsets(
+        &self,
+        ids: &BTreeSet<&TopicPartition>,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> Result<GroupOffsets> {
+        let mut listings = self.destination.groups().await?;
+        listings.retain(|listing| is_wanted(&listing.id));
+        let reads = listings.into_iter().map(async |listing| {
+            let group = self.destination_groups.get(&listing.id, &listing.group_type);
+            let mut stored = group.stored_offsets().await?;
+            stored.retain(|id, stored| ids.contains(id) && stored.offset >= 0);
+            Ok((!stored.is_empty()).then_some((listing.id, stored)))
+        });
+        Ok(concurrently(reads).await?.into_iter().flatten().collect())
+    }
+
+    async fn readers<'a>(
+        &'a self,
+        groups: &'a [Group],
+        stored: &'a GroupOffsets,
+    ) -> Result<Vec<Reader<'a>>> {
+        let handed_over = BTreeMap::from_iter(self.groups.iter().map(|group| (&group.id, group)));
+        let readers = groups.iter().map(async |group| {
+            let Some(stored) = stored.get(&group.id) else { return Ok(None) };
+            let handed_over = handed_over.get(&group.id).copied();
+            let at_source = if group.is_local() {
+                Commits::new()
+            } else {
+                self.offsets_at_source(group).await?
+            };
+            Ok(Some(Reader { group, stored, handed_over, at_source }))
+        });
+        Ok(concurrently(readers).await?.into_iter().flatten().collect())
+    }
+
+    /// The translation of a partition, and whether any group is further at the source than here.
+    async fn translation(
+        &self,
+        partition: &Partition,
+        readers: &[Reader<'_>],
+        source_ends: &Offsets,
+    ) -> Result<(Translation, bool)> {
+        let Partition { id, checkpoint, .. } = partition;
+        let commits = readers.iter().filter_map(|reader| reader.group.commits.get(id));
+        // A group that need not stop is most likely to commit one of the ends next.
+        let ends = [checkpoint.after_last_at_destination, checkpoint.next];
+        let offsets = commits.map(|commit| commit.offset).chain(ends).collect();
+        let translated = translate(partition, offsets, ShiftedOffsets::LookUp).await?;
+        // The staging log keeps the records that the source deletes.
+        let point =
+            |old: i64| Point { old, new: translated[&old].offset - translated[&old].deleted };
+        let (mut groups, mut has_gone_on) = (Vec::new(), false);
+        for reader in readers {
+            if let Some((commit, stored)) = reader.group.commits.get(id).zip(reader.stored.get(id))
+            {
+                let ours = point(commit.offset).new;
+                let new = reader.resumes_at(
+                    partition,
+                    ours,
+                    source_ends[id],
+                    self.options.preferred_offsets,
+                );
+                has_gone_on |= new > ours;
+                groups.push((reader.group.id.as_str(), Point { old: stored.offset, new }));
+            }
+        }
+        // A retried record can have another offset at the source, even between equal ones.
+        let equal_end =
+            if checkpoint.retried.is_empty() { checkpoint.equal_end } else { checkpoint.start };
+        let points = translated.keys().copied().map(point);
+        Ok((Translation::new(equal_end, points, groups), has_gone_on))
+    }
+}
+
+impl Reader<'_> {
+    /// The group's offset after the swap. `ours` is the translation of its offset here.
+    fn resumes_at(
+        &self,
+        Partition { id, checkpoint, .. }: &Partition,
+        ours: i64,
+        source_end: i64,
+        preferred: Cluster,
+    ) -> i64 {
+        if let Some(moved) = self.handed_over.and_then(|group| group.moved.get(id)) {
+            return moved.offset.min(ours);
+        }
+        // An offset beyond the source's end follows records that the source has lost.
+        let theirs = self.at_source.get(id).map(|commit| commit.offset);
+        let Some(theirs) = theirs.filter(|offset| *offset <= source_end) else { return ours };
+        let stored = self.stored[id];
+        let has_moved = |offset| checkpoint.known_offsets.has_moved(&self.group.id, offset);
+        match preferred {
+            Cluster::Source => theirs,
+            // An earlier run has held the group back.
+            Cluster::Standby if has_moved(theirs) && !has_moved(ours) => theirs,
+            // Such a group has yet to read the records that only the source has.
+            Cluster::Standby if stored.origin.is_copy() => theirs.max(ours.min(stored.offset)),
+            Cluster::Standby => theirs.max(ours),
+        }
+    }
+
+    /// Whether the hand-over has dealt with the group's current offsets in these partitions, and
+    /// the source still has the result.
+    fn is_handed_over(&self, partitions: &[Partition]) -> bool {
+        let movable =
+            self.handed_over.filter(|group| group.obstacle.is_none() || group.is_left_out());
+        self.group.is_left_out()
+            || partitions.iter().all(|Partition { id, .. }| {
+                !movable.is_some_and(|group| group.is_move_lost(id, &self.at_source))
+                    && self.group.commits.get(id)
+                        == movable.and_then(|group| group.commits.get(id))
+            })
+    }
+}

@@ -1,0 +1,137 @@
+//! Finds the groups that read the backfilled topics, and what prevents moving them.
+
+use std::collections::BTreeSet;
+
+use client::admin::group::commits::Commits;
+use client::admin::group::description::is_absent;
+use client::admin::group::{Group as GroupClient, GroupListing};
+use config::schema::split_list;
+use mirror::patterns::TopicPatterns;
+use protocol::error_code::ErrorCode;
+use protocol::ids::TopicPartition;
+use protocol::messages::{HeartbeatRequest, HeartbeatResponse};
+
+use super::{Group, Obstacle};
+use crate::backfill::Backfill;
+use crate::backfill::concurrency::concurrently;
+use crate::backfill::error::{Error, Result};
+
+const INCLUDE_KEY: &str = "mirror.groups.include";
+const EXCLUDE_KEY: &str = "mirror.groups.exclude";
+
+/// What to do about offsets that belong to a transaction which is still open.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum PendingOffsets {
+    Ignore,
+    Await,
+}
+
+/// What is needed to examine each group.
+struct Search<'a> {
+    pending: PendingOffsets,
+    patterns: TopicPatterns,
+    backfilled: BTreeSet<&'a TopicPartition>,
+    active_at_source: BTreeSet<String>,
+}
+
+impl Backfill<'_> {
+    /// The groups that have offsets or members in the backfilled partitions now.
+    pub(crate) async fn find_groups(&self, pending: PendingOffsets) -> Result<Vec<Group>> {
+        let patterns = self.group_patterns().await?;
+        let at_source = self.source.groups().await.map_err(Error::at_source)?;
+        let active_at_source = at_source.into_iter().filter(GroupListing::has_members);
+        let search = Search {
+            pending,
+            patterns,
+            backfilled: self.partitions.iter().map(|partition| &partition.id).collect(),
+            active_at_source: active_at_source.map(|listing| listing.id).collect(),
+        };
+        let listings = self.destination.groups().await?;
+        let groups = listings.iter().map(|listing| self.examine_group(listing, &search));
+        Ok(concurrently(groups).await?.into_iter().flatten().collect())
+    }
+
+    pub(super) async fn group_patterns(&self) -> Result<TopicPatterns> {
+        let settings = self.mirror_settings(&[INCLUDE_KEY, EXCLUDE_KEY]).await?;
+        let list = |key: &str| split_list(settings.get(key).map_or("", String::as_str));
+        let patterns = TopicPatterns::new(&list(INCLUDE_KEY), &list(EXCLUDE_KEY));
+        Ok(patterns.map_err(client::Error::Pattern)?)
+    }
+
+    /// Returns `None` if the group has nothing to do with the backfilled partitions.
+    async fn examine_group(
+        &self,
+        listing: &GroupListing,
+        search: &Search<'_>,
+    ) -> Result<Option<Group>> {
+        let destination = self.destination_groups.get(&listing.id, &listing.group_type);
+        let description = if listing.has_members() { destination.describe().await? } else { None };
+        let requires_stable = search.pending == PendingOffsets::Await && description.is_none();
+        let (mut commits, metadata) = destination.committed_with_metadata(requires_stable).await?;
+        commits.retain(|id, _| search.backfilled.contains(id));
+        let is_reading_at_destination = description.is_some_and(|description| {
+            let mut assigned = description.members.iter().flat_map(|member| &member.assignment);
+            // During a rebalance, the assignments do not show what the group reads.
+            let is_rebalancing = description.state != "Stable";
+            assigned.any(|id| search.backfilled.contains(id))
+                || (is_rebalancing && !commits.is_empty())
+        });
+        let mut group = Group {
+            id: listing.id.clone(),
+            group_type: listing.group_type.clone(),
+            commits,
+            metadata,
+            ..Group::default()
+        };
+
+        let at_source = self.group_at_source(&group);
+        let is_unsupported = group.is_share_group()
+            && at_source.committed(false).await.is_err_and(|error| is_absent(&error));
+        let is_active_at_source = search.active_at_source.contains(&group.id);
+        // The source has no position in a lost topic, and accepts one only for an empty group.
+        let reads_lost_topic = self
+            .partitions
+            .iter()
+            .any(|it| it.topic.is_lost && group.commits.contains_key(&it.id));
+        let stays_at_source = is_active_at_source
+            && !reads_lost_topic
+            && has_only_copies(&destination, &group.commits).await?;
+        group.obstacle = if !search.patterns.matches(&group.id) {
+            Some(Obstacle::Excluded)
+        } else if is_unsupported {
+            Some(Obstacle::Unsupported)
+        } else if is_reading_at_destination {
+            Some(Obstacle::MembersAtDestination)
+        } else if stays_at_source {
+            Some(Obstacle::StaysAtSource)
+        } else if is_active_at_source {
+            Some(Obstacle::MembersAtSource)
+        } else {
+            None
+        };
+        Ok((is_reading_at_destination || !group.commits.is_empty()).then_some(group))
+    }
+
+    /// The groups whose commits the source would refuse. The test is a heartbeat of an unknown
+    /// member, which needs the same permission as a commit, and changes nothing.
+    pub(crate) async fn denied_groups(&self) -> Result<Vec<String>> {
+        let mut groups = self.find_groups(PendingOffsets::Ignore).await?;
+        groups.retain(|group| !group.is_left_out());
+        let denied = concurrently(groups.into_iter().map(async |Group { id, .. }| {
+            let request = HeartbeatRequest { group_id: id.clone(), ..Default::default() };
+            let response: HeartbeatResponse = self.source.send(request).await?;
+            Ok((response.error_code == ErrorCode::GroupAuthorizationFailed.code()).then_some(id))
+        }));
+        Ok(denied.await?.into_iter().flatten().collect())
+    }
+
+    pub(crate) fn group_at_source(&self, group: &Group) -> GroupClient {
+        self.source_groups.get(&group.id, &group.group_type)
+    }
+}
+
+/// Whether all these offsets of a group were copied by the mirror, not committed by a client.
+async fn has_only_copies(group: &GroupClient, commits: &Commits) -> Result<bool> {
+    let origins = group.origins().await?;
+    Ok(commits.keys().all(|id| origins.get(id).is_some_and(|origin| origin.is_copy())))
+}

@@ -1,0 +1,380 @@
+//! Translates groups' committed offsets when backfilled records have other offsets at the source.
+//!
+//! A backfilled record's *number* is the count of records backfilled before it. At the source, it
+//! follows from the producer sequence. On this cluster, it follows from counting the records that
+//! a group has yet to read. The translated offset is that of the source's record with the same
+//! number.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::{Range, RangeInclusive};
+
+use client::topic::{Isolation, PartitionReader};
+use protocol::record::Record;
+
+use super::counts::{Counts, Position};
+use super::placement::Translation;
+use super::retries;
+use crate::backfill::checkpoint::{Checkpoint, SEQUENCES, records_between};
+use crate::backfill::concurrency::concurrently;
+use crate::backfill::error::{Error, Result};
+use crate::backfill::records::Chunks;
+use crate::backfill::rereading::despite_deletions;
+use crate::backfill::topics::partition::Partition;
+
+/// Fetches are small, because the searches usually end in the first batch.
+const FETCH_BYTES: i32 = 1 << 20;
+
+/// How to translate the offsets that the checkpoint alone cannot.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum ShiftedOffsets {
+    /// Search the source's log for the records.
+    LookUp,
+    /// Take the end of the backfilled records, because the source does not have them yet.
+    Estimate,
+}
+
+/// What earlier translations in a partition have found, so that later ones need not read it again.
+#[derive(Default)]
+pub struct Lookups {
+    /// The checkpoint at the last translation.
+    checkpoint: Checkpoint,
+    /// The highest offset that is known to have a record between it and the divergence.
+    highest_behind: Option<i64>,
+    counts: Counts,
+    found: BTreeMap<i64, Translation>,
+}
+
+impl Lookups {
+    /// Forgets everything, unless the backfill has only appended records since.
+    fn advance_to(self, checkpoint: &Checkpoint) -> Lookups {
+        let layout = |one: &Checkpoint| {
+            (one.start, one.origin, one.equal_end, one.producer_ids, one.known_offsets.losses())
+        };
+        let is_valid = layout(&self.checkpoint) == layout(checkpoint)
+            && self.checkpoint.retried == checkpoint.retried
+            && self.checkpoint.next <= checkpoint.next;
+        let kept = if is_valid { self } else { Lookups::default() };
+        Lookups { checkpoint: checkpoint.clone(), ..kept }
+    }
+}
+
+/// A backfilled record at the source.
+struct BackfilledRecord {
+    /// How many records were backfilled before it.
+    number: i64,
+    translation: Translation,
+}
+
+/// The result of searching the source's log for a record.
+#[derive(Default)]
+struct Candidates {
+    /// The first record at or after the lowest possible number.
+    first: Option<BackfilledRecord>,
+    /// The first record that has one of the possible numbers, and the wanted content.
+    equal: Option<BackfilledRecord>,
+}
+
+/// Translates committed offsets of one partition.
+pub async fn translate(
+    partition: &Partition,
+    offsets: BTreeSet<i64>,
+    shifted: ShiftedOffsets,
+) -> Result<BTreeMap<i64, Translation>> {
+    despite_deletions(async || try_translate(partition, offsets.clone(), shifted).await).await
+}
+
+async fn try_translate(
+    partition: &Partition,
+    offsets: BTreeSet<i64>,
+    shifted: ShiftedOffsets,
+) -> Result<BTreeMap<i64, Translation>> {
+    let checkpoint = &partition.checkpoint;
+    let highest = partition.newer_records_start().unwrap_or(i64::MAX);
+    if highest == checkpoint.start {
+        // No offset shows whether a group has read those records, or the lost ones in their place.
+        let before_both = |offset: i64| (offset, Translation::exact(offset.min(checkpoint.start)));
+        return Ok(offsets.into_iter().map(before_both).collect());
+    }
+    let mut lookups = partition.lookups.take().advance_to(checkpoint);
+    let caught_up = lowest_caught_up(partition, &offsets, &mut lookups).await?;
+    let effective =
+        |offset: i64| if offset < caught_up { offset } else { offset.max(checkpoint.start) };
+    let estimate = (shifted == ShiftedOffsets::Estimate).then(|| checkpoint.tail());
+    let mut translations = BTreeMap::new();
+    let mut to_look_up = BTreeSet::new();
+    for offset in offsets.iter().copied().map(effective) {
+        if let Some(translated) = checkpoint.translate(offset).or(estimate) {
+            translations.insert(offset, Translation::exact(translated));
+        } else if let Some(found) = lookups.found.get(&offset) {
+            translations.insert(offset, *found);
+        } else {
+            to_look_up.insert(offset);
+        }
+    }
+    let found = Box::pin(look_up(partition, to_look_up, &mut lookups.counts)).await?;
+    lookups.found.extend(found.iter().copied());
+    partition.lookups.set(lookups);
+    translations.extend(found);
+    Box::pin(lower_to_retries(partition, &mut translations, shifted)).await?;
+    for translation in translations.values_mut() {
+        translation.offset = translation.offset.min(highest);
+    }
+    Ok(offsets.into_iter().map(|offset| (offset, translations[&effective(offset)])).collect())
+}
+
+/// Moves each group in front of the source's copies of the retried records that it has not read.
+async fn lower_to_retries(
+    partition: &Partition,
+    translations: &mut BTreeMap<i64, Translation>,
+    shifted: ShiftedOffsets,
+) -> Result<()> {
+    let checkpoint = &partition.checkpoint;
+    let Some(end) = retries::end(checkpoint) else { return Ok(()) };
+    let has_unread = translations.range(..end).next().is_some();
+    let first = if has_unread { first_backfilled(partition, end).await? } else { end };
+    for (&offset, translation) in translations {
+        let unread = retries::first_unread(checkpoint, offset);
+        if let Some(unread) = unread.filter(|unread| *unread < translation.offset) {
+            *translation = Translation::exact(unread);
+        }
+        translation.repeats_around_retries = match shifted {
+            ShiftedOffsets::LookUp => {
+                retries::repeats(checkpoint, first, offset, translation.offset)
+            }
+            ShiftedOffsets::Estimate => retries::may_repeat(checkpoint, first, offset),
+        };
+    }
+    Ok(())
+}
+
+/// The lowest offset here that may have a record to backfill, but at most `end`.
+async fn first_backfilled(partition: &Partition, end: i64) -> Result<i64> {
+    let Partition { topic, checkpoint, .. } = partition;
+    if let Some(stranded) = checkpoint.first_stranded {
+        return Ok(stranded);
+    }
+    if checkpoint.start < topic.destination.start(partition.index()).await? {
+        return Ok(checkpoint.start);
+    }
+    let mut chunks = Chunks::new(&topic.destination, partition.index(), checkpoint.start..end)
+        .without(&checkpoint.retried)
+        .with_fetch_bytes(FETCH_BYTES);
+    Ok(chunks.next().await?.map_or(end, |chunk| chunk[0].offset()))
+}
+
+/// Finds the lowest of `offsets` with no records between it and the point where the logs diverge.
+/// A group at such an offset has caught up, so it also skips the records that only the source has,
+/// and the second copies of stranded records.
+async fn lowest_caught_up(
+    partition: &Partition,
+    offsets: &BTreeSet<i64>,
+    lookups: &mut Lookups,
+) -> Result<i64> {
+    let destination = &partition.topic.destination;
+    let index = partition.index();
+    let mut caught_up = partition.checkpoint.start;
+    if partition.checkpoint.exported_end == 0 && partition.checkpoint.first_stranded.is_none() {
+        return Ok(caught_up);
+    }
+    for &offset in offsets.range(..partition.checkpoint.start).rev() {
+        let unread =
+            PartitionReader::new(destination, index, offset..caught_up, Isolation::Committed);
+        if Some(offset) <= lookups.highest_behind
+            || offset < destination.start(index).await?
+            || unread.with_fetch_bytes(FETCH_BYTES).next().await?.is_some()
+        {
+            lookups.highest_behind = lookups.highest_behind.max(Some(offset));
+            break;
+        }
+        if partition.topic.is_compacted && removed_offsets(partition, offset..caught_up).await? > 0
+        {
+            break;
+        }
+        caught_up = offset;
+    }
+    Ok(caught_up)
+}
+
+/// Translates offsets by reading both logs.
+async fn look_up(
+    partition: &Partition,
+    offsets: BTreeSet<i64>,
+    counts: &mut Counts,
+) -> Result<Vec<(i64, Translation)>> {
+    let topic = &partition.topic;
+    let Some(&lowest) = offsets.first() else { return Ok(Vec::new()) };
+    // Only a count of all shifted records shows whether compaction has removed some since.
+    let from = if topic.is_compacted { partition.checkpoint.equal_end } else { lowest };
+    let log_start = topic.destination.start(partition.index()).await?;
+    counts.extend(partition, from, log_start).await?;
+    let positions = counts.locate(partition, offsets, log_start).await?;
+    let source = SourceLog { partition, log_start: topic.source.start(partition.index()).await? };
+    let searches = positions.into_iter().map(async |position| {
+        let next = source.find_next(&position).await?;
+        let may_lack_records = topic.is_compacted || position.offset < log_start;
+        let translation = if may_lack_records {
+            source.step_back(&position, next).await?
+        } else {
+            next.translation
+        };
+        Ok((position.offset, translation))
+    });
+    concurrently(searches).await
+}
+
+/// How many of these offsets have neither a record nor a marker here any more.
+pub async fn removed_offsets(partition: &Partition, offsets: Range<i64>) -> Result<i64> {
+    let destination = &partition.topic.destination;
+    let index = partition.index();
+    let kept = offsets.start.max(destination.start(index).await?)..offsets.end;
+    let mut reader =
+        PartitionReader::new(destination, index, kept.clone(), Isolation::Uncommitted)
+            .with_fetch_bytes(FETCH_BYTES);
+    let mut removed = offsets.end - offsets.start;
+    while let Some(batch) = reader.next().await? {
+        for record in batch.records()? {
+            if kept.contains(&record?.offset.0) {
+                removed -= 1;
+            }
+        }
+    }
+    Ok(removed)
+}
+
+/// A partition's log at the source, in which backfilled records are searched for.
+struct SourceLog<'a> {
+    partition: &'a Partition,
+    log_start: i64,
+}
+
+impl SourceLog<'_> {
+    /// Finds the source's copy of the record that a group at `position` reads next.
+    async fn find_next(&self, position: &Position) -> Result<BackfilledRecord> {
+        let checkpoint = &self.partition.checkpoint;
+        let highest = checkpoint.records - position.unread;
+        let Some(record) = position.next_record.as_deref() else {
+            let translation = Translation::exact(checkpoint.tail());
+            return Ok(BackfilledRecord { number: highest, translation });
+        };
+        let lowest = if self.partition.topic.is_compacted {
+            // Compaction may have removed later records, but at most one for each offset.
+            let offsets_left = checkpoint.next - record.offset.0;
+            let known_before = checkpoint.records_below_equal_end() + position.records_before;
+            known_before.max(checkpoint.records - offsets_left)
+        } else {
+            highest
+        };
+        self.find(lowest..=highest, Some(record)).await
+    }
+
+    /// Between a position and its next record, this cluster may have removed records that it had
+    /// backfilled, and that the source still holds. The group has not read them, so it goes back
+    /// by one record for each offset that is empty here.
+    async fn step_back(&self, position: &Position, next: BackfilledRecord) -> Result<Translation> {
+        let checkpoint = &self.partition.checkpoint;
+        let lowest = checkpoint.records_below_equal_end() + position.records_before;
+        if next.number <= lowest {
+            return Ok(next.translation);
+        }
+        let next_record = position.next_record.as_ref();
+        let end =
+            next_record.map_or(checkpoint.after_last_at_destination, |record| record.offset.0);
+        let removed = removed_offsets(self.partition, position.offset..end).await?;
+        if removed == 0 {
+            return Ok(next.translation);
+        }
+        let number = (next.number - removed).max(lowest);
+        let found = self.find(number..=number, None).await?;
+        Ok(Translation { is_exact: false, ..found.translation })
+    }
+
+    /// Finds the copy of `wanted` among the backfilled records with these numbers. If `wanted` is
+    /// `None` or its copy was deleted, returns the first record at or after the lowest number.
+    async fn find(
+        &self,
+        numbers: RangeInclusive<i64>,
+        wanted: Option<&Record>,
+    ) -> Result<BackfilledRecord> {
+        let checkpoint = &self.partition.checkpoint;
+        let lowest = *numbers.start();
+        let is_number_known = lowest == *numbers.end();
+        // The record cannot be below this offset, because each earlier record takes an offset.
+        let first_shifted = checkpoint.equal_end.max(checkpoint.origin);
+        let from = first_shifted + (lowest - checkpoint.equal_records);
+        // If the source has nothing else among the backfilled records, there is no need to search.
+        let is_dense = checkpoint.after_last - from == checkpoint.records - lowest;
+        if is_dense && is_number_known && from >= self.log_start {
+            return Ok(BackfilledRecord { number: lowest, translation: Translation::exact(from) });
+        }
+
+        let offsets = from.max(self.log_start)..checkpoint.after_last;
+        let may_be_gone = offsets.is_empty() || self.partition.topic.is_compacted;
+        let candidates = self.search(offsets, numbers, wanted).await?;
+        if let Some(equal) = candidates.equal {
+            return Ok(equal);
+        }
+        let first = match candidates.first {
+            Some(first) => first,
+            None if may_be_gone => BackfilledRecord {
+                number: checkpoint.records,
+                translation: Translation::exact(checkpoint.after_last),
+            },
+            None => return Err(Error::BackfilledRecordsMissing { from }),
+        };
+        let translation = Translation {
+            is_exact: is_number_known,
+            deleted: if from < self.log_start { first.number - lowest } else { 0 },
+            ..first.translation
+        };
+        Ok(BackfilledRecord { number: lowest, translation })
+    }
+
+    /// Reads the backfilled records at `offsets`, up to the last of `numbers`.
+    async fn search(
+        &self,
+        offsets: Range<i64>,
+        numbers: RangeInclusive<i64>,
+        wanted: Option<&Record>,
+    ) -> Result<Candidates> {
+        let Partition { topic, checkpoint, .. } = self.partition;
+        let index = self.partition.index();
+        let mut reader = PartitionReader::new(&topic.source, index, offsets, Isolation::Committed)
+            .with_fetch_bytes(FETCH_BYTES);
+        let mut candidates = Candidates::default();
+        while let Some(batch) = reader.next().await? {
+            let header = batch.header;
+            if !checkpoint.is_backfilled(&header) {
+                continue;
+            }
+            // Sequences wrap around, so take the number that is nearest to the wanted ones.
+            let window_start = numbers.start() - SEQUENCES / 2;
+            let base_number = window_start + records_between(window_start, header.base_sequence);
+            for record in batch.records()? {
+                let record = record?;
+                let number = base_number + (record.offset.0 - header.base_offset.0);
+                let translation = Translation::exact(record.offset.0);
+                if number >= *numbers.start() {
+                    candidates.first.get_or_insert(BackfilledRecord { number, translation });
+                }
+                let is_equal = wanted.is_some_and(|wanted| self.is_copy_of(&record, wanted));
+                if numbers.contains(&number) && is_equal {
+                    match &mut candidates.equal {
+                        None => candidates.equal = Some(BackfilledRecord { number, translation }),
+                        // Keep the first of identical records, so that the group skips nothing.
+                        Some(earlier) => earlier.translation.is_exact = false,
+                    }
+                }
+                if number >= *numbers.end() {
+                    return Ok(candidates);
+                }
+            }
+        }
+        Ok(candidates)
+    }
+
+    fn is_copy_of(&self, record: &Record, original: &Record) -> bool {
+        record.key == original.key
+            && record.value == original.value
+            && (self.partition.topic.has_append_time || record.timestamp == original.timestamp)
+    }
+}

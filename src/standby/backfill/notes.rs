@@ -1,0 +1,277 @@
+//! Finds the notes and warnings in the report of a backfill. No I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use client::admin::offsets::topic_names;
+use mirror::problem::List;
+use protocol::ids::TopicPartition;
+
+use super::{
+    Activity, BlockedGroups, Cluster, Group, Obstacle, PartitionReport, Report, Shift,
+    TopicReport, Warning,
+};
+use crate::codes::{FailbackDetail as Detail, FailbackNote as Note};
+
+impl Report {
+    /// All notes, in the order in which they are shown.
+    pub fn notes(&self) -> Vec<Note> {
+        let mut notes = self.comparison_notes();
+        notes.extend(self.stranded_note());
+        notes.extend(self.restoration_notes());
+        notes.extend(partition_notes(&self.partitions));
+        notes.extend(topic_notes(&self.topics));
+        notes.extend(group_notes(&self.groups));
+        notes.extend(self.warnings.iter().filter_map(warning_note));
+        notes
+    }
+
+    /// The notes about what the source has lost, what both clusters have stored, and the
+    /// transactions that hang or have different outcomes.
+    fn comparison_notes(&self) -> Vec<Note> {
+        let count = |records: fn(&PartitionReport) -> i64| {
+            let partitions = partitions_where(&self.partitions, |it| records(it) > 0)?;
+            Some((self.partitions.iter().map(records).sum::<i64>(), partitions))
+        };
+        let (mut hanging, mut aborted, mut is_hidden) = (Vec::new(), Vec::new(), false);
+        for warning in &self.warnings {
+            is_hidden |= matches!(warning, Warning::TransactionsHidden);
+            if let Warning::HangingTransaction(open) = warning {
+                hanging.push(transaction_in(&open.partition, open.producer_id, open.first_offset));
+            } else if let Warning::AbortedTransaction(open) = warning {
+                aborted.push(transaction_in(&open.partition, open.producer_id, open.first_offset));
+            }
+        }
+        let notes = [
+            partitions_where(&self.partitions, |it| {
+                it.source_lost_mirrored_records && it.totals.records > 0 && !it.is_frozen
+            })
+            .map(|partitions| Note::LostRecordsBackfilled { partitions }),
+            count(|it| it.totals.lost_at_source)
+                .map(|(records, partitions)| Note::CopiedRecordsLost { records, partitions }),
+            count(|it| it.retries_left_out)
+                .map(|(records, partitions)| Note::RetriedRecordsLeftOut { records, partitions }),
+            count(|it| it.retries_copied)
+                .map(|(records, partitions)| Note::RetriedRecordsCopied { records, partitions }),
+            is_hidden.then_some(Note::CannotFindHangingTransactions),
+            List::complete(hanging)
+                .non_empty()
+                .map(|transactions| Note::HangingTransactions { transactions }),
+            List::complete(aborted)
+                .non_empty()
+                .map(|transactions| Note::HangingTransactionsAborted { transactions }),
+            self.committed_only_on(Cluster::Source)
+                .map(|transactions| Note::TransactionsCommittedOnlyAtSource { transactions }),
+            self.committed_only_on(Cluster::Standby)
+                .map(|transactions| Note::TransactionsCommittedOnlyOnStandby { transactions }),
+        ];
+        notes.into_iter().flatten().collect()
+    }
+
+    fn restoration_notes(&self) -> Vec<Note> {
+        let (offsets, records) = (self.padding(), self.records_in_open_transactions());
+        let notes = [
+            partitions_where(&self.partitions, |it| it.totals.padding > 0)
+                .map(|partitions| Note::LogsPadded { offsets, topics: topic_names(&partitions) }),
+            partitions_where(&self.partitions, |it| it.totals.in_open_transactions > 0)
+                .map(|partitions| Note::OpenTransactionsNotRestored { records, partitions }),
+            partitions_where(&self.partitions, |it| {
+                it.is_frozen && it.source_has_own_records && it.source_lost_mirrored_records
+            })
+            .map(|partitions| Note::GroupsRepeatRestored { partitions }),
+        ];
+        notes.into_iter().flatten().collect()
+    }
+
+    fn committed_only_on(&self, cluster: Cluster) -> Option<List<Detail>> {
+        let transactions = self.partitions.iter().flat_map(|partition| {
+            let found = partition.disagreements.iter().filter(|it| it.committed_on == cluster);
+            found.map(|it| transaction_in(&partition.id, it.producer_id, it.first_offset))
+        });
+        List::complete(transactions).non_empty()
+    }
+
+    /// The note that records from before the failover are backfilled, if there are any.
+    pub fn stranded_note(&self) -> Option<Note> {
+        let partitions = partitions_where(&self.partitions, |it| it.totals.stranded > 0)?;
+        let records = self.partitions.iter().map(|partition| partition.totals.stranded).sum();
+        Some(Note::StrandedRecords { records, partitions })
+    }
+}
+
+fn partition_notes(all: &[PartitionReport]) -> Vec<Note> {
+    let shifts = BTreeSet::from_iter(all.iter().filter_map(|partition| partition.shift));
+    let shifted = shifts.into_iter().map(|shift| {
+        partitions_where(all, |it| it.shift == Some(shift))
+            .map(|partitions| Note::OffsetsShift { partitions, reason: shift.into() })
+    });
+    let has_abandoned_records =
+        |it: &PartitionReport| it.totals.only_at_source > 0 && !it.is_frozen;
+    let others = [
+        partitions_where(all, has_abandoned_records)
+            .map(|partitions| Note::SourceRecordsStay { partitions }),
+        partitions_where(all, |it| has_abandoned_records(it) && it.is_compacted)
+            .map(|partitions| Note::SourceRecordsEnterState { partitions }),
+        partitions_where(all, |it| it.offsets_expired > 0)
+            .map(|partitions| Note::DeletedBeforeBackfill { partitions }),
+    ];
+    shifted.chain(others).flatten().collect()
+}
+
+fn topic_notes(all: &[TopicReport]) -> Vec<Note> {
+    let mut by_keys: BTreeMap<List<String>, Vec<String>> = BTreeMap::new();
+    for topic in all.iter().filter(|topic| !topic.different_settings.is_empty()) {
+        let keys = List::complete(topic.different_settings.iter().copied().map(str::to_owned));
+        by_keys.entry(keys).or_default().push(topic.name.clone());
+    }
+    let settings =
+        by_keys.into_iter().map(|(keys, topics)| Note::SourceSettingsApply { topics, keys });
+    let topics_where = |applies: fn(&TopicReport) -> bool| {
+        non_empty(all.iter().filter(|topic| applies(topic)).map(|topic| &topic.name))
+    };
+    let others = [
+        topics_where(|it| it.has_append_time).map(|topics| Note::TimestampsReplaced { topics }),
+        topics_where(|it| (1..it.destination_partitions).contains(&it.partitions_at_source))
+            .map(|topics| Note::SourceGetsPartitions { topics }),
+        topics_where(|it| it.destination_partitions < it.partitions_at_source)
+            .map(|topics| Note::SourceHasMorePartitions { topics }),
+    ];
+    settings.chain(others.into_iter().flatten()).collect()
+}
+
+fn group_notes(all: &[Group]) -> Vec<Note> {
+    let groups_where = |applies: fn(&Group) -> bool| {
+        non_empty(all.iter().filter(|group| applies(group)).map(|group| &group.id))
+    };
+    let shared = [
+        groups_where(|it| it.is_inexact).map(|groups| Note::GroupsMayRepeat { groups }),
+        groups_where(|it| it.placements.values().any(|placement| placement.reads_exported))
+            .map(|groups| Note::GroupsReadExported { groups }),
+        groups_where(|it| it.placements.values().any(|placement| placement.skips_exported))
+            .map(|groups| Note::GroupsSkipExported { groups }),
+        groups_where(Group::repeats_stranded).map(|groups| Note::GroupsRepeatStranded { groups }),
+        groups_where(Group::repeats_around_retries)
+            .map(|groups| Note::GroupsRepeatAroundRetries { groups }),
+        groups_where(Group::is_restored).map(|groups| Note::GroupsRestored { groups }),
+        groups_where(|it| !it.left_alone.is_empty())
+            .map(|groups| Note::GroupsKeepSourceOffsets { groups }),
+    ];
+    let mut notes = Vec::from_iter(shared.into_iter().flatten());
+    notes.extend(all.iter().filter_map(missed_records_note));
+    notes.extend(all.iter().filter_map(held_back_note));
+    notes.extend(all.iter().filter_map(rewound_note));
+    let blocked = BlockedGroups::among(all);
+    notes.extend(blocked.iter().map(|groups| Note::GroupsNotMoved { reason: groups.into() }));
+    notes
+}
+
+fn missed_records_note(group: &Group) -> Option<Note> {
+    let affected = group.placements.iter().filter(|(_, placement)| placement.unavailable > 0);
+    let partitions = non_empty(affected.map(|(id, _)| id))?;
+    let records = group.placements.values().map(|placement| placement.unavailable).sum();
+    Some(Note::GroupMissesRecords { group: group.id.clone(), records, partitions })
+}
+
+fn held_back_note(group: &Group) -> Option<Note> {
+    let held = group.placements.iter().filter(|(_, placement)| placement.held_back_from.is_some());
+    let offsets = List::complete(held.map(|(id, placement)| offset_in(id, placement.offset)));
+    Some(Note::GroupHeldBack { offsets: offsets.non_empty()?, group: group.id.clone() })
+}
+
+fn rewound_note(group: &Group) -> Option<Note> {
+    let offsets = group.replaced.iter().map(|(id, commit)| offset_in(id, commit.offset));
+    let offsets = List::complete(offsets).non_empty()?;
+    Some(Note::GroupRewound { group: group.id.clone(), offsets })
+}
+
+fn warning_note(warning: &Warning) -> Option<Note> {
+    Some(match warning {
+        Warning::GroupsBeyondEnd(groups) => Note::GroupsBeyondEnd { groups: groups.clone() },
+        Warning::GroupsMovedToEnd(groups) => Note::GroupsMovedToEnd { groups: groups.clone() },
+        Warning::UnmirroredTopics(topics) => Note::UnmirroredTopicsStay { topics: topics.clone() },
+        Warning::TombstonesNotKept(topics) => Note::TombstonesNotKept { topics: topics.clone() },
+        Warning::OpenTransaction(id) => {
+            Note::TransactionStillOpen { topic: id.topic.to_string(), partition: id.partition.0 }
+        }
+        // These are among the notes of the comparison.
+        Warning::TransactionsHidden
+        | Warning::HangingTransaction(_)
+        | Warning::AbortedTransaction(_) => return None,
+    })
+}
+
+fn transaction_in(id: &TopicPartition, producer: i64, offset: i64) -> Detail {
+    let (topic, partition) = (id.topic.to_string(), id.partition.0);
+    Detail::TransactionInPartition { topic, partition, producer, offset }
+}
+
+fn offset_in(id: &TopicPartition, offset: i64) -> Detail {
+    Detail::OffsetInPartition { topic: id.topic.to_string(), partition: id.partition.0, offset }
+}
+
+fn partitions_where(
+    all: &[PartitionReport],
+    applies: impl Fn(&PartitionReport) -> bool,
+) -> Option<Vec<TopicPartition>> {
+    non_empty(all.iter().filter(|partition| applies(partition)).map(|partition| &partition.id))
+}
+
+fn non_empty<'a, T: Clone + 'a>(names: impl Iterator<Item = &'a T>) -> Option<Vec<T>> {
+    let names = Vec::from_iter(names.cloned());
+    (!names.is_empty()).then_some(names)
+}
+
+impl From<Shift> for Detail {
+    fn from(shift: Shift) -> Detail {
+        match shift {
+            Shift::Occupied => Detail::OffsetsOccupied,
+            Shift::NoPermission => Detail::FillersDenied,
+            Shift::LargeGaps => Detail::LargeGaps,
+            Shift::Requested => Detail::ShiftRequested,
+            Shift::Stranded => Detail::CommittedOnlyOnStandby,
+        }
+    }
+}
+
+impl From<&BlockedGroups> for Detail {
+    fn from(blocked: &BlockedGroups) -> Detail {
+        let groups = blocked.ids.clone();
+        match blocked.obstacle {
+            Obstacle::Excluded => Detail::ExcludedGroups { groups },
+            Obstacle::Unsupported => Detail::UnsupportedGroups { groups },
+            Obstacle::MembersAtDestination => Detail::GroupsActiveOnStandby { groups },
+            Obstacle::StaysAtSource => Detail::GroupsStayingAtSource { groups },
+            Obstacle::MembersAtSource => Detail::GroupsActiveAtSource { groups },
+        }
+    }
+}
+
+impl From<&Activity> for Detail {
+    fn from(activity: &Activity) -> Detail {
+        match activity {
+            Activity::RecentWrites { quiet_period } => {
+                Detail::StandbyNotQuiet { milliseconds: *quiet_period }
+            }
+            Activity::UnsettledPartitions(ids) => {
+                Detail::UnsettledPartitions { partitions: ids.clone() }
+            }
+            Activity::Groups(groups) => groups.into(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn note_lists_all_affected_groups_in_its_fields_and_five_in_its_text() {
+        let group = |id: u8| Group { id: id.to_string(), is_inexact: id > 0, ..Group::default() };
+        let notes = group_notes(&Vec::from_iter((0..8).map(group)));
+        assert_eq!(Vec::from_iter(notes.iter().map(Note::code)), ["groups-may-repeat"]);
+        let fields = json!({"groups": ["1", "2", "3", "4", "5", "6", "7"]});
+        assert_eq!(json!(notes[0])["fields"], fields);
+        assert!(notes[0].to_string().contains("1, 2, 3, 4, 5 and 2 more"));
+    }
+}

@@ -1,0 +1,49 @@
+//! What the caller of a backfill chooses.
+
+use std::time::Duration;
+
+use operations::request::TopicSelector;
+
+/// The options of one run.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Options {
+    pub mirror: String,
+    /// `None` selects all stopped topics.
+    pub topics: Option<TopicSelector>,
+    /// Whether to write no fillers or padding, so that records may get other offsets.
+    pub shifts_offsets: bool,
+    /// The same choice for single topics.
+    pub shifted_topics: Vec<String>,
+    /// Whether the `topics` are copies that were never stopped. A real run needs them frozen.
+    pub is_restore: bool,
+    /// Whether the source may be a cluster that the mirror is not bound to yet.
+    pub accepts_new_cluster: bool,
+    /// Whose offsets count for groups that have committed on both clusters, or whose offset at
+    /// the source lies before the one that the mirror has copied.
+    pub preferred_offsets: Cluster,
+    /// Whether to copy schemas although the source has registered some of its own, and to put
+    /// records that it has lost behind newer ones.
+    pub is_forced: bool,
+    /// Topics that may stay here although they have changed since the stop.
+    pub left_behind: Vec<String>,
+    /// Write limit in MB/s, which must not be zero.
+    pub rate_mb: Option<u32>,
+    /// Without a drain, the run backfills what is committed now, and the topics stay writable.
+    pub drain: Option<Drain>,
+}
+
+/// How a run waits for this cluster's clients to leave.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Drain {
+    /// How long there must be no new record or commit.
+    pub quiet_period: Duration,
+    pub timeout: Duration,
+}
+
+/// One of the two clusters of a backfill.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Cluster {
+    #[default]
+    Standby,
+    Source,
+}

@@ -1,0 +1,270 @@
+//! Compares the two clusters before anything is backfilled, and again after a loss at the source.
+//! It changes neither of them, except that a real run aborts the source's hanging transactions.
+
+mod divergence;
+pub(super) mod exports;
+pub(super) mod outcomes;
+pub(super) mod restoration;
+pub(super) mod retried;
+pub(super) mod scan;
+pub(super) mod stranded;
+pub(super) mod transactions;
+pub(crate) mod unmirrored;
+
+use std::rc::Rc;
+
+use client::admin::acls::Operation;
+use client::admin::offsets::Offsets;
+use client::admin::transactions::OpenTransaction;
+use client::topic::Isolation;
+use operations::export::lost::LostRecords;
+use operations::export::sink::{Discard, OpenSink};
+use protocol::ids::TopicPartition;
+
+use self::retried::RetrySearch;
+use self::scan::SourceScan;
+use self::stranded::SpanningTransactions;
+use self::transactions::{Settlement, SourceEnds};
+use super::Backfill;
+use super::checkpoint::Checkpoint;
+use super::concurrency::{COMPARISONS_MAX, concurrently_up_to};
+use super::error::{Error, Result};
+use super::event::Stage;
+use super::losses;
+use super::rereading::despite_deletions;
+use super::topics::partition::{Partition, RestorationObstacle};
+use super::topics::{self, frozen};
+use super::{Blocker, Permission};
+
+/// What a run has to export, where it then begins to backfill, and what stands in its way.
+#[derive(Default)]
+pub struct Plan {
+    /// The offsets up to which the source's logs were read.
+    pub source_ends: Offsets,
+    pub records_to_export: u64,
+    /// A partition of the source in which a transaction is still open.
+    pub open_transaction: Option<TopicPartition>,
+    hanging: Vec<OpenTransaction>,
+    blockers: Vec<Blocker>,
+    /// For each partition in order, its checkpoint once the records are exported.
+    checkpoints: Vec<Checkpoint>,
+}
+
+impl Plan {
+    /// The reasons why the plan may not be executed.
+    pub fn refusals(&self) -> Vec<Blocker> {
+        let mut refusals = self.blockers.clone();
+        refusals.extend(self.open_transaction.iter().map(|id| Blocker::OpenTransaction {
+            topic: id.topic.to_string(),
+            partition: id.partition.0,
+        }));
+        refusals
+    }
+
+    /// Advances the checkpoints in memory. They must not be stored before the export is complete.
+    pub fn apply_to(self, partitions: &mut [Partition]) {
+        for (partition, checkpoint) in partitions.iter_mut().zip(self.checkpoints) {
+            partition.checkpoint = checkpoint;
+        }
+    }
+}
+
+impl Backfill<'_> {
+    /// Makes the plan of a real run, after waiting for the source's transactions. Only the
+    /// `confirmed` ones may hang.
+    pub(crate) async fn plan(&mut self, confirmed: &[OpenTransaction]) -> Result<Plan> {
+        let settlement = Box::pin(self.wait_for_transactions(confirmed)).await?;
+        Box::pin(self.plan_after(settlement)).await
+    }
+
+    /// Saves the plan's records, and then aborts its hanging transactions. Returns the plan that
+    /// holds afterwards.
+    pub(crate) async fn export_and_abort(
+        &mut self,
+        plan: Plan,
+        open_sink: OpenSink<'_>,
+    ) -> Result<Plan> {
+        if plan.records_to_export > 0
+            || self.export_hanging(&plan.hanging, &mut Discard).await? > 0
+        {
+            self.records_exported = Box::pin(self.export_planned(&plan, open_sink()?)).await?;
+        }
+        if plan.hanging.is_empty() {
+            return Ok(plan);
+        }
+        Box::pin(self.abort_hanging(&plan.hanging)).await?;
+        let next = self.plan(&[]).await?;
+        match next.records_to_export.saturating_sub(plan.records_to_export) {
+            0 => Ok(next),
+            records => Err(Error::ForeignWriter { records }),
+        }
+    }
+
+    /// Makes the plan of a dry run. Like every plan, it takes hanging transactions for aborted.
+    pub(crate) async fn plan_dry_run(&mut self) -> Result<Plan> {
+        let settlement = Box::pin(self.preview_transactions()).await?;
+        Box::pin(self.plan_after(settlement)).await
+    }
+
+    async fn plan_after(&mut self, settlement: Settlement) -> Result<Plan> {
+        let Settlement { ends, hanging, missing_permission } = settlement;
+        let mut blockers = Vec::from_iter(missing_permission);
+        blockers.extend(Box::pin(self.missing_permissions()).await?);
+        let stage = self.events.begin(Stage::ReadingSource);
+        Box::pin(self.compare_logs(&ends.offsets, &hanging)).await?;
+        let scans = self.partitions.iter_mut().map(async |partition| {
+            let scan = async || scan_partition(partition, &ends, &hanging).await;
+            let scanned = despite_deletions(scan).await;
+            scanned.map_err(|error| error.in_partition(&partition.id))
+        });
+        let scans = concurrently_up_to(COMPARISONS_MAX, scans).await?;
+        drop(stage);
+        blockers.extend(Box::pin(self.staying_topics()).await?);
+        blockers.extend(restoration::blockers(&self.partitions, self.options.is_forced));
+        Ok(Plan {
+            records_to_export: scans.iter().map(|scan| scan.foreign_records).sum(),
+            open_transaction: ends.open_transaction(&hanging),
+            source_ends: ends.offsets,
+            hanging,
+            blockers,
+            checkpoints: scans.into_iter().map(|scan| scan.checkpoint).collect(),
+        })
+    }
+
+    /// Gives each partition a checkpoint that counts only what the source has now. Also finds the
+    /// transactions that span the divergence, and the writes that both clusters have stored.
+    pub(crate) async fn compare_logs(
+        &mut self,
+        source_ends: &Offsets,
+        hanging: &[OpenTransaction],
+    ) -> Result<()> {
+        let forwards_transactions = self.forwards_transactions;
+        let searches = self.partitions.iter_mut().map(async |partition| {
+            let (id, source_end) = (partition.id.clone(), source_ends[&partition.id]);
+            let before = (partition.checkpoint.clone(), partition.totals);
+            let compare = async || {
+                (partition.checkpoint, partition.totals) = before.clone();
+                Box::pin(find_divergence(partition, source_end, forwards_transactions)).await?;
+                Box::pin(compare_tails(partition, hanging)).await
+            };
+            despite_deletions(compare).await.map_err(|error| error.in_partition(&id))
+        });
+        concurrently_up_to(COMPARISONS_MAX, searches).await?;
+        Ok(())
+    }
+
+    /// Checks the permissions whose lack would otherwise show only in the middle of the run.
+    async fn missing_permissions(&self) -> Result<Vec<Blocker>> {
+        let grown = topics::of(&self.partitions).filter(|topic| topic.has_grown());
+        let grown = Vec::from_iter(grown.map(|topic| topic.name().to_owned()));
+        let existing = topics::of(&self.partitions).filter(|topic| !topic.is_missing());
+        let existing = Vec::from_iter(existing.map(|topic| topic.name().to_owned()));
+        let (unwritable, unalterable, denied_groups) = tokio::join!(
+            Box::pin(self.source.denied_topics(&existing, Operation::Write)),
+            Box::pin(self.source.denied_topics(&grown, Operation::Alter)),
+            Box::pin(self.denied_groups())
+        );
+        let mut refusals = Vec::new();
+        let mut refuse = |permission, names: Vec<String>| {
+            if !names.is_empty() {
+                refusals.push(Blocker::MissingPermission { permission, names });
+            }
+        };
+        refuse(Permission::WriteTopics, unwritable?);
+        refuse(Permission::AddPartitions, unalterable?);
+        refuse(Permission::CommitOffsets, denied_groups?);
+        Ok(refusals)
+    }
+}
+
+async fn find_divergence(
+    partition: &mut Partition,
+    source_end: i64,
+    forwards_transactions: bool,
+) -> Result<()> {
+    // This comes first, so that a later check notices a loss during the comparison.
+    let seen = losses::fingerprint(partition, source_end).await?;
+    partition.obstacle = None;
+    if !partition.checkpoint.is_new()
+        && !Box::pin(restoration::must_begin_again(partition, source_end)).await?
+    {
+        partition.spanning = SpanningTransactions::find(partition, forwards_transactions).await?;
+        if Box::pin(losses::keep_or_rewind(partition, seen)).await? {
+            partition.checkpoint.last_seen = seen;
+            return Ok(());
+        }
+    }
+    if !Box::pin(restoration::begin(partition, seen)).await? {
+        let start = Box::pin(divergence::find(partition, source_end)).await?;
+        partition.checkpoint.restart(start, seen);
+    }
+    partition.spanning = SpanningTransactions::find(partition, forwards_transactions).await?;
+    if partition.spanning.has_deleted_records {
+        // Their number is unknown.
+        partition.checkpoint.expired = 1;
+    }
+    Ok(())
+}
+
+/// Compares what the source had beyond the divergence before the backfill with the log here.
+async fn compare_tails(partition: &mut Partition, hanging: &[OpenTransaction]) -> Result<()> {
+    let (topic, index) = (Rc::clone(&partition.topic), partition.index());
+    let tail = partition.checkpoint.start..partition.checkpoint.origin;
+    partition.retries = RetrySearch::new(tail.start, &topic);
+    partition.disagreements.clear();
+    // Only logs that have gone different ways from a common part can disagree.
+    let is_only_behind = partition.is_frozen && !partition.source_lost_mirrored_records();
+    if is_only_behind || partition.checkpoint.restored_from.is_some() {
+        return Ok(());
+    }
+    if tail.is_empty() && !hanging.iter().any(|open| open.partition == partition.id) {
+        return Ok(());
+    }
+    let retries = &mut partition.retries;
+    let reading =
+        LostRecords::find(&topic.source, index, tail, |batch| retries.add_original(batch));
+    let at_source = Box::pin(reading).await?;
+    partition.disagreements = Box::pin(outcomes::compare(partition, &at_source, hanging)).await?;
+    let end = topic.destination.end(index, Isolation::Uncommitted).await?;
+    Box::pin(retried::search(partition, end, &topic.destination.read_slot())).await
+}
+
+/// Finds a partition's stranded records, and counts its records to export. The result has its
+/// checkpoint for after the export.
+async fn scan_partition(
+    partition: &mut Partition,
+    ends: &SourceEnds,
+    hanging: &[OpenTransaction],
+) -> Result<SourceScan> {
+    let source_end = ends.offsets[&partition.id];
+    let mut scan = scan::scan_source(partition, source_end, hanging).await?;
+    let checkpoint = &mut scan.checkpoint;
+    let from = if checkpoint.is_new() { 0 } else { partition.checkpoint.next };
+    let stable_end = ends.stable.get(&partition.id).copied().unwrap_or(0);
+    let stranded = Box::pin(stranded::find(partition, from, stable_end)).await?;
+    if let Some(&first) = stranded.first().filter(|_| checkpoint.is_new()) {
+        checkpoint.begin_with_stranded(first);
+    }
+    // A later plan of the same run does not see what has been saved or copied since.
+    let totals = &mut partition.totals;
+    totals.stranded = totals.stranded.max(stranded.range(checkpoint.next..).count());
+    totals.only_at_source = totals.only_at_source.max(scan.foreign_records);
+    totals.is_source_in_use |=
+        partition.failover.time_ms.is_some_and(|time_ms| scan.newest_foreign_ms > Some(time_ms));
+    partition.stranded = Rc::new(stranded);
+    partition.totals.in_open_transactions =
+        Box::pin(exports::save_open_transactions(partition, &mut Discard)).await?;
+    if scan.foreign_records > 0 {
+        checkpoint.exported_end = source_end;
+        let obstacle = Box::pin(restoration::obstacle_of_newer_records(partition)).await?;
+        partition.obstacle = partition.obstacle.or(obstacle);
+    }
+    if Box::pin(frozen::has_skipped_commits(partition, checkpoint)).await? {
+        partition.obstacle.get_or_insert(RestorationObstacle::SkippedCommits);
+    }
+    checkpoint.unstable_tail = frozen::unstable_tail(partition);
+    if scan.foreign_records > 0 || checkpoint.baseline.is_none() {
+        checkpoint.baseline = Some(checkpoint.last_seen);
+    }
+    Ok(scan)
+}

@@ -1,0 +1,94 @@
+//! Finds where the two logs of a partition diverge. As for a mirror, leader epochs only give an
+//! upper limit, because a source that is restored from a snapshot uses them again. The records
+//! decide.
+
+use client::topic::{Isolation, PartitionReader};
+use mirror::overlap::{self, Conclusion, Overlap, Probe, Sample, Search};
+use protocol::ids::Offset;
+
+use crate::backfill::error::Result;
+use crate::backfill::topics::partition::Partition;
+
+/// The first batch decides, unless compaction has removed its records from one of the logs.
+const FETCH_BYTES: i32 = 64 << 10;
+
+/// The offset up to which the source, which ends at `source_end`, still has what was mirrored.
+pub async fn find(partition: &Partition, source_end: i64) -> Result<i64> {
+    let (topic, index) = (&partition.topic, partition.index());
+    let end = partition.mirrored_end.min(source_end);
+    let Some(epoch) = partition.last_mirrored_epoch.filter(|_| end > 0) else { return Ok(end) };
+    let (end, our_start, their_start) = tokio::join!(
+        Box::pin(end_of_common_epochs(partition, epoch, end)),
+        Box::pin(topic.destination.start(index)),
+        Box::pin(topic.source.start(index))
+    );
+    let (start, end) = (our_start?.max(their_start?), end?);
+    let mut search = Search::new(Offset(start)..Offset(end));
+    while let Some(probe) = search.probe() {
+        search.record(Some(Box::pin(compare(partition, probe)).await?));
+    }
+    Ok(match search.conclusion() {
+        Conclusion::Same | Conclusion::Deleted => end,
+        Conclusion::Different { common_end } => common_end.map_or(start, |end| end.0),
+    })
+}
+
+/// Lowers `end` to the end of the newest leader epoch, from `epoch` down, that both logs have.
+async fn end_of_common_epochs(partition: &Partition, mut epoch: i32, mut end: i64) -> Result<i64> {
+    let (topic, index) = (&partition.topic, partition.index());
+    // This cluster may have lost mirrored records too, and have written others in their place.
+    if epoch >= 0
+        && let Some((_, our_end)) = topic.destination.epoch_end(index, epoch).await?
+    {
+        end = end.min(our_end);
+    }
+    // A broker may respond with the epoch -1 if it has no earlier one.
+    while epoch >= 0 && end > 0 {
+        // The source may have deleted the epoch, or not have reached it again since a restore.
+        let Some((their_epoch, their_end)) = topic.source.epoch_end(index, epoch).await? else {
+            break;
+        };
+        end = end.min(their_end);
+        if their_epoch >= epoch {
+            break;
+        }
+        // The source lacks this epoch, so continue with the latest one that both may have.
+        epoch = their_epoch;
+        if let Some((our_epoch, our_end)) = topic.destination.epoch_end(index, epoch).await? {
+            epoch = epoch.min(our_epoch);
+            end = end.min(our_end);
+        }
+    }
+    Ok(end)
+}
+
+/// Compares the first batches from the probe's offset on that have an offset in common.
+async fn compare(partition: &Partition, probe: Probe) -> Result<Sample> {
+    let (topic, index, end) = (&partition.topic, partition.index(), probe.offsets.end);
+    let mut reader = PartitionReader::new(
+        &topic.destination,
+        index,
+        probe.from.0..end.0,
+        Isolation::Uncommitted,
+    )
+    .with_fetch_bytes(FETCH_BYTES);
+    let mut sample = Sample { overlap: Overlap::Nothing, first_batch: None };
+    let mut next = probe.from;
+    while let Some(ours) = reader.next().await? {
+        let offsets = ours.header.base_offset..ours.header.next_offset();
+        next = next.max(offsets.start);
+        sample.first_batch.get_or_insert(offsets.clone());
+        while next < offsets.end {
+            let Some(theirs) = topic.source.first_batch(index, next.0..end.0).await? else {
+                return Ok(sample);
+            };
+            sample.overlap = overlap::compare(&theirs, &ours, end)?;
+            if sample.overlap != Overlap::Nothing {
+                return Ok(sample);
+            }
+            let compared_end = theirs.header.next_offset().min(offsets.end);
+            next = compared_end.max(theirs.header.base_offset).max(next.next());
+        }
+    }
+    Ok(sample)
+}

@@ -1,0 +1,74 @@
+//! Finds the transactions on whose outcome the clusters disagree. Each was open where the logs
+//! diverge, so that both clusters have ended it on their own.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use client::admin::transactions::OpenTransaction;
+use client::topic::{Isolation, PartitionReader, Topic};
+use operations::export::lost::LostRecords;
+use protocol::batch::{BatchHeader, RecordBatch};
+
+use crate::backfill::error::Result;
+use crate::backfill::options::Cluster;
+use crate::backfill::topics::partition::Partition;
+
+/// A transaction that only one cluster has committed in a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Disagreement {
+    pub producer_id: i64,
+    pub first_offset: i64,
+    pub committed_on: Cluster,
+}
+
+/// `at_source` has the source's markers from the divergence on. The `hanging` transactions count
+/// as aborted, while other open ones have no outcome yet.
+pub async fn compare(
+    partition: &Partition,
+    at_source: &LostRecords,
+    hanging: &[OpenTransaction],
+) -> Result<Vec<Disagreement>> {
+    let Partition { id, topic, spanning, checkpoint, .. } = partition;
+    if at_source.range.start > checkpoint.start {
+        // The source has deleted the markers that would tell.
+        return Ok(Vec::new());
+    }
+    let is_aborted_at_source = |batch: &BatchHeader| {
+        !(at_source.is_open(batch) || at_source.is_committed(batch))
+            || hanging.iter().any(|transaction| transaction.includes(id, batch))
+    };
+    let only_ours =
+        |batch: &BatchHeader| spanning.has_committed(batch) && is_aborted_at_source(batch);
+    let only_theirs = |batch: &BatchHeader| {
+        at_source.first_in(batch).is_some()
+            && at_source.is_committed(batch)
+            && !spanning.has_committed(batch)
+    };
+    let (index, before_divergence) = (partition.index(), at_source.range.start..checkpoint.start);
+    let ours = first_offsets(&topic.destination, index, spanning.offsets(), only_ours).await?;
+    let theirs = first_offsets(&topic.source, index, before_divergence, only_theirs).await?;
+    let mut found = Vec::new();
+    for (committed_on, transactions) in [(Cluster::Standby, ours), (Cluster::Source, theirs)] {
+        for (producer_id, first_offset) in transactions {
+            found.push(Disagreement { producer_id, first_offset, committed_on });
+        }
+    }
+    Ok(found)
+}
+
+/// For each producer id, the first of its transactional batches at `offsets` that is wanted.
+async fn first_offsets(
+    topic: &Topic,
+    index: i32,
+    offsets: Range<i64>,
+    is_wanted: impl Fn(&BatchHeader) -> bool,
+) -> Result<BTreeMap<i64, i64>> {
+    let mut reader = PartitionReader::new(topic, index, offsets, Isolation::Uncommitted);
+    let mut found = BTreeMap::new();
+    while let Some(RecordBatch { header, .. }) = reader.next().await? {
+        if header.is_transactional() && is_wanted(&header) {
+            found.entry(header.producer_id.0).or_insert(header.base_offset.0);
+        }
+    }
+    Ok(found)
+}

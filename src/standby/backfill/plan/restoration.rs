@@ -1,0 +1,110 @@
+//! Plans the restoration of a whole log, to a partition of the source that has none of it. Also
+//! finds what keeps lost records from being restored.
+
+use std::collections::BTreeSet;
+
+use client::admin::offsets::topic_names;
+
+use crate::backfill::checkpoint::rewind::Fingerprint;
+use crate::backfill::checkpoint::{Fillers, Shift};
+use crate::backfill::error::Result;
+use crate::backfill::padding::{self, Content};
+use crate::backfill::records::steps;
+use crate::backfill::topics::partition::{Partition, RestorationObstacle};
+use crate::backfill::{Blocker, Permission};
+
+/// Whether the padding must be planned again: it is unfinished, or the log here now begins later.
+pub async fn must_begin_again(partition: &Partition, source_end: i64) -> Result<bool> {
+    let Partition { topic, checkpoint, .. } = partition;
+    Ok(checkpoint.pending_padding.is_some()
+        || (checkpoint.has_sent_only_padding()
+            && checkpoint.source_end == source_end
+            && checkpoint.next < topic.destination.start(partition.index()).await?))
+}
+
+/// Gives the partition a checkpoint for its whole log, unless the source's log, as it was `seen`,
+/// can be compared with it. Returns whether it did. A topic that has kept its id can have lost all
+/// records too, together with the brokers' disks.
+pub async fn begin(partition: &mut Partition, seen: Fingerprint) -> Result<bool> {
+    let (topic, index) = (&partition.topic, partition.index());
+    if !topic.is_lost && seen.end > 0 && partition.checkpoint.restored_from.is_none() {
+        return Ok(false);
+    }
+    let content = Box::pin(padding::content_below(partition, seen.end)).await?;
+    let has_records = matches!(content, Content::Records | Content::Mixed);
+    let log_start = topic.destination.start(index).await?;
+    let needs_padding = !has_records
+        && seen.end < log_start
+        && topic.accepts_padding()
+        && topic.fillers != Fillers::Never(Shift::Requested);
+    let pads = needs_padding && topic.source.may_delete_records().await?;
+    let is_comparable = content == Content::Records || (seen.end == 0 && !pads);
+    if !topic.is_lost && is_comparable {
+        return Ok(false);
+    }
+    let checkpoint = &mut partition.checkpoint;
+    checkpoint.restart(0, seen);
+    checkpoint.restore_from(log_start);
+    if !topic.is_lost {
+        checkpoint.expired = (log_start - partition.mirrored_end).max(0);
+    }
+    if has_records {
+        partition.obstacle = Some(RestorationObstacle::OtherRecords);
+        return Ok(true);
+    }
+    checkpoint.source_end = seen.end;
+    if pads {
+        checkpoint.pending_padding = Some(log_start);
+        partition.totals.padding = log_start - seen.end;
+    } else if content == Content::Padding {
+        // An earlier run's padding is only deleted.
+        checkpoint.pending_padding = Some(seen.end);
+    }
+    // The offsets of a topic that the source never had may shift, as after any other deletion.
+    if needs_padding && !pads && partition.mirrored_end > 0 {
+        partition.obstacle = Some(RestorationObstacle::DeletionDenied);
+    }
+    Ok(true)
+}
+
+/// What it means for lost records that applications have written newer ones to the source.
+pub async fn obstacle_of_newer_records(
+    partition: &Partition,
+) -> Result<Option<RestorationObstacle>> {
+    let topic = &partition.topic;
+    let lacks_history = (topic.is_lost || partition.is_frozen)
+        && (!partition.stranded.is_empty()
+            || Box::pin(steps::has_records(partition, partition.mirrored_end)).await?);
+    let obstacle = if topic.is_lost {
+        RestorationObstacle::OtherRecords
+    } else if topic.is_compacted_anywhere() {
+        RestorationObstacle::NewerValues
+    } else {
+        RestorationObstacle::NewerRecords
+    };
+    Ok(lacks_history.then_some(obstacle))
+}
+
+/// The refusals for the obstacles that the plan has found.
+pub fn blockers(partitions: &[Partition], is_forced: bool) -> Vec<Blocker> {
+    let obstacles = BTreeSet::from_iter(partitions.iter().filter_map(|it| it.obstacle));
+    let blockers = obstacles.into_iter().filter_map(|obstacle| {
+        let affected = partitions.iter().filter(|it| it.obstacle == Some(obstacle));
+        let topics = topic_names(affected.map(|it| &it.id));
+        Some(match obstacle {
+            RestorationObstacle::OtherRecords => Blocker::TopicNamesTaken { topics },
+            RestorationObstacle::NewerRecords | RestorationObstacle::SkippedCommits
+                if is_forced =>
+            {
+                return None;
+            }
+            RestorationObstacle::SkippedCommits => Blocker::RestoreSkippedCommits { topics },
+            RestorationObstacle::NewerRecords => Blocker::LostRecordsOvertaken { topics },
+            RestorationObstacle::NewerValues => Blocker::LostValuesOvertaken { topics },
+            RestorationObstacle::DeletionDenied => {
+                Blocker::MissingPermission { permission: Permission::DeletePadding, names: topics }
+            }
+        })
+    });
+    blockers.collect()
+}

@@ -1,0 +1,198 @@
+//! Sees to it that no transaction is open at the source, because consumers could not read the
+//! records behind it. A run waits for ordinary transactions, and aborts hanging ones.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use client::admin::offsets::{OffsetSpec, Offsets};
+use client::admin::transactions::{HangingTransactions, OpenTransaction};
+use client::topic::Isolation;
+use mirror::keys::coordinator_of;
+use protocol::error_code::ErrorCode;
+use protocol::ids::TopicPartition;
+use tokio::time::Instant;
+
+use crate::backfill::error::{Error, Result};
+use crate::backfill::event::Event;
+use crate::backfill::report::Warning;
+use crate::backfill::topics::log_offsets::log_offsets;
+use crate::backfill::{Backfill, Blocker, Permission};
+
+/// Kafka's default `transaction.timeout.ms`, plus time for the coordinator to abort.
+const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(90);
+/// The same for Kafka's default `transaction.max.timeout.ms`, if a drain's timeout allows it.
+pub const TRANSACTION_TIMEOUT_MAX: Duration = Duration::from_secs(930);
+/// Polling interval while a transaction is open at the source.
+const PAUSE: Duration = Duration::from_millis(500);
+/// Interval between the events that report this wait.
+const NOTICE_PERIOD: Duration = Duration::from_secs(15);
+const OFFSETS_TOPIC: &str = "__consumer_offsets";
+
+/// Where the source's logs end.
+pub struct SourceEnds {
+    /// A partition that the source does not have yet ends at 0.
+    pub offsets: Offsets,
+    /// The last stable offsets of the partitions that the source has.
+    pub stable: Offsets,
+}
+
+impl SourceEnds {
+    /// A partition whose first open transaction is none of the `hanging` ones.
+    pub fn open_transaction(&self, hanging: &[OpenTransaction]) -> Option<TopicPartition> {
+        let hangs = |id: &TopicPartition| {
+            hanging
+                .iter()
+                .any(|open| open.partition == *id && open.first_offset <= self.stable[id])
+        };
+        self.unstable().find(|id| !hangs(id)).cloned()
+    }
+
+    fn unstable(&self) -> impl Iterator<Item = &TopicPartition> {
+        self.stable.keys().filter(|id| self.stable[*id] < self.offsets[*id])
+    }
+}
+
+/// The source's logs once a run has waited for their transactions.
+pub struct Settlement {
+    pub ends: SourceEnds,
+    /// The transactions that will not end by themselves.
+    pub hanging: Vec<OpenTransaction>,
+    pub missing_permission: Option<Blocker>,
+}
+
+impl Backfill<'_> {
+    /// How long a run waits for the source's transactions.
+    pub(crate) fn transaction_timeout(&self) -> Duration {
+        let timeout = self.options.drain.map_or(Duration::ZERO, |drain| drain.timeout);
+        timeout.clamp(TRANSACTION_TIMEOUT, TRANSACTION_TIMEOUT_MAX)
+    }
+
+    pub(super) async fn source_ends(&self) -> Result<SourceEnds> {
+        // A run adds the missing partitions before it stores its checkpoints.
+        let existing = self.partitions.iter().filter(|partition| {
+            partition.existed_at_source() || partition.topic.source.has_leader(partition.index())
+        });
+        let ids = Vec::from_iter(existing.map(|partition| partition.id.clone()));
+        let latest = |isolation| log_offsets(&self.source, &ids, OffsetSpec::Latest(isolation));
+        let mut offsets = latest(Isolation::Uncommitted).await.map_err(Error::at_source)?;
+        let mut stable = latest(Isolation::Committed).await.map_err(Error::at_source)?;
+        stable.retain(|id, _| offsets.contains_key(id));
+        for partition in &self.partitions {
+            offsets.entry(partition.id.clone()).or_insert(0);
+        }
+        Ok(SourceEnds { offsets, stable })
+    }
+
+    /// Warns of the hanging transactions.
+    pub(super) async fn preview_transactions(&mut self) -> Result<Settlement> {
+        let (ends, HangingTransactions { found: hanging, is_incomplete }) =
+            Box::pin(self.find_hanging()).await?;
+        self.warnings.extend(is_incomplete.then_some(Warning::TransactionsHidden));
+        self.warnings.extend(hanging.iter().cloned().map(Warning::HangingTransaction));
+        let missing_permission = self.missing_permission_to_abort(&hanging).await?;
+        Ok(Settlement { ends, hanging, missing_permission })
+    }
+
+    /// Waits until only hanging transactions are open, or the time is up. Fails unless the
+    /// operator has `confirmed` the abort of those.
+    pub(super) async fn wait_for_transactions(
+        &self,
+        confirmed: &[OpenTransaction],
+    ) -> Result<Settlement> {
+        let began = Instant::now();
+        let mut next_notice = Duration::ZERO;
+        loop {
+            let (ends, HangingTransactions { found: hanging, .. }) =
+                Box::pin(self.find_hanging()).await?;
+            if !hanging.iter().all(|transaction| confirmed.contains(transaction)) {
+                return Err(Error::NewHangingTransactions);
+            }
+            let has_time = began.elapsed() < self.transaction_timeout();
+            let Some(partition) = &ends.open_transaction(&hanging).filter(|_| has_time) else {
+                let missing_permission = self.missing_permission_to_abort(&hanging).await?;
+                return Ok(Settlement { ends, hanging, missing_permission });
+            };
+            if began.elapsed() >= next_notice {
+                self.events.send(Event::WaitingForTransaction { partition, waited: next_notice });
+                next_notice += NOTICE_PERIOD;
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+
+    /// Aborts those of the `confirmed` transactions that still hang.
+    pub(super) async fn abort_hanging(&mut self, confirmed: &[OpenTransaction]) -> Result<()> {
+        let began = Instant::now();
+        while began.elapsed() < self.transaction_timeout() {
+            let hanging = Box::pin(self.source.hanging_transactions(confirmed)).await;
+            let hanging = hanging.map_err(Error::at_source)?.found;
+            if hanging.is_empty() {
+                break;
+            }
+            for transaction in hanging {
+                Box::pin(self.abort(transaction)).await?;
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+        Ok(())
+    }
+
+    async fn abort(&mut self, transaction: OpenTransaction) -> Result<()> {
+        match self.source.abort_transaction(&transaction).await {
+            Err(error) if !error.is_retriable() => {
+                return Err(Error::at_source(error).in_partition(&transaction.partition));
+            }
+            // If the marker has not arrived, the next round finds the transaction again.
+            Ok(()) | Err(_) => {}
+        }
+        let warning = Warning::AbortedTransaction(transaction);
+        if !self.warnings.contains(&warning) {
+            self.warnings.push(warning);
+        }
+        Ok(())
+    }
+
+    async fn find_hanging(&self) -> Result<(SourceEnds, HangingTransactions)> {
+        let (ends, mut open) =
+            tokio::try_join!(Box::pin(self.source_ends()), Box::pin(self.open_commits()))?;
+        let ids = Vec::from_iter(ends.unstable().cloned());
+        open.extend(self.source.open_transactions(&ids).await.map_err(Error::at_source)?);
+        let hanging = Box::pin(self.source.hanging_transactions(&open)).await;
+        Ok((ends, hanging.map_err(Error::at_source)?))
+    }
+
+    /// The open transactions where the source keeps the offsets of this cluster's groups, if the
+    /// user may see them. A group whose commit hangs could neither be moved, nor resume.
+    async fn open_commits(&self) -> Result<Vec<OpenTransaction>> {
+        let groups = self.destination.groups().await?;
+        let search = async {
+            let topics = self.source.topics(&[OFFSETS_TOPIC.to_owned()]).await?;
+            let count =
+                topics.first().and_then(|topic| i32::try_from(topic.partitions.len()).ok());
+            let Some(count) = count.filter(|count| *count > 0) else { return Ok(Vec::new()) };
+            let indexes =
+                BTreeSet::from_iter(groups.iter().map(|it| coordinator_of(&it.id, count)));
+            let ids = indexes.into_iter().map(|index| TopicPartition::new(OFFSETS_TOPIC, index.0));
+            self.source.open_transactions(&Vec::from_iter(ids)).await
+        };
+        match search.await {
+            Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => {
+                Ok(Vec::new())
+            }
+            open => open.map_err(Error::at_source),
+        }
+    }
+
+    async fn missing_permission_to_abort(
+        &self,
+        hanging: &[OpenTransaction],
+    ) -> Result<Option<Blocker>> {
+        // The permission applies to the whole cluster, so any topic can test it.
+        let Some(partition) = self.partitions.first().filter(|_| !hanging.is_empty()) else {
+            return Ok(None);
+        };
+        let is_denied = !partition.topic.source.may_write_markers().await?;
+        let permission = Permission::AbortTransactions;
+        Ok(is_denied.then_some(Blocker::MissingPermission { permission, names: Vec::new() }))
+    }
+}

@@ -1,0 +1,76 @@
+//! Estimates the size and the duration of a backfill for its plan. No I/O.
+
+use std::time::Duration;
+
+use super::BatchSize;
+use super::meter::Meter;
+use crate::backfill::checkpoint::Fillers;
+use crate::backfill::error::Result;
+use crate::backfill::topics::partition::{Partition, Totals};
+
+/// A dry run reads at least this many bytes or records of a log before it extrapolates.
+const SAMPLE_BYTES: usize = 3 << 20;
+const SAMPLE_RECORDS: usize = 25_000;
+/// Cautious speeds of a single Kafka broker on a local network.
+const MEGABYTES_PER_SECOND: u32 = 30;
+const PADDING_PER_SECOND: u64 = 4_000_000;
+const FILLERS_PER_SECOND: u64 = 2_000;
+
+/// Whether a dry run that has read from the offset `first` knows enough about the log below `end`.
+/// A whole log may take hours to read, which is needed only to see whether its offsets shift.
+pub fn has_enough(partition: &Partition, first: i64, end: i64) -> bool {
+    let Partition { topic, checkpoint, totals, .. } = partition;
+    topic.is_lost
+        && (checkpoint.shift.is_some() || partition.fillers() == Fillers::Always)
+        && (totals.bytes >= SAMPLE_BYTES || totals.records >= SAMPLE_RECORDS)
+        && partition.backlog(end) > checkpoint.next - first
+}
+
+/// Advances to `end`, as if the rest of the log were like the part from `first` that was read.
+pub fn extrapolate(
+    partition: &mut Partition,
+    first: i64,
+    end: i64,
+    meter: &Meter<'_>,
+) -> Result<()> {
+    let rest = partition.backlog(end);
+    let Partition { checkpoint, totals, .. } = partition;
+    let read = u128::try_from(checkpoint.next - first)?;
+    let scaled = |count: usize| -> Result<u128> {
+        Ok(u128::try_from(count)? * u128::try_from(rest)? / read.max(1))
+    };
+    let records = i64::try_from(scaled(totals.records)?)?.min(rest);
+    let size = BatchSize { records, content_bytes: scaled(totals.bytes)?.try_into()? };
+    if checkpoint.shift.is_none() {
+        checkpoint.source_end += rest - records;
+        totals.fillers += rest - records;
+    }
+    totals.is_estimate = true;
+    checkpoint.planned = [(end - records, end)].into();
+    partition.advance_past(size, meter)
+}
+
+/// Roughly how long it takes to write this much, with an optional limit in MB/s.
+pub fn duration(totals: &Totals, rate_mb: Option<u32>) -> Duration {
+    let rate_mb = rate_mb.unwrap_or(u32::MAX).clamp(1, MEGABYTES_PER_SECOND);
+    let time_for = |count: i64, per_second: u64| {
+        Duration::from_millis(count.unsigned_abs() / (per_second / 1_000))
+    };
+    // At 1 MB/s, a byte takes a microsecond.
+    Duration::from_micros(u64::try_from(totals.bytes).unwrap_or(u64::MAX)) / rate_mb
+        + time_for(totals.padding, PADDING_PER_SECOND)
+        + time_for(totals.fillers, FILLERS_PER_SECOND)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn duration_counts_bytes_padding_and_fillers_and_obeys_the_rate() {
+        let (bytes, padding, fillers) = (300_000_000, 1_000_000_000, 100_000);
+        let totals = Totals { bytes, padding, fillers, ..Totals::default() };
+        let seconds = [None, Some(1)].map(|rate| duration(&totals, rate).as_secs());
+        assert_eq!(seconds, [10 + 250 + 50, 300 + 250 + 50]);
+    }
+}

@@ -1,0 +1,244 @@
+//! The result of a backfill, or of its dry run.
+
+use std::time::Duration;
+
+use client::admin::offsets::topic_names;
+use client::admin::transactions::OpenTransaction;
+use mirror::backfill::BackfillPhase;
+use protocol::ids::TopicPartition;
+
+use super::Blocker;
+use super::checkpoint::Shift;
+use super::checkpoint::mapping::{self, MappedRange};
+use super::error::Error;
+use super::groups::Group;
+use super::plan::outcomes::Disagreement;
+use super::records::estimate;
+use super::topics::partition::{Partition, Totals};
+use super::topics::topic_pair::TopicPair;
+
+/// What a run has done. For a dry run, what the real run would do.
+#[derive(Debug)]
+pub struct Report {
+    pub ending: Ending,
+    /// The topics that this run has worked on.
+    pub topics: Vec<TopicReport>,
+    /// The partitions of those topics, sorted by topic and index.
+    pub partitions: Vec<PartitionReport>,
+    /// Empty if the run ended before it began to move the groups.
+    pub groups: Vec<Group>,
+    /// One example for each group that has committed on both clusters.
+    pub offset_conflicts: Vec<OffsetConflict>,
+    pub records_exported: u64,
+    /// Whether the login at the source may not write fillers, so that offsets can shift.
+    pub lacks_filler_permission: bool,
+    pub warnings: Vec<Warning>,
+}
+
+impl Report {
+    /// How positions change in each partition.
+    pub fn mapping(&self) -> Vec<(&TopicPartition, MappedRange)> {
+        let mut ranges = Vec::new();
+        for partition in &self.partitions {
+            ranges.extend(partition.mapping.iter().map(|range| (&partition.id, *range)));
+        }
+        ranges
+    }
+
+    /// The number of records that were backfilled.
+    pub fn records(&self) -> usize {
+        self.partitions.iter().map(|partition| partition.totals.records).sum()
+    }
+
+    /// The size of their keys, values and headers.
+    pub fn bytes(&self) -> usize {
+        self.partitions.iter().map(|partition| partition.totals.bytes).sum()
+    }
+
+    /// Whether those two figures are extrapolated from samples.
+    pub fn is_estimate(&self) -> bool {
+        self.partitions.iter().any(|partition| partition.totals.is_estimate)
+    }
+
+    /// The number of empty records that have yet to be written in front of the restored logs.
+    pub fn padding(&self) -> i64 {
+        self.partitions.iter().map(|partition| partition.totals.padding).sum()
+    }
+
+    /// Roughly how long the writes take on a local network, with an optional limit in MB/s.
+    pub fn duration_estimate(&self, rate_mb: Option<u32>) -> Duration {
+        self.partitions.iter().map(|it| estimate::duration(&it.totals, rate_mb)).sum()
+    }
+
+    /// The topics in which records get other offsets.
+    pub fn shifted_topics(&self) -> Vec<String> {
+        topic_names(self.partitions.iter().filter(|it| it.shift.is_some()).map(|it| &it.id))
+    }
+
+    /// The number of records that are exported instead of restored, because their transactions are
+    /// open in a frozen copy.
+    pub fn records_in_open_transactions(&self) -> u64 {
+        self.partitions.iter().map(|partition| partition.totals.in_open_transactions).sum()
+    }
+
+    /// The number of records that only the source has, and that no earlier run has saved.
+    pub fn records_only_at_source(&self) -> u64 {
+        self.partitions.iter().map(|partition| partition.totals.only_at_source).sum()
+    }
+
+    /// The number of groups whose offsets were committed at the source.
+    pub fn groups_moved(&self) -> usize {
+        self.groups.iter().filter(|group| !group.moved.is_empty()).count()
+    }
+
+    /// The hanging transactions that a dry run has found.
+    pub fn hanging_transactions(&self) -> Vec<OpenTransaction> {
+        let hanging = self.warnings.iter().filter_map(|warning| {
+            if let Warning::HangingTransaction(found) = warning {
+                Some(found.clone())
+            } else {
+                None
+            }
+        });
+        hanging.collect()
+    }
+
+    /// Why the run was refused; empty if it was not.
+    pub fn refusals(&self) -> &[Blocker] {
+        if let Ending::Refused(refusals) = &self.ending { refusals } else { &[] }
+    }
+}
+
+/// How a run has ended.
+#[derive(Debug)]
+pub enum Ending {
+    /// The source has everything, and the topics are read-only here.
+    Complete,
+    /// The run has succeeded, but only a run with a drain completes the backfill.
+    Undrained,
+    Refused(Vec<Blocker>),
+    Failed(Error),
+}
+
+/// Something that the operator should know, although it does not prevent the run.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Warning {
+    /// These groups cannot be moved, and their offsets lie beyond the end of the source's log.
+    GroupsBeyondEnd(Vec<String>),
+    /// These groups had such offsets too, and were moved to that end before the backfill.
+    GroupsMovedToEnd(Vec<String>),
+    /// These topics are in no mirror, and stay here.
+    UnmirroredTopics(Vec<String>),
+    /// These compacted topics may have lost tombstones that the source has never received.
+    TombstonesNotKept(Vec<String>),
+    /// A dry run has found an open transaction in this partition of the source.
+    OpenTransaction(TopicPartition),
+    /// A dry run may not ask the source's coordinators whether open transactions are hanging.
+    TransactionsHidden,
+    /// A dry run has found this hanging transaction at the source.
+    HangingTransaction(OpenTransaction),
+    /// The run has aborted this hanging transaction.
+    AbortedTransaction(OpenTransaction),
+}
+
+/// How a topic differed between the clusters when the run began.
+#[derive(Debug)]
+pub struct TopicReport {
+    pub name: String,
+    /// Whether the source's topic is missing, or is not the one that was mirrored.
+    pub is_lost: bool,
+    pub destination_partitions: usize,
+    pub partitions_at_source: usize,
+    /// Whether the source replaces the records' timestamps.
+    pub has_append_time: bool,
+    /// The settings that decide which records are kept, and have other values at the source.
+    pub different_settings: Vec<&'static str>,
+}
+
+impl TopicReport {
+    pub(crate) fn new(topic: &TopicPair) -> TopicReport {
+        TopicReport {
+            name: topic.name().to_owned(),
+            is_lost: topic.is_lost,
+            destination_partitions: topic.destination_partitions(),
+            partitions_at_source: topic.partitions_at_source(),
+            has_append_time: topic.has_append_time,
+            different_settings: topic.different_settings.clone(),
+        }
+    }
+}
+
+/// Where a partition stands after the run.
+#[derive(Clone, Debug)]
+pub struct PartitionReport {
+    pub id: TopicPartition,
+    pub phase: BackfillPhase,
+    pub totals: Totals,
+    /// The retried records that are not backfilled, because the source has them.
+    pub retries_left_out: i64,
+    /// Those that are backfilled all the same.
+    pub retries_copied: i64,
+    pub disagreements: Vec<Disagreement>,
+    /// The offset up to which both logs have the same records.
+    pub divergence: i64,
+    /// The offsets that were deleted here before any run could backfill them.
+    pub offsets_expired: i64,
+    pub shift: Option<Shift>,
+    /// Whether every position, including the log's end, means the same on both clusters.
+    pub has_equal_offsets: bool,
+    /// The first offset here that has not been backfilled.
+    pub end_offset: i64,
+    pub source_end_offset: i64,
+    /// Whether the source has kept the topic, but lost mirrored records, which are backfilled too.
+    pub source_lost_mirrored_records: bool,
+    /// Whether this run or an earlier one has found records that only the source has.
+    pub source_has_own_records: bool,
+    /// Whether it was restored without a failover.
+    pub is_frozen: bool,
+    /// Whether this cluster compacts the topic.
+    pub is_compacted: bool,
+    /// How applications that store their own positions must change them.
+    pub mapping: Vec<MappedRange>,
+}
+
+impl PartitionReport {
+    pub(crate) fn new(partition: &Partition) -> PartitionReport {
+        let checkpoint = &partition.checkpoint;
+        let (mapping, has_equal_offsets) = if let Some(first) = partition.newer_records_start() {
+            let ranges = mapping::ranges_before_newer_records(checkpoint, first);
+            let are_equal = ranges.is_empty();
+            (ranges, are_equal)
+        } else {
+            (mapping::ranges(checkpoint), checkpoint.has_equal_offsets())
+        };
+        PartitionReport {
+            id: partition.id.clone(),
+            phase: partition.phase,
+            totals: partition.totals,
+            retries_left_out: checkpoint.retried.iter().map(|run| run.count).sum(),
+            retries_copied: partition.retries.records_copied(),
+            disagreements: partition.disagreements.clone(),
+            divergence: checkpoint.start,
+            offsets_expired: checkpoint.expired,
+            shift: checkpoint.shift,
+            has_equal_offsets,
+            end_offset: checkpoint.next,
+            source_end_offset: checkpoint.source_end,
+            source_lost_mirrored_records: !partition.topic.is_lost
+                && partition.source_lost_mirrored_records(),
+            source_has_own_records: checkpoint.exported_end > 0,
+            is_frozen: partition.is_frozen,
+            is_compacted: partition.topic.is_compacted,
+            mapping,
+        }
+    }
+}
+
+/// A partition in which a group has a new offset on both clusters.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OffsetConflict {
+    pub group: String,
+    pub partition: TopicPartition,
+    pub destination: i64,
+    pub at_source: i64,
+}

@@ -1,0 +1,166 @@
+//! Relaxes the source's settings of lost topics during their copy, because those settings could
+//! refuse, change or delete restored records. The final values are first stored in the checkpoint
+//! of each topic's first partition, so that any later run can put them back.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use client::admin::configs::{Resource, Setting};
+use client::admin::{Admin, TIMEOUT};
+use tokio::time::Instant;
+
+use super::Backfill;
+use super::checkpoint::restoration::SettingChanges;
+use super::error::{Error, Result};
+use super::topics::partition::Partition;
+
+const POLL_PAUSE: Duration = Duration::from_millis(100);
+/// The number of topics that one request changes.
+const TOPICS_MAX: usize = 500;
+const NO_TIME_LIMIT: &str = "9223372036854775807";
+
+/// Each of these applies only if the source knows it. Compaction would also refuse the padding.
+const RELAXED: [(&str, &str); 8] = [
+    ("cleanup.policy", "delete"),
+    ("max.message.bytes", "2147483000"),
+    ("message.timestamp.after.max.ms", NO_TIME_LIMIT),
+    ("message.timestamp.before.max.ms", NO_TIME_LIMIT),
+    ("message.timestamp.difference.max.ms", NO_TIME_LIMIT),
+    ("message.timestamp.type", "CreateTime"),
+    ("retention.bytes", "-1"),
+    ("retention.ms", "-1"),
+];
+
+type Settings = BTreeMap<String, Setting>;
+
+/// Whether a backfill has relaxed a topic with these settings. The unusual limit of sizes tells it
+/// from a topic whose owner has lifted all limits.
+pub(crate) fn is_relaxed(settings: &Settings) -> bool {
+    relaxation(settings).is_empty()
+}
+
+impl Backfill<'_> {
+    /// Must follow [`Backfill::begin`], and precede the first write.
+    pub async fn relax_settings(&mut self) -> Result<()> {
+        let lost = self.partitions.iter().filter(|partition| holds_final_settings(partition));
+        let names = Vec::from_iter(lost.map(|partition| partition.topic.name().to_owned()));
+        if names.is_empty() {
+            return Ok(());
+        }
+        let ours = self.destination.topic_settings(&names).await?;
+        let theirs = self.source.topic_settings(&names).await.map_err(Error::SourceSettings)?;
+        let mut changes = BTreeMap::new();
+        for partition in self.partitions.iter_mut().filter(|it| holds_final_settings(it)) {
+            let name = partition.topic.name();
+            let Some((ours, theirs)) = ours.get(name).zip(theirs.get(name)) else {
+                return Err(Error::SourceNotReady);
+            };
+            note_final_values(&mut partition.checkpoint.final_settings, ours, theirs);
+            changes.insert(name.to_owned(), relaxation(theirs));
+        }
+        self.store.save(&mut self.partitions).await?;
+        Box::pin(apply(&self.source, changes)).await
+    }
+
+    /// Gives the lost topics their final settings. This must precede their applications' start.
+    pub async fn finish_settings(&self) -> Result<()> {
+        let lost = self.partitions.iter().filter(|partition| holds_final_settings(partition));
+        let changes =
+            lost.map(|it| (it.topic.name().to_owned(), it.checkpoint.final_settings.clone()));
+        Box::pin(apply(&self.source, changes.collect())).await
+    }
+}
+
+fn holds_final_settings(partition: &Partition) -> bool {
+    partition.topic.is_lost && partition.index() == 0
+}
+
+/// The changes that relax a topic with these settings.
+fn relaxation(settings: &Settings) -> SettingChanges {
+    let strict = RELAXED.into_iter().filter(|(key, value)| {
+        settings.get(*key).is_some_and(|setting| setting.value.as_deref() != Some(*value))
+    });
+    strict.map(|(key, value)| (key.to_owned(), Some(value.to_owned()))).collect()
+}
+
+/// Adds the source's values that are about to be replaced to those that earlier runs have `noted`.
+fn note_final_values(noted: &mut SettingChanges, ours: &Settings, theirs: &Settings) {
+    if noted.is_empty() && is_relaxed(theirs) {
+        // The checkpoint with the source's own values was given up.
+        let known = RELAXED.into_iter().filter(|(key, _)| theirs.contains_key(*key));
+        let our_value = |key: &str| ours.get(key).and_then(|setting| setting.value.clone());
+        noted.extend(known.map(|(key, _)| (key.to_owned(), our_value(key))));
+    }
+    for key in relaxation(theirs).into_keys() {
+        let Setting { value, is_explicit, .. } = &theirs[&key];
+        noted.insert(key, value.clone().filter(|_| *is_explicit));
+    }
+}
+
+/// Changes the topics, and waits until every broker has the new values.
+async fn apply(source: &Admin, mut topics: BTreeMap<String, SettingChanges>) -> Result<()> {
+    topics.retain(|_, changes| !changes.is_empty());
+    if topics.is_empty() {
+        return Ok(());
+    }
+    let resources = topics
+        .iter()
+        .map(|(name, changes)| (Resource::topic(name), Vec::from_iter(changes.clone())));
+    for part in Vec::from_iter(resources).chunks(TOPICS_MAX) {
+        source.ensure_configs(part).await.map_err(Error::at_source)?;
+    }
+    let began = Instant::now();
+    while !source.retry(|| are_in_force(source, &topics)).await.map_err(Error::SourceSettings)? {
+        if began.elapsed() > TIMEOUT {
+            let message = "some brokers have not applied the topics' new settings".to_owned();
+            return Err(Error::at_source(client::Error::Failed(message)));
+        }
+        tokio::time::sleep(POLL_PAUSE).await;
+    }
+    Ok(())
+}
+
+async fn are_in_force(
+    source: &Admin,
+    topics: &BTreeMap<String, SettingChanges>,
+) -> client::Result<bool> {
+    let names = Vec::from_iter(topics.keys().cloned());
+    let keys = RELAXED.map(|(key, _)| key);
+    for broker in source.brokers().await? {
+        let found = source.topic_settings_at(Some(broker), &names, Some(&keys)).await?;
+        for (name, changes) in topics {
+            let explicit =
+                |key| found.get(name)?.get(key).filter(|it| it.is_explicit)?.value.as_ref();
+            if changes.iter().any(|(key, value)| explicit(key) != value.as_ref()) {
+                return Ok(false);
+            }
+        }
+    }
+    Ok(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn retention(value: &str, is_explicit: bool) -> Settings {
+        let setting = Setting { value: Some(value.to_owned()), is_default: false, is_explicit };
+        Settings::from([("retention.ms".to_owned(), setting)])
+    }
+
+    #[test]
+    fn relaxed_value_never_becomes_the_final_one() {
+        let final_value = |runs: &[Settings]| {
+            let mut noted = SettingChanges::new();
+            for theirs in runs {
+                note_final_values(&mut noted, &retention("5", false), theirs);
+            }
+            noted["retention.ms"].clone()
+        };
+        let relaxed = || retention("-1", true);
+        assert_eq!(final_value(&[retention("7", true), relaxed()]).unwrap(), "7");
+        assert_eq!(final_value(&[retention("7", false), relaxed()]), None);
+        assert_eq!(final_value(&[retention("7", true), retention("8", true)]).unwrap(), "8");
+        assert_eq!(final_value(&[relaxed()]).unwrap(), "5");
+    }
+}

@@ -1,0 +1,218 @@
+//! Finds and saves the records that the standby gives up with the swap, because the source has
+//! deleted them. Records that the standby's own retention no longer has to keep do not count.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use client::admin::offsets::{OffsetSpec, Offsets};
+use client::topic::{Isolation, PartitionReader};
+use operations::export::sink::{Discard, Sink};
+use operations::export::tail::save_batch;
+use protocol::ids::TopicPartition;
+
+use super::staging_error;
+use crate::backfill::Backfill;
+use crate::backfill::checkpoint::Checkpoint;
+use crate::backfill::concurrency::concurrently;
+use crate::backfill::error::{Error, Result};
+use crate::backfill::event::Stage;
+use crate::backfill::groups::retries;
+use crate::backfill::groups::search::PendingOffsets;
+use crate::backfill::rereading::despite_deletions;
+use crate::backfill::topics::partition::Partition;
+
+/// Records that the standby may give up only with the operator's consent.
+#[derive(Debug, Default)]
+pub struct Discards {
+    pub partitions: BTreeMap<TopicPartition, DiscardedRange>,
+    /// The groups that have not read all of them.
+    pub groups: Vec<String>,
+}
+
+/// The records of one partition. Where offsets have shifted, the source may still have the last.
+#[derive(Debug)]
+pub struct DiscardedRange {
+    pub offsets: Range<i64>,
+    pub records: u64,
+    source_start: i64,
+}
+
+/// What a partition may lose.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Consent {
+    /// The staging log may begin at this offset.
+    pub source_start: i64,
+    /// The records below this offset here are saved, or need not be.
+    saved_end: i64,
+}
+
+impl Backfill<'_> {
+    /// Returns the records that the source has deleted and this run has not saved, if any.
+    pub async fn find_discards(&mut self) -> Result<Option<Discards>> {
+        let source_starts = self.log_offsets_at_source(OffsetSpec::Earliest).await?;
+        despite_deletions(async || self.discards_below(&source_starts).await).await
+    }
+
+    /// Like [`Backfill::find_discards`], but only for records that the staging logs lack. The swap
+    /// keeps the others, and the mirror then follows their deletion like any other.
+    pub async fn find_late_discards(&mut self) -> Result<Option<Discards>> {
+        let agreed =
+            self.partitions.iter().map(|it| (it.id.clone(), self.consent(&it.id).source_start));
+        let agreed: Offsets = agreed.collect();
+        despite_deletions(async || self.discards_below(&agreed).await).await
+    }
+
+    async fn discards_below(&mut self, source_starts: &Offsets) -> Result<Option<Discards>> {
+        let logs =
+            self.staging().describe(&self.topic_names, true).await.map_err(staging_error)?;
+        let starts = self.log_offsets_here(OffsetSpec::Earliest).await?;
+        let searches = self.partitions.iter().map(async |partition| {
+            let id = &partition.id;
+            let (consent, log) = (self.consent(id), logs.get(id));
+            let source_start = source_starts[id].max(log.map_or(0, |log| log.start));
+            if source_start == consent.source_start {
+                return Ok(None);
+            }
+            let first =
+                starts[id].max(consent.saved_end).max(log.map_or(0, |it| it.retained_from));
+            let offsets = first..deleted_end(partition, starts[id], first, source_start).await?;
+            let records = save(partition, &offsets, &mut Discard).await?;
+            Ok(Some((id.clone(), DiscardedRange { offsets, records, source_start })))
+        });
+        let mut discards = Discards::default();
+        for (id, range) in Box::pin(concurrently(searches)).await?.into_iter().flatten() {
+            if range.records == 0 {
+                self.staged.consents.entry(id).or_default().source_start = range.source_start;
+            } else {
+                discards.partitions.insert(id, range);
+            }
+        }
+        if discards.partitions.is_empty() {
+            return Ok(None);
+        }
+        for group in Box::pin(self.find_groups(PendingOffsets::Ignore)).await? {
+            let is_behind = discards.partitions.iter().any(|(id, range)| {
+                group.commits.get(id).is_some_and(|commit| commit.offset < range.offsets.end)
+            });
+            discards.groups.extend(is_behind.then_some(group.id));
+        }
+        Ok(Some(discards))
+    }
+
+    /// Saves the records, after which the swap may discard them. Returns their number.
+    pub async fn save_discards(
+        &mut self,
+        discards: Discards,
+        mut sink: Box<dyn Sink>,
+    ) -> Result<u64> {
+        let _stage = self.events.begin(Stage::Exporting);
+        let mut records = 0;
+        for partition in &self.partitions {
+            if let Some(DiscardedRange { offsets, .. }) = discards.partitions.get(&partition.id) {
+                records += save(partition, offsets, sink.as_mut()).await?;
+            }
+        }
+        sink.finish()?;
+        for (id, DiscardedRange { offsets, source_start, .. }) in discards.partitions {
+            self.staged.consents.insert(id, Consent { source_start, saved_end: offsets.end });
+        }
+        Ok(records)
+    }
+
+    pub(super) fn consent(&self, id: &TopicPartition) -> Consent {
+        self.staged.consents.get(id).copied().unwrap_or_default()
+    }
+}
+
+/// An offset here from which the source, which begins at `source_start`, has every record. The
+/// result need not be the lowest such offset if it is at or below `first`.
+async fn deleted_end(
+    partition: &Partition,
+    log_start: i64,
+    first: i64,
+    source_start: i64,
+) -> Result<i64> {
+    let checkpoint = &partition.checkpoint;
+    let retried = checkpoint.retried.iter().filter(|run| run.source_offset < source_start);
+    let ends = retried.map(|run| run.offset + run.count.min(source_start - run.source_offset));
+    let unshifted_end = ends.fold(source_start.min(checkpoint.equal_end), i64::max);
+    let Some((mut count, limit)) = deleted_shifted_records(checkpoint, source_start) else {
+        return Ok(unshifted_end);
+    };
+    if limit <= first {
+        return Ok(unshifted_end.max(limit));
+    }
+    // The first batch can begin with deleted records, which may never have been backfilled.
+    let first_counted = checkpoint.equal_end.max(log_start);
+    let mut reader = committed(partition, first_counted..limit);
+    while let Some(batch) = reader.next().await? {
+        for record in batch.records()?.filter(|_| !batch.header.is_control()) {
+            let offset = record?.offset.0;
+            if offset >= first_counted && !retries::contains(checkpoint, offset) {
+                count -= 1;
+            }
+            if count == 0 {
+                return Ok(unshifted_end.max(limit.min(offset + 1)));
+            }
+        }
+    }
+    Ok(unshifted_end.max(limit))
+}
+
+/// Upper limits for the number of records with shifted offsets that the source has deleted, and
+/// for their end here; `None` if there are none.
+fn deleted_shifted_records(checkpoint: &Checkpoint, source_start: i64) -> Option<(i64, i64)> {
+    let &Checkpoint { after_last, after_last_at_destination, .. } = checkpoint;
+    let first_shifted = checkpoint.equal_end.max(checkpoint.origin) + checkpoint.stranded_records;
+    let shifted = checkpoint.records - checkpoint.records_below_equal_end();
+    // In both logs, each record takes at least one offset.
+    let count = (source_start.min(after_last) - first_shifted).min(shifted);
+    (count > 0).then_some((count, after_last_at_destination - (shifted - count)))
+}
+
+/// Returns the number of saved records. Those that retention deletes meanwhile are left out.
+async fn save(partition: &Partition, offsets: &Range<i64>, sink: &mut dyn Sink) -> Result<u64> {
+    let (topic, index) = (&partition.topic.destination, partition.index());
+    let mut unread = offsets.clone();
+    let mut reader = committed(partition, unread.clone());
+    let mut records = 0;
+    loop {
+        match reader.next().await.map_err(Error::from) {
+            Ok(None) => return Ok(records),
+            Ok(Some(batch)) if batch.header.is_control() => {}
+            Ok(Some(batch)) => {
+                let is_unread = |offset| unread.contains(&offset);
+                records += save_batch(sink, partition.topic.name(), index, &batch, is_unread)?;
+                unread.start = batch.header.next_offset().0;
+            }
+            Err(error) if error.is_out_of_range() => {
+                let log_start = topic.start(index).await?;
+                if log_start <= unread.start {
+                    return Err(error);
+                }
+                unread.start = log_start;
+                reader = committed(partition, unread.clone());
+            }
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+fn committed(partition: &Partition, offsets: Range<i64>) -> PartitionReader {
+    let topic = &partition.topic.destination;
+    PartitionReader::new(topic, partition.index(), offsets, Isolation::Committed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn deleted_records_are_counted_from_the_end_of_the_sources_own_records() {
+        let mut checkpoint = Checkpoint { source_end: 60, ..Checkpoint::new(10, 60) };
+        checkpoint.plan([11, 12, 15]);
+        checkpoint.advance(3, 60, 63);
+        let found = [60, 61, 63, 99].map(|start| deleted_shifted_records(&checkpoint, start));
+        assert_eq!(found, [None, Some((1, 14)), Some((3, 16)), Some((3, 16))]);
+    }
+}

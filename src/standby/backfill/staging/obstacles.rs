@@ -1,0 +1,79 @@
+//! Explains why staging logs that have been copied cannot be swapped in.
+
+use std::collections::BTreeMap;
+
+use client::admin::offsets::Offsets;
+use mirror::staging::SwapObstacle;
+use operations::staging::StagedLog;
+use protocol::ids::TopicPartition;
+use tokio::time::Instant;
+
+use crate::backfill::error::{Error, Result};
+use crate::backfill::plan::transactions::TRANSACTION_TIMEOUT_MAX;
+
+/// A transaction that keeps a complete staging log from being stable, and since when. It may
+/// be healthy for as long as the source lets a transaction last, whether or not the log grows.
+#[derive(Default)]
+pub(super) struct BlockingTransaction(Option<(TopicPartition, i64, Instant)>);
+
+impl BlockingTransaction {
+    /// Its partition and its first offset, as of the last check.
+    pub(super) fn get(&self) -> Option<(&TopicPartition, i64)> {
+        self.0.as_ref().map(|(id, offset, _)| (id, *offset))
+    }
+
+    pub(super) fn check(
+        &mut self,
+        logs: &BTreeMap<TopicPartition, StagedLog>,
+        ends: &Offsets,
+        now: Instant,
+    ) -> Result<()> {
+        let blocked = logs.iter().find(|(id, log)| {
+            ends.get(*id).is_some_and(|end| log.stable_end < *end && *end <= log.high_watermark)
+        });
+        let known = self.0.take();
+        let Some((id, log)) = blocked else { return Ok(()) };
+        let known = known.filter(|(other, offset, _)| other == id && *offset == log.stable_end);
+        let since = known.map_or(now, |(.., since)| since);
+        if now - since >= TRANSACTION_TIMEOUT_MAX {
+            return Err(Error::StagingTransactionOpen(id.clone(), log.stable_end));
+        }
+        self.0 = Some((id.clone(), log.stable_end, since));
+        Ok(())
+    }
+}
+
+/// The error of a run whose last attempt to swap has met these obstacles.
+pub(super) fn swap_error(obstacles: &[(TopicPartition, SwapObstacle)]) -> Error {
+    let Some((_, first)) = obstacles.first() else { return Error::SwapFailed };
+    let same = obstacles.iter().filter(|(_, obstacle)| obstacle == first);
+    let ids = same.map(|(id, _)| id.clone()).collect();
+    match first {
+        SwapObstacle::NoLeader | SwapObstacle::Unsettled | SwapObstacle::Behind => {
+            Error::StagingNotReady(ids)
+        }
+        SwapObstacle::TooFewReplicas => Error::TooFewStagingReplicas(ids),
+        SwapObstacle::OtherRecords | SwapObstacle::StartsTooLate => Error::StagingDiffers(ids),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::messages::describe_staged_topics_response::DescribedLog;
+
+    use super::*;
+
+    #[test]
+    fn transaction_that_stays_open_ends_the_wait_although_the_log_grows() {
+        let (id, began) = (TopicPartition::new("t", 0), Instant::now());
+        let mut blocking = BlockingTransaction::default();
+        let mut check = |stable_end, high_watermark, minutes: u64| {
+            let log = DescribedLog { stable_end, high_watermark, ..Default::default() };
+            let (logs, ends) = ([(id.clone(), log.into())].into(), [(id.clone(), 20)].into());
+            blocking.check(&logs, &ends, began + std::time::Duration::from_secs(minutes * 60))
+        };
+        assert!(check(5, 19, 0).is_ok() && check(5, 20, 20).is_ok() && check(6, 30, 40).is_ok());
+        assert!(check(6, 30, 55).is_ok(), "Kafka allows transactions of 15 minutes");
+        assert!(matches!(check(6, 40, 56), Err(Error::StagingTransactionOpen(_, 6))));
+    }
+}

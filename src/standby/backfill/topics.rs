@@ -1,0 +1,176 @@
+//! Selects the topics of a mirror, and opens them on both clusters.
+
+pub(super) mod frozen;
+pub(super) mod log_offsets;
+pub(super) mod partition;
+pub(super) mod topic_pair;
+
+use std::rc::Rc;
+
+use client::admin::{Admin, TIMEOUT};
+use client::topic::Topic;
+use mirror::MirroringState;
+use operations::rows::PartitionRow;
+use operations::selection::{Scope, Selection, select};
+use operations::source::check_same_topic;
+use protocol::error_code::ErrorCode;
+use protocol::ids::{TimestampMs, TopicPartition};
+use protocol::messages::create_partitions_request::CreatePartitionsTopic;
+
+use self::partition::Partition;
+use self::topic_pair::{Side, TopicPair};
+use super::checkpoint::{Fillers, Shift};
+use super::concurrency::concurrently;
+use super::error::{Error, Result, SelectionError};
+use super::options::Options;
+
+/// The rows of the selected topics, sorted. By default, all stopped topics are selected.
+pub fn selected(options: &Options, mut rows: Vec<PartitionRow>) -> Result<Vec<PartitionRow>> {
+    if let Some(topics) = &options.topics {
+        let Selection { names, failures } = select(topics, Scope::All, &rows)?;
+        if let Some(failure) = failures.into_iter().next() {
+            return Err(SelectionError::Pattern(Box::new(failure)).into());
+        }
+        let is_unknown = |name: &&String| !rows.iter().any(|row| row.topic == **name);
+        if let Some(topic) = names.iter().find(is_unknown) {
+            return Err(SelectionError::NotInMirror { topic: topic.clone() }.into());
+        }
+        rows.retain(|row| names.binary_search(&row.topic).is_ok());
+    } else {
+        rows.retain(PartitionRow::has_left_source);
+    }
+    if rows.is_empty() {
+        return Err(SelectionError::NoStoppedTopics.into());
+    }
+    let is_usable = |row: &PartitionRow| {
+        row.is(MirroringState::Stopped) || (options.is_restore && !row.has_left_source())
+    };
+    if let Some(row) = rows.iter().find(|row| !is_usable(row)) {
+        let partition = TopicPartition::new(&row.topic, row.partition);
+        return Err(SelectionError::NotStopped { partition, state: row.state.to_string() }.into());
+    }
+    rows.sort_by(|a, b| a.topic.cmp(&b.topic).then(a.partition.cmp(&b.partition)));
+    Ok(rows)
+}
+
+/// Opens the partitions of these sorted rows.
+pub async fn open(
+    destination: &Admin,
+    source: &Admin,
+    rows: &[PartitionRow],
+    options: &Options,
+    now: TimestampMs,
+) -> Result<Vec<Partition>> {
+    let rows_by_topic = Vec::from_iter(rows.chunk_by(|a, b| a.topic == b.topic));
+    let first_rows = Vec::from_iter(rows_by_topic.iter().map(|rows| &rows[0]));
+    let topics = open_pairs(destination, source, &first_rows, now).await?;
+    let shift = why_no_fillers(options, &topics).await?;
+    let mut partitions = Vec::new();
+    for (mut topic, rows) in topics.into_iter().zip(rows_by_topic) {
+        let mut rows = rows.to_vec();
+        Box::pin(frozen::describe(&mut topic.destination, &mut rows)).await?;
+        let is_named = options.shifted_topics.iter().any(|name| name == topic.name());
+        if let Some(shift) = is_named.then_some(Shift::Requested).or(shift) {
+            topic.fillers = Fillers::Never(shift);
+        }
+        let topic = Rc::new(topic);
+        partitions.extend(rows.iter().map(|row| Partition::new(row, Rc::clone(&topic))));
+    }
+    Ok(partitions)
+}
+
+/// Opens the topic of each row on both clusters.
+async fn open_pairs(
+    destination: &Admin,
+    source: &Admin,
+    rows: &[&PartitionRow],
+    now: TimestampMs,
+) -> Result<Vec<TopicPair>> {
+    let names = Vec::from_iter(rows.iter().map(|row| row.topic.clone()));
+    let (our_settings, their_settings, our_topics, their_topics) = tokio::join!(
+        Box::pin(destination.topic_settings(&names)),
+        Box::pin(source.topic_settings(&names)),
+        Box::pin(Topic::open_all(destination.client(), &names)),
+        Box::pin(Topic::open_all(source.client(), &names))
+    );
+    let mut our_settings = our_settings?;
+    let mut their_settings = their_settings.map_err(Error::SourceSettings)?;
+    let cluster_id = Box::pin(cluster_id(source)).await.map_err(Error::SourceUnreachable)?;
+    let mut pairs = Vec::new();
+    for ((ours, theirs), row) in our_topics.into_iter().zip(their_topics).zip(rows) {
+        let name = &row.topic;
+        let unusable =
+            |cause| Error::UnusableTopic { topic: name.clone(), cause: Box::new(cause) };
+        let ours = ours?;
+        let theirs = match theirs {
+            Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
+                Topic::absent(source.client(), name)
+            }
+            theirs => theirs.map_err(Error::at_source).map_err(unusable)?,
+        };
+        let is_lost = is_lost(&theirs, &ours, row);
+        pairs.push(TopicPair::new(
+            Side { topic: ours, settings: our_settings.remove(name).unwrap_or_default() },
+            Side { topic: theirs, settings: their_settings.remove(name).unwrap_or_default() },
+            cluster_id.clone(),
+            is_lost,
+            now,
+        ));
+    }
+    Ok(pairs)
+}
+
+async fn cluster_id(source: &Admin) -> client::Result<String> {
+    match source.client().view().cluster_id {
+        Some(known) => Ok(known),
+        None => Ok(source.client().refresh(TIMEOUT).await?.cluster_id.unwrap_or_default()),
+    }
+}
+
+/// A topic that was created here after the failover counts as lost too.
+fn is_lost(theirs: &Topic, ours: &Topic, row: &PartitionRow) -> bool {
+    let was_never_mirrored = row.has_left_source() && row.stop.failover.time_ms.is_none();
+    was_never_mirrored
+        || theirs.listed_partitions().is_empty()
+        || check_same_topic(theirs, ours, row).is_err()
+}
+
+/// Fails if the source lacks one of the topics.
+pub fn check_none_is_missing(partitions: &[Partition]) -> Result<()> {
+    let Some(topic) = of(partitions).find(|topic| topic.is_missing()) else { return Ok(()) };
+    let unknown = client::Error::refused(topic.name(), ErrorCode::UnknownTopicOrPartition);
+    let cause = Box::new(Error::at_source(unknown));
+    Err(Error::UnusableTopic { topic: topic.name().to_owned(), cause })
+}
+
+/// Returns `None` if the run may write fillers.
+async fn why_no_fillers(options: &Options, topics: &[TopicPair]) -> Result<Option<Shift>> {
+    if options.shifts_offsets {
+        return Ok(Some(Shift::Requested));
+    }
+    // The permission applies to the whole cluster, so any topic can test it.
+    let Some(topic) = topics.first() else { return Ok(None) };
+    Ok(if topic.source.may_write_markers().await? { None } else { Some(Shift::NoPermission) })
+}
+
+/// The topics of sorted partitions, each once.
+pub fn of(partitions: &[Partition]) -> impl Iterator<Item = &TopicPair> {
+    partitions.chunk_by(|a, b| a.id.topic == b.id.topic).map(|partitions| &*partitions[0].topic)
+}
+
+/// Adds the partitions at the source that were added here, and waits for their leaders.
+pub async fn grow_source(source: &Admin, partitions: &[Partition]) -> Result<()> {
+    let additions = of(partitions).filter(|topic| topic.has_grown()).map(async |topic| {
+        let name = topic.name();
+        let count = i32::try_from(topic.destination_partitions())?;
+        let grown = CreatePartitionsTopic { name: name.to_owned(), count, assignments: None };
+        for result in source.grow_topics(vec![grown]).await? {
+            result.map_err(Error::AddPartitions)?;
+        }
+        Topic::find(source.client(), name, count).await?;
+        topic.source.refresh().await;
+        Ok(())
+    });
+    concurrently(additions).await?;
+    Ok(())
+}

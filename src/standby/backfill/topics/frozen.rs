@@ -1,0 +1,94 @@
+//! Reads from a frozen copy what a stop would have recorded about it. Unlike a stop, a freeze ends
+//! no transaction, so committed records can lie behind open ones.
+
+use std::ops::Range;
+
+use client::topic::{Isolation, PartitionReader, Topic, UnstableTail};
+use operations::export::lost::LostRecords;
+use operations::rows::{Failover, LastStop, PartitionRow};
+use protocol::batch::RecordBatch;
+
+use super::partition::Partition;
+use crate::backfill::checkpoint::Checkpoint;
+use crate::backfill::concurrency::concurrently;
+use crate::backfill::error::Result;
+
+/// Gives each of the topic's rows that is not stopped a stop at the end of its log, and makes all
+/// committed records below that end readable.
+pub async fn describe(topic: &mut Topic, rows: &mut [PartitionRow]) -> Result<()> {
+    let opened = &*topic;
+    let frozen = rows.iter_mut().filter(|row| !row.has_left_source());
+    let tails = concurrently(frozen.map(|row| describe_partition(opened, row))).await?;
+    topic.set_unstable_tails(tails.into_iter().flatten().collect());
+    Ok(())
+}
+
+async fn describe_partition(
+    topic: &Topic,
+    row: &mut PartitionRow,
+) -> Result<Option<(i32, UnstableTail)>> {
+    let index = row.partition;
+    let (start, stable_end, end) = tokio::try_join!(
+        Box::pin(topic.start(index)),
+        Box::pin(topic.end(index, Isolation::Committed)),
+        Box::pin(topic.end(index, Isolation::Uncommitted))
+    )?;
+    let last = topic.first_batch(index, start.max(end - 1)..end).await?;
+    row.stop = LastStop {
+        last_mirrored_offset: (end > 0).then_some(end - 1),
+        // Without an epoch, only the records are compared.
+        last_mirror_epoch: Some(last.map_or(-1, |batch| batch.header.leader_epoch.0)),
+        aborted_producers: Vec::new(),
+        failover: Failover {
+            time_ms: None,
+            log_start_offset: Some(start),
+            log_end_offset: Some(end),
+        },
+    };
+    if stable_end >= end {
+        return Ok(None);
+    }
+    Ok(Some((index, Box::pin(read_tail(topic, index, stable_end..end)).await?)))
+}
+
+/// The value for [`Checkpoint::unstable_tail`]. A stopped partition has none.
+pub fn unstable_tail(partition: &Partition) -> Option<(i64, i64)> {
+    let tail = partition.topic.destination.unstable_tail(partition.index())?;
+    Some((tail.start, partition.mirrored_end))
+}
+
+/// Whether a restore has passed records of an open transaction, which a failover has committed
+/// since. A checkpoint cannot go back to them.
+pub async fn has_skipped_commits(partition: &Partition, checkpoint: &Checkpoint) -> Result<bool> {
+    let Some((start, end)) = checkpoint.unstable_tail else { return Ok(false) };
+    let (topic, index) = (&partition.topic.destination, partition.index());
+    let start = start.max(checkpoint.start).max(topic.start(index).await?);
+    let passed = checkpoint.planned.back().map_or(checkpoint.next, |(_, end)| *end).min(end);
+    if passed <= start {
+        return Ok(false);
+    }
+    let skipped = Box::pin(read_tail(topic, index, start..end)).await?.open;
+    let mut committed = PartitionReader::new(topic, index, start..passed, Isolation::Committed);
+    while let Some(batch) = committed.next().await? {
+        if skipped.contains(&batch.header.base_offset.0) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+async fn read_tail(topic: &Topic, index: i32, offsets: Range<i64>) -> Result<UnstableTail> {
+    let mut tail = UnstableTail { start: offsets.start, ..UnstableTail::default() };
+    let mut transactional = Vec::new();
+    let collect = |&RecordBatch { header, .. }: &RecordBatch| {
+        if header.is_transactional() && !header.is_control() {
+            transactional.push(header);
+        }
+    };
+    let markers = LostRecords::find(topic, index, offsets, collect).await?;
+    for batch in transactional.iter().filter(|batch| !markers.is_committed(batch)) {
+        let hidden = if markers.is_open(batch) { &mut tail.open } else { &mut tail.aborted };
+        hidden.insert(batch.base_offset.0);
+    }
+    Ok(tail)
+}

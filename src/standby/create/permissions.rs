@@ -1,0 +1,313 @@
+//! Finds all permissions that a standby's login lacks at the source, before the mirror exists.
+//!
+//! Such a login may not list the ACLs. So this module sends requests that the source authorizes
+//! and that change nothing, with a made-up name where the real names are hidden or yet to come.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use client::Result;
+use client::admin::Admin;
+use client::admin::acls::Operation;
+use client::admin::topics::metadata_request;
+use config::Properties;
+use config::schema::split_list;
+use futures_util::future::try_join_all;
+use mirror::patterns::{PatternSet, TopicPatterns, is_literal};
+use operations::request::TopicSelector;
+use protocol::api::{Request, Response};
+use protocol::error_code::ErrorCode;
+use protocol::messages::{
+    DescribeClusterRequest, DescribeGroupsRequest, DescribeGroupsResponse,
+    DescribeTransactionsRequest, EndTxnRequest, HeartbeatRequest, MetadataResponse,
+    OffsetDeleteRequest,
+};
+use serde::Serialize;
+use tokio::time::timeout;
+
+/// The name that the brokers' check uses too, so that `mirror.check.exclude` applies to both.
+const PROBE: &str = "heliograph-check";
+
+const GROUPS_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How many groups are tried at a time.
+const GROUP_PROBES_MAX: usize = 100;
+
+/// Stands for a set of authorized operations that the source has not reported.
+const UNKNOWN: i32 = i32::MIN;
+
+const COPYING: [Operation; 2] = [Operation::Read, Operation::DescribeConfigs];
+const FORWARDING: [Operation; 3] = [Operation::Write, Operation::Delete, Operation::Alter];
+/// What commits and deletions of offsets need on a group. Each implies Describe.
+const FORWARDING_OFFSETS: [Operation; 2] = [Operation::Read, Operation::Delete];
+
+/// What an ACL applies to.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "kebab-case", tag = "type", content = "name")]
+pub enum Resource {
+    AllTopics,
+    TopicPrefix(String),
+    Topic(String),
+    AllGroups,
+    Group(String),
+    AllTransactionalIds,
+    Cluster,
+}
+
+/// The permissions to grant.
+#[derive(Debug, Default)]
+pub struct MissingPermissions {
+    pub operations: BTreeMap<Resource, BTreeSet<Operation>>,
+    /// Whether the standby could copy no topic at all, or not one that the operator has named.
+    pub prevents_copying: bool,
+    /// Whether permissions on groups may be missing too, because their check has failed.
+    pub are_groups_unchecked: bool,
+}
+
+/// What the standby is going to do at the source.
+pub(super) struct Needs<'a> {
+    pub source: &'a Admin,
+    pub settings: &'a Properties,
+    pub topics: &'a TopicSelector,
+    /// The topics that the login can see, and that are not excluded.
+    pub visible: &'a [String],
+}
+
+impl MissingPermissions {
+    fn add(&mut self, resource: Resource, operation: Operation) {
+        self.operations.entry(resource).or_default().insert(operation);
+    }
+}
+
+impl Needs<'_> {
+    /// Queries the source, which must have an authorizer.
+    pub(super) async fn check(&self) -> Result<MissingPermissions> {
+        let ignored = PatternSet::new(&self.list(config::CHECK_EXCLUDE))?;
+        let mut missing = MissingPermissions::default();
+        self.check_topics(&mut missing).await?;
+        // This needs every broker. If one is down, the status reports the groups later.
+        let checked = timeout(GROUPS_TIMEOUT, self.check_groups(&ignored, &mut missing)).await;
+        missing.are_groups_unchecked = !matches!(checked, Ok(Ok(())));
+        if !ignored.matches(PROBE) {
+            self.check_transactions(&mut missing).await?;
+        }
+        let request = DescribeClusterRequest {
+            include_cluster_authorized_operations: true,
+            ..Default::default()
+        };
+        if let Some(Response::DescribeCluster(cluster)) = self.probe(request.into()).await? {
+            for operation in [Operation::Describe, Operation::DescribeConfigs] {
+                if operation.is_denied_by(cluster.cluster_authorized_operations) {
+                    missing.add(Resource::Cluster, operation);
+                }
+            }
+        }
+        Ok(missing)
+    }
+
+    /// The entries of one of the mirror's lists, or of its default.
+    fn list(&self, name: &str) -> Vec<String> {
+        let default = || config::mirror_keys().iter().find(|key| key.name == name)?.default;
+        let value = self.settings.get(name).map(String::as_str);
+        split_list(value.or(default()).unwrap_or_default())
+    }
+
+    async fn check_topics(&self, missing: &mut MissingPermissions) -> Result<()> {
+        let forwards = config::forwards_writes(self.settings);
+        let needed = [&COPYING[..], if forwards { &FORWARDING[..] } else { &[] }].concat();
+        let named = self.authorized_operations(&self.topics.literals).await?;
+        let mut existing = named.clone();
+        let mut granted_by_name = named.clone();
+        for pattern in &self.topics.patterns {
+            let set = PatternSet::new(&[pattern])?;
+            let matching = self.visible.iter().filter(|topic| set.matches(topic));
+            let matching = self.authorized_operations(&Vec::from_iter(matching.cloned())).await?;
+            existing.extend(matching.clone());
+            let (resource, example) = resource_of(pattern);
+            let future = self.authorized_operations(&[example]).await?.into_values().next();
+            let future = future.unwrap_or(UNKNOWN);
+            if forwards && Operation::Create.is_denied_by(future) {
+                missing.add(resource.clone(), Operation::Create);
+            }
+            // An administrator who grants single topics does not want to open all others.
+            if future <= 0 && !matching.is_empty() {
+                granted_by_name.extend(matching);
+                continue;
+            }
+            for operation in needed.iter().filter(|it| it.is_denied_by(future)) {
+                missing.add(resource.clone(), *operation);
+            }
+        }
+        for (topic, bits) in granted_by_name {
+            for operation in needed.iter().filter(|it| it.is_denied_by(bits)) {
+                missing.add(Resource::Topic(topic.clone()), *operation);
+            }
+        }
+        let is_closed = |bits: &i32| COPYING.iter().any(|it| it.is_denied_by(*bits));
+        let lacks_reading = missing.operations.values().flatten().any(|it| COPYING.contains(it));
+        missing.prevents_copying = lacks_reading
+            && (existing.values().all(is_closed) || named.values().any(|bits| *bits == 0));
+        Ok(())
+    }
+
+    /// The set is empty for a topic that the login may not even describe.
+    async fn authorized_operations(&self, topics: &[String]) -> Result<BTreeMap<String, i32>> {
+        if topics.is_empty() {
+            return Ok(BTreeMap::new());
+        }
+        let mut request = metadata_request(Some(topics));
+        request.include_topic_authorized_operations = true;
+        let response: MetadataResponse =
+            self.source.retry(|| self.source.call_any(request.clone())).await?;
+        let topics = response.topics.into_iter().filter_map(|topic| {
+            let is_hidden = topic.error_code == ErrorCode::TopicAuthorizationFailed.code();
+            let bits = match topic.topic_authorized_operations {
+                _ if is_hidden => 0,
+                // The topic was described, so this source does not report its permissions.
+                0 => UNKNOWN,
+                bits => bits,
+            };
+            Some((topic.name?, bits))
+        });
+        Ok(topics.collect())
+    }
+
+    async fn check_groups(
+        &self,
+        ignored: &PatternSet,
+        missing: &mut MissingPermissions,
+    ) -> Result<()> {
+        let copied = TopicPatterns::new(
+            &self.list("mirror.groups.include"),
+            &self.list("mirror.groups.exclude"),
+        )?;
+        if copied.include.is_empty() {
+            return Ok(());
+        }
+        let forwards = config::forwards_writes(self.settings);
+        let needed = if forwards { &FORWARDING_OFFSETS[..] } else { &[Operation::Describe] };
+        for &operation in needed {
+            if self.denied_groups(vec![PROBE.into()], operation).await?.is_empty() {
+                continue;
+            }
+            let listed = self.source.groups().await?.into_iter().map(|group| group.id);
+            let listed =
+                Vec::from_iter(listed.filter(|id| copied.matches(id) && !ignored.matches(id)));
+            let count = listed.len();
+            let denied = self.denied_groups(listed, operation).await?;
+            if denied.len() == count {
+                missing.add(Resource::AllGroups, operation);
+                continue;
+            }
+            for group in denied {
+                missing.add(Resource::Group(group), operation);
+            }
+        }
+        Ok(())
+    }
+
+    /// Any broker can respond, because it authorizes a group before it looks for it.
+    async fn denied_groups(
+        &self,
+        groups: Vec<String>,
+        operation: Operation,
+    ) -> Result<Vec<String>> {
+        if operation == Operation::Read {
+            let without_member =
+                |group_id| HeartbeatRequest { group_id, ..Default::default() }.into();
+            return self.try_each_group(&groups, without_member).await;
+        }
+        if operation == Operation::Delete {
+            let without_topics =
+                |group_id| OffsetDeleteRequest { group_id, topics: Vec::new() }.into();
+            return self.try_each_group(&groups, without_topics).await;
+        }
+        let request = DescribeGroupsRequest { groups, ..Default::default() };
+        let mut response: DescribeGroupsResponse =
+            self.source.retry(|| self.source.call_any(request.clone())).await?;
+        response.groups.retain(|it| it.error_code == ErrorCode::GroupAuthorizationFailed.code());
+        Ok(response.groups.into_iter().map(|group| group.group_id).collect())
+    }
+
+    /// Sends one request for each group, and returns the groups for which that is denied.
+    async fn try_each_group(
+        &self,
+        groups: &[String],
+        request: fn(String) -> Request,
+    ) -> Result<Vec<String>> {
+        let mut denied = Vec::new();
+        for part in groups.chunks(GROUP_PROBES_MAX) {
+            let probes =
+                Vec::from_iter(part.iter().map(|group| self.probe(request(group.clone()))));
+            for (group, response) in part.iter().zip(try_join_all(probes).await?) {
+                let code = response.map(|response| ErrorCode::from_code(response.error_code()));
+                if code == Some(ErrorCode::GroupAuthorizationFailed) {
+                    denied.push(group.clone());
+                }
+            }
+        }
+        Ok(denied)
+    }
+
+    async fn check_transactions(&self, missing: &mut MissingPermissions) -> Result<()> {
+        let id_denied = ErrorCode::TransactionalIdAuthorizationFailed.code();
+        let forwarded = PatternSet::new(&config::transactional_ids(self.settings))?;
+        if forwarded.is_empty() {
+            let request = DescribeTransactionsRequest { transactional_ids: vec![PROBE.into()] };
+            if let Some(Response::DescribeTransactions(found)) = self.probe(request.into()).await?
+                && found.transaction_states.iter().any(|state| state.error_code == id_denied)
+            {
+                missing.add(Resource::AllTransactionalIds, Operation::Describe);
+            }
+            return Ok(());
+        }
+        // Once the request is authorized it fails, because its producer does not exist.
+        let end = EndTxnRequest {
+            transactional_id: PROBE.to_owned(),
+            producer_id: i64::MAX,
+            ..Default::default()
+        };
+        if forwarded.matches(PROBE)
+            && self.probe(end.into()).await?.is_some_and(|it| it.error_code() == id_denied)
+        {
+            missing.add(Resource::AllTransactionalIds, Operation::Write);
+        }
+        Ok(())
+    }
+
+    /// Returns `None` if the source is too old for the request.
+    async fn probe(&self, request: Request) -> Result<Option<Response>> {
+        let attempt = || async {
+            let call = self.source.client().call_any(request.clone(), self.source.timeout());
+            match Box::pin(call).await {
+                Err(net::Error::Unsupported { .. }) => Ok(None),
+                response => Ok(Some(response?)),
+            }
+        };
+        self.source.retry(attempt).await
+    }
+}
+
+/// The narrowest resource that is sure to cover a pattern, and a made-up topic in it.
+fn resource_of(pattern: &str) -> (Resource, String) {
+    // An unescaped dot matches any character, and so ends the prefix.
+    let has_no_wildcard = |stem: &&str| !stem.replace(r"\.", "").contains('.');
+    let stem = pattern.strip_suffix(".*").filter(has_no_wildcard);
+    match stem.map(|stem| stem.replace(r"\.", ".")).filter(|prefix| is_literal(prefix)) {
+        Some(prefix) => (Resource::TopicPrefix(prefix.clone()), format!("{prefix}{PROBE}")),
+        None => (Resource::AllTopics, PROBE.to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_literal_prefix_narrows_the_resource() {
+        assert_eq!(resource_of(r"shop\.eu-.*").0, Resource::TopicPrefix("shop.eu-".to_owned()));
+        for pattern in [".*", "shop.eu.*", "a|b.*", r"shop\.*", "orders-[0-9]+"] {
+            assert_eq!(resource_of(pattern).0, Resource::AllTopics, "{pattern}");
+        }
+    }
+}

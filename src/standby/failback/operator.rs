@@ -1,0 +1,96 @@
+//! What a failback needs from its caller, and what it reports to the caller.
+
+use client::admin::Admin;
+use operations::export::sink::{Sink, SinkError};
+use operations::outcome::Outcome;
+use operations::wait::{WaitOptions, WaitStatus};
+use protocol::ids::TimestampMs;
+
+use super::Plan;
+use super::blocker::Blocker;
+use super::error::Failure;
+use super::phase::Phase;
+use super::scope::Scope;
+use crate::backfill::{self, BacklogChoice, Discards, GrowingBacklog, Report};
+
+/// The caller of a failback. It can end a run, but cannot skip a phase or a check.
+pub trait Operator {
+    /// Why the operator ends the run.
+    type Error;
+
+    /// The wall time.
+    fn now(&self) -> TimestampMs;
+
+    /// Connects to the source. A failback calls this only if a topic has failed over.
+    fn connect_to_source(&self) -> impl Future<Output = Result<Admin, Self::Error>>;
+
+    /// Succeeds if the operator agrees.
+    fn confirm(&self, question: Question<'_>) -> impl Future<Output = Result<(), Self::Error>>;
+
+    /// Whether a person overrules one of the plan's questions. A general consent does not count.
+    fn overrules(&self, _question: &Blocker) -> impl Future<Output = bool> {
+        async { false }
+    }
+
+    /// Decides what to do if applications write faster than their records are copied.
+    fn on_growing_backlog(&self, backlog: GrowingBacklog) -> impl Future<Output = BacklogChoice>;
+
+    /// Opens the place for records that only `cluster` has.
+    fn open_sink(&self, cluster: backfill::Cluster) -> Result<Box<dyn Sink>, SinkError>;
+
+    /// How to show and cancel the wait for the standby to catch up.
+    fn wait_options(&self) -> WaitOptions<WaitStatus>;
+
+    /// Receives an event.
+    fn show(&self, event: Event<'_>);
+}
+
+/// A change that needs the operator's consent.
+pub enum Question<'a> {
+    /// Copy records and offsets to the source as planned?
+    Backfill { scope: &'a Scope, plan: &'a Plan },
+    /// Restore the mirror's patterns and the bootstrap port? No topic is left to fail back.
+    Resume,
+    /// Give up these records, which the source has deleted? They are saved first.
+    Discard(&'a Discards),
+}
+
+/// Something that the operator may want to see.
+pub enum Event<'a> {
+    /// The run has read the state of the standby. This is the first event.
+    Found(&'a Scope),
+    Entered(Phase),
+    /// There is nothing to fail back or restore, perhaps because an earlier run has done it.
+    NothingFailedOver,
+    /// Mirroring could not start now. The run goes on, because its goal does not need that.
+    CannotResumeYet(Box<Failure>),
+    /// The clusters are compared. The run may still be refused.
+    Previewed(&'a Report),
+    /// The mirror has this new address of the source.
+    AddressChanged(&'a str),
+    BackfillProgress(backfill::Event<'a>),
+    /// The records that only the source has are saved, this many of them by this run.
+    Exported {
+        records: u64,
+    },
+    /// The backfill is over, whether or not it has succeeded.
+    BackfillEnded(&'a Report),
+    /// These topics are in no mirror, and stay on the standby.
+    TopicsRemain(&'a [String]),
+    /// The records that the swap will discard are saved.
+    DiscardsSaved {
+        records: u64,
+    },
+    /// A log or a position has changed, so the run drains and moves the groups again.
+    SwapPostponed,
+    /// All selected topics are mirrored again.
+    Swapped,
+    /// The mirror has its patterns again. Any failures concern new topics of the source.
+    Resumed(&'a Outcome),
+    /// The standby has caught up, apart from these failures to copy the groups' offsets.
+    CaughtUp {
+        offset_errors: &'a [mirror::problem::Problem],
+    },
+    /// The applications will find all their records and positions. A run sends this at most once.
+    ApplicationsMayStart,
+}

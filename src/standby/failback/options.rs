@@ -1,0 +1,50 @@
+//! What the operator decides before a failback begins.
+
+use operations::request::TopicSelector;
+
+use super::phase::Goal;
+use crate::backfill::{Cluster, Drain};
+
+/// The options of one run.
+#[derive(Clone, Debug)]
+pub struct Options {
+    pub mirror: String,
+    pub goal: Goal,
+    /// Whether to put back what the source has lost of topics that have not failed over.
+    pub is_restore: bool,
+    /// The id that the source must have. It is the operator's consent to a new one.
+    pub cluster_id: Option<String>,
+    /// What to do if a source that has lost data has other ACLs than the standby.
+    pub acls: Option<AclChoice>,
+    /// Whether the operator only wants to see the plan. Such a run leaves other runs alone.
+    pub is_dry_run: bool,
+    /// The topics that fail back now; `None` for all. The others can follow in a later run.
+    pub topics: Option<TopicSelector>,
+    /// The applications may resume without these topics. The run that fails back the last of the
+    /// other topics excludes these from the mirror.
+    pub left_behind: Vec<String>,
+    /// These new topics go to the source, although the mirror's patterns do not match them.
+    pub taken_along: Vec<String>,
+    /// Whether to write no fillers, so that records may get other offsets at the source.
+    pub shifts_offsets: bool,
+    /// The same for only these topics.
+    pub shifted_topics: Vec<String>,
+    /// Whose offsets count for groups that have committed on both clusters.
+    pub preferred_offsets: Cluster,
+    /// Whether to go on although both clusters have registered schemas since the failover,
+    /// records that the source has lost would follow newer ones, or the source checks no ACLs.
+    pub is_forced: bool,
+    /// Limit of the writes to the source in MB/s, which must not be zero.
+    pub rate_mb: Option<u32>,
+    /// How to wait for the standby's clients. The timeout also applies to the source's consumers.
+    pub drain: Drain,
+}
+
+/// Which ACLs both clusters have afterwards.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AclChoice {
+    /// The source's, and those that the mirror has copied earlier.
+    Merged,
+    /// Only the source's.
+    Source,
+}

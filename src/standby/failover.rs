@@ -1,0 +1,236 @@
+//! Finds out, before a failover, whether the source still works and what the standby would lack.
+//! Every query has a short time limit, because applications are waiting.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use client::{Error, Result};
+use mirror::MirroringState;
+use mirror::bootstrap::BootstrapTarget;
+use mirror::loss::TopicLoss;
+use mirror::problem::Problem;
+use operations::admin::MirrorAdmin;
+use operations::check::Verdict;
+use operations::notice::Notice;
+use operations::request::{TopicRequest, TopicSelector};
+use operations::rows::PartitionRow;
+use operations::stop::report::Report;
+use operations::stop::{self, Stopped, source};
+use protocol::ids::TopicPartition;
+use tokio::time::{Instant, sleep, timeout};
+
+/// How long the mirror's own fetches are watched for a sign of a slow source.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(3);
+/// After this long, a failover goes on without knowing what it will lose.
+const PREVIEW_TIMEOUT: Duration = Duration::from_secs(8);
+const POLL_PAUSE: Duration = Duration::from_millis(250);
+/// A broker computes the time of a response from its age, so that time varies a little.
+const JITTER_MS: i64 = 100;
+
+/// The partitions of a standby, and what stopping all of them takes.
+pub struct Standby {
+    pub mirror: String,
+    /// Without those of `deleted_topics`.
+    pub rows: Vec<PartitionRow>,
+    /// The topics that a failover leaves read-only, because they were deleted at the source.
+    pub deleted_topics: BTreeSet<String>,
+    everything: TopicSelector,
+}
+
+/// What a failover would do.
+pub struct Assessment {
+    /// The partitions that would become writable, and can take writes at the source.
+    pub working: Vec<TopicPartition>,
+    /// Those that cannot.
+    pub unavailable: Vec<TopicPartition>,
+    pub source: SourceHealth,
+    pub preview: Stopped,
+}
+
+/// What is wrong with the source. Of several things, it is the first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SourceHealth {
+    LostData,
+    /// No partition can be read.
+    Unreadable,
+    /// Some or all partitions cannot take writes.
+    Unwritable,
+    /// Its brokers work, but its controllers do not respond.
+    NoControllers,
+    Healthy,
+}
+
+impl Assessment {
+    /// A failover must be forced while the source is healthy. No verdict prevents it.
+    pub fn allows_failover(&self, is_forced: bool) -> bool {
+        is_forced || self.source != SourceHealth::Healthy
+    }
+
+    /// What the standby would lack; `None` if all its topics have been stopped before.
+    pub fn report(&self) -> Option<&Report> {
+        self.preview.report.as_ref().filter(|_| self.preview.has_running_topics)
+    }
+}
+
+/// Whether a switchover may begin with this verdict.
+pub fn allows_switchover(verdict: Verdict, is_forced: bool) -> bool {
+    match verdict {
+        Verdict::Ready => true,
+        Verdict::NotReady | Verdict::KafkaUnavailable | Verdict::KafkaLostData => is_forced,
+        Verdict::FailedOver | Verdict::FailingBack => false,
+    }
+}
+
+impl Standby {
+    /// Describes the mirror. This does not need the source.
+    pub async fn describe(admin: &MirrorAdmin, mirror: &str) -> Result<Standby> {
+        let mut rows = admin.describe(Some(mirror)).await?;
+        let has_lost_data = rows.iter().any(|row| row.loss.is_some_and(TopicLoss::is_disaster));
+        let deleted = rows.extract_if(.., |row| row.is_deleted_copy() && !has_lost_data);
+        let deleted_topics = deleted.map(|row| row.topic).collect();
+        Ok(Standby {
+            mirror: mirror.to_owned(),
+            rows,
+            deleted_topics,
+            everything: TopicSelector::parse(".*"),
+        })
+    }
+
+    /// The request that stops all topics, and turns the bootstrap port if there is one.
+    pub fn stop_request(&self) -> TopicRequest<'_> {
+        let redirect_clients = self.rows.iter().any(|row| row.mirror_status.bootstrap.is_some());
+        TopicRequest { redirect_clients, ..TopicRequest::new(&self.mirror, &self.everything) }
+    }
+
+    /// The partitions that a stop would change: those that are not stopped, or are failing back.
+    pub fn changed_by_stop(&self) -> impl Iterator<Item = &PartitionRow> {
+        self.rows.iter().filter(|row| !row.is(MirroringState::Stopped) || row.is_failing_back())
+    }
+
+    /// Whether a stop of all topics is recorded, and no failback has begun since.
+    pub fn has_stopped(&self) -> bool {
+        self.changed_by_stop().all(|row| row.is(MirroringState::Stopping))
+    }
+
+    /// Whether there is a bootstrap port that no stop has turned to the standby.
+    pub fn port_leads_to_source(&self) -> bool {
+        let mut ports = self.rows.iter().flat_map(|row| &row.mirror_status.bootstrap);
+        ports.any(|port| port.leads_to != BootstrapTarget::Destination)
+    }
+
+    /// The error of a failover, if the standby has lost its own quorum.
+    pub fn lost_quorum(&self) -> Option<Notice> {
+        let cause = self.problems().find(|it| matches!(it, Problem::QuorumLost { .. }))?;
+        Some(Notice::FailoverLacksQuorum { cause: cause.clone().into() })
+    }
+
+    fn problems(&self) -> impl Iterator<Item = &Problem> {
+        self.rows.iter().take(1).flat_map(|row| &row.mirror_status.problems)
+    }
+
+    fn source_health(&self, is_readable: bool, is_writable: bool) -> SourceHealth {
+        let protection = self.rows.first().and_then(|row| row.mirror_status.protection.as_ref());
+        if protection.is_some_and(|it| it.state == Verdict::KafkaLostData) {
+            SourceHealth::LostData
+        } else if !is_writable {
+            if is_readable { SourceHealth::Unwritable } else { SourceHealth::Unreadable }
+        } else if self.problems().any(|it| matches!(it, Problem::SourceControllersSilent { .. })) {
+            SourceHealth::NoControllers
+        } else {
+            SourceHealth::Healthy
+        }
+    }
+
+    /// The names of the mirror's topics.
+    pub fn topics(&self) -> BTreeSet<&str> {
+        self.rows.iter().map(|row| row.topic.as_str()).collect()
+    }
+
+    /// Queries the source through the standby's brokers. Unless the caller `is_in_a_hurry`, it
+    /// gives a slow source a few more seconds.
+    pub async fn assess(&self, admin: &MirrorAdmin, is_in_a_hurry: bool) -> Assessment {
+        let request = self.stop_request();
+        let topics = self.topics();
+        let (preview, observed) = tokio::join!(
+            Box::pin(preview_in_time(admin, &request)),
+            Box::pin(source::observe(admin, &request, &topics, Duration::ZERO))
+        );
+        let ends = source::ends(&observed.status);
+        let has_responded = observed.status.heard_ms >= 0 && observed.status.errors.is_empty();
+        let mut deleted = Vec::new();
+        let mut working = Vec::new();
+        let mut unavailable = Vec::new();
+        for row in self.changed_by_stop() {
+            match ends.get(&(row.topic.as_str(), row.partition)) {
+                Some(0..) => working.push(row),
+                None if has_responded => deleted.push(row),
+                Some(_) | None => unavailable.push(row),
+            }
+        }
+        if !is_in_a_hurry {
+            let refuses_connections = observed.status.refuses_connections;
+            working.extend(self.take_fetched(admin, &mut unavailable, refuses_connections).await);
+        }
+        // A deleted topic says nothing about the source's health, unless nothing else is left.
+        if working.is_empty() {
+            unavailable.append(&mut deleted);
+        }
+        let is_readable = !working.is_empty();
+        let below = observed.status.partitions.iter().filter(|it| it.is_below_min_isr);
+        let below = BTreeSet::from_iter(below.map(|it| (&it.topic_name, it.partition_index)));
+        unavailable.extend(working.extract_if(.., |row| {
+            row.source.is_unavailable || below.contains(&(&row.topic, row.partition))
+        }));
+        let source = self.source_health(is_readable, unavailable.is_empty());
+        let names = |rows: Vec<&PartitionRow>| {
+            Vec::from_iter(rows.iter().map(|row| TopicPartition::new(&row.topic, row.partition)))
+        };
+        Assessment { working: names(working), unavailable: names(unavailable), source, preview }
+    }
+
+    /// Removes and returns those of the `silent` partitions for which the source has responded to
+    /// a fetch since they were described. A distant or busy source misses the query's time limit.
+    ///
+    /// A source that `refuses_connections` is not slow. But it may only refuse new ones, or those
+    /// of one broker, so the wait ends early only if the fetches have failed too.
+    async fn take_fetched<'a>(
+        &self,
+        admin: &MirrorAdmin,
+        silent: &mut Vec<&'a PartitionRow>,
+        refuses_connections: bool,
+    ) -> Vec<&'a PartitionRow> {
+        let until = Instant::now() + FETCH_TIMEOUT;
+        let mut fetched = Vec::new();
+        let seems_current = |row: &&PartitionRow| {
+            let is_cut_off = refuses_connections && row.source.round_trip_ms.is_none();
+            row.is(MirroringState::Mirroring) && row.lag.is_some() && !is_cut_off
+        };
+        while silent.iter().any(seems_current) && Instant::now() < until {
+            sleep(POLL_PAUSE).await;
+            // A standby that is slow to describe many partitions must not make Kafka seem dead.
+            let describing =
+                timeout(PREVIEW_TIMEOUT, Box::pin(admin.describe(Some(&self.mirror))));
+            let Ok(Ok(rows)) = describing.await else { continue };
+            let current = rows.iter().filter(seems_current);
+            let heard_ms: BTreeMap<_, _> =
+                current.map(|row| ((&row.topic, row.partition), row.source.heard_ms)).collect();
+            if !silent.iter().any(|row| heard_ms.contains_key(&(&row.topic, row.partition))) {
+                break;
+            }
+            fetched.extend(silent.extract_if(.., |row| {
+                let latest = heard_ms.get(&(&row.topic, row.partition)).copied().flatten();
+                latest.is_some_and(|latest| {
+                    row.source.heard_ms.is_none_or(|earlier| latest - earlier > JITTER_MS)
+                })
+            }));
+        }
+        fetched
+    }
+}
+
+/// A preview that fails or is slow must not prevent a failover, so its error is only reported.
+async fn preview_in_time(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> Stopped {
+    let preview = timeout(PREVIEW_TIMEOUT, Box::pin(stop::preview_losses(admin, request))).await;
+    let preview = preview.unwrap_or_else(|_| Err(Error::Failed("the count took too long".into())));
+    preview.unwrap_or_else(|error| Stopped { check_error: Some(error), ..Stopped::default() })
+}

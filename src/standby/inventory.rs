@@ -1,0 +1,82 @@
+//! Finds out what a cluster has, as far as the client's login may see it.
+
+use std::collections::BTreeSet;
+
+use client::admin::Admin;
+use client::admin::replicas::Sizes;
+use client::{Result, check_code};
+use futures_util::future::try_join_all;
+use protocol::error_code::ErrorCode;
+use protocol::messages::{
+    DescribeAclsRequest, DescribeAclsResponse, DescribeUserScramCredentialsRequest,
+    DescribeUserScramCredentialsResponse,
+};
+
+/// In a filter for ACLs, matches every type, operation or permission.
+const ANY: i8 = 1;
+
+/// What a standby would copy. A figure is `None` if the cluster did not provide it.
+#[derive(Debug)]
+pub struct Inventory {
+    /// The size of one replica of the selected topics.
+    pub bytes: Option<u64>,
+    pub groups: Option<usize>,
+    /// The users with SCRAM passwords.
+    pub users: Option<usize>,
+}
+
+impl Inventory {
+    /// Queries the cluster about `topics`, its groups and its users.
+    pub async fn of(admin: &Admin, topics: &BTreeSet<String>) -> Inventory {
+        let (bytes, groups, users) =
+            tokio::join!(size(admin, topics), admin.groups(), users(admin));
+        Inventory {
+            bytes: bytes.ok(),
+            groups: groups.ok().map(|groups| groups.len()),
+            users: users.ok().map(|users| users.len()),
+        }
+    }
+}
+
+async fn size(admin: &Admin, topics: &BTreeSet<String>) -> Result<u64> {
+    let brokers = admin.brokers().await?;
+    let replicas = try_join_all(brokers.into_iter().map(|broker| admin.log_sizes(broker, None)));
+    let mut largest = Sizes::new();
+    for (partition, bytes) in replicas.await?.into_iter().flatten() {
+        if topics.contains(partition.topic.as_str()) {
+            let known = largest.entry(partition).or_default();
+            *known = bytes.max(*known);
+        }
+    }
+    Ok(largest.into_values().map(i64::unsigned_abs).fold(0, u64::saturating_add))
+}
+
+/// The names of the users with SCRAM passwords.
+pub async fn users(admin: &Admin) -> Result<BTreeSet<String>> {
+    // The list is empty instead of null, because Kafka sends no response if it denies the latter.
+    let request = DescribeUserScramCredentialsRequest { users: Some(Vec::new()) };
+    let response: DescribeUserScramCredentialsResponse = admin.send(request).await?;
+    check_code(response.error_code, response.error_message.as_deref())?;
+    Ok(response.results.into_iter().map(|result| result.user).collect())
+}
+
+/// Whether the cluster checks ACLs. This needs no permission, because a refusal is an answer too.
+pub async fn has_authorizer(admin: &Admin) -> Result<bool> {
+    let request = DescribeAclsRequest {
+        resource_type_filter: ANY,
+        resource_name_filter: None,
+        pattern_type_filter: ANY,
+        // No ACL has this principal, which keeps the response small.
+        principal_filter: Some("Heliograph:probe".to_owned()),
+        host_filter: None,
+        operation: ANY,
+        permission_type: ANY,
+        copied_by_mirror: None,
+    };
+    let response: DescribeAclsResponse = admin.send(request).await?;
+    match check_code(response.error_code, response.error_message.as_deref()) {
+        Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => Ok(false),
+        Err(error) if error.code() != Some(ErrorCode::ClusterAuthorizationFailed) => Err(error),
+        Ok(()) | Err(_) => Ok(true),
+    }
+}
