@@ -57,10 +57,13 @@ use self::error::Result;
 pub use self::error::{Error, SelectionError};
 use self::event::Events;
 pub use self::event::{Event, Progress, Stage};
+pub(crate) use self::groups::choice::is_progress;
+pub(crate) use self::groups::conflicts::OFFSETS_TOPIC;
 use self::groups::lost_offsets::GroupsBeyondEnd;
 pub use self::groups::placement::Placement;
 pub use self::groups::positions::{PartitionPositions, Positions};
 use self::groups::search::PendingOffsets;
+pub(crate) use self::groups::search::group_patterns;
 pub use self::groups::{BlockedGroups, Group, Obstacle};
 pub use self::options::{Cluster, Drain, Options};
 pub use self::plan::exports::{Exported, export_source_records, export_standby_records};
@@ -68,7 +71,9 @@ pub use self::plan::outcomes::Disagreement;
 pub(crate) use self::plan::unmirrored;
 pub use self::records::activity::Activity;
 pub use self::records::catch_up::{BacklogChoice, GrowingBacklog};
-pub use self::report::{Ending, OffsetConflict, PartitionReport, Report, TopicReport, Warning};
+pub use self::report::{
+    Cost, Ending, OffsetConflict, PartitionReport, Report, TopicReport, Warning,
+};
 pub(crate) use self::settings::is_relaxed;
 use self::staging::Staged;
 pub use self::staging::discards::{DiscardedRange, Discards};
@@ -206,11 +211,11 @@ impl<'a> Backfill<'a> {
         let mut plan = self.plan_dry_run().await?;
         // An open transaction is only a warning here, because the real run waits for it.
         self.warnings.extend(plan.open_transaction.take().map(Warning::OpenTransaction));
-        let refusals = plan.refusals();
+        let mut refusals = plan.refusals();
         plan.apply_to(&mut self.partitions);
         self.count_all().await?;
         let mut groups = self.find_groups(PendingOffsets::Ignore).await?;
-        self.compare_offsets(&mut groups).await?;
+        refusals.extend(Box::pin(self.compare_offsets(&mut groups)).await?);
         if refusals.is_empty() {
             Box::pin(self.preview_moves(&mut groups)).await?;
         }
@@ -237,10 +242,10 @@ impl<'a> Backfill<'a> {
         if plan.refusals().is_empty() {
             plan = Box::pin(self.export_and_abort(plan, open_sink)).await?;
         }
-        let refusals = plan.refusals();
+        let mut refusals = plan.refusals();
         plan.apply_to(&mut self.partitions);
         let mut groups = self.find_groups(PendingOffsets::Ignore).await?;
-        self.compare_offsets(&mut groups).await?;
+        refusals.extend(Box::pin(self.compare_offsets(&mut groups)).await?);
         if !refusals.is_empty() {
             return Err(Error::Refused(refusals));
         }
@@ -303,7 +308,9 @@ impl<'a> Backfill<'a> {
         let is_drained = self.options.drain.is_some();
         let pending = if is_drained { PendingOffsets::Await } else { PendingOffsets::Ignore };
         let mut groups = self.find_groups(pending).await?;
-        self.compare_offsets(&mut groups).await?;
+        if let Some(refusal) = Box::pin(self.compare_offsets(&mut groups)).await? {
+            return Err(Error::Refused(vec![refusal]));
+        }
         Box::pin(self.check_logs_at_destination(|_| true)).await?;
         // Check only after reading the offsets, so that the check covers every write that was made
         // before these offsets were committed.

@@ -163,6 +163,7 @@ codes! {
         OffsetInPartition { topic: String, partition: i32, offset: i64 } = "offset-in-partition",
         TransactionInPartition { topic: String, partition: i32, producer: i64, offset: i64 }
             = "transaction-in-partition",
+        CostOfChoice { group: String, repeated: u64, skipped: u64 } = "cost-of-choice",
 
         // What a drain waits for, and the groups that cannot be moved.
         StandbyNotQuiet { milliseconds: Duration } = "standby-not-quiet",

@@ -24,6 +24,7 @@ pub mod scope;
 mod backfilling;
 mod binding;
 mod compaction;
+mod following;
 mod losses;
 mod planning;
 mod resuming;
@@ -76,6 +77,8 @@ pub struct Plan {
     pub groups_at_source: Vec<String>,
     /// The topics with records that the source has deleted, so that the swap needs consent.
     pub shortened_topics: Vec<String>,
+    /// Whether the standby only has to follow the source again.
+    pub is_standby_unused: bool,
 }
 
 /// The state of one run.
@@ -95,7 +98,7 @@ struct Failback<'a, O> {
     backfill: Option<Backfill<'a>>,
     /// The run's id, while it has staging topics to renew.
     lease: &'a Cell<Option<i64>>,
-    /// The topics whose logs this run has swapped.
+    /// The topics that this run has made follow the source again.
     swapped: Vec<String>,
 }
 
@@ -109,6 +112,20 @@ pub async fn run<O: Operator>(
     options: &Options,
     operator: &O,
 ) -> Result<Ending, Error<O::Error>> {
+    loop {
+        match Box::pin(run_once(admin, options, operator)).await? {
+            Some(ending) => return Ok(ending),
+            None => operator.show(Event::StandbyInUse),
+        }
+    }
+}
+
+/// Returns `None` if somebody has begun to use the standby, so that it needs another plan.
+async fn run_once<O: Operator>(
+    admin: &MirrorAdmin,
+    options: &Options,
+    operator: &O,
+) -> Result<Option<Ending>, Error<O::Error>> {
     let scope = &if options.is_restore {
         let source = Box::pin(connect_to_source(operator)).await?;
         Box::pin(rebinding::check_identity::<O::Error>(admin, &source, options)).await?;
@@ -154,7 +171,7 @@ async fn connect_to_source<O: Operator>(operator: &O) -> Result<Admin, Error<O::
 type PhaseResult<O> = Result<PhaseOutcome, Error<<O as Operator>::Error>>;
 
 impl<O: Operator> Failback<'_, O> {
-    async fn take_phases(&mut self) -> Result<Ending, Error<O::Error>> {
+    async fn take_phases(&mut self) -> Result<Option<Ending>, Error<O::Error>> {
         let (operator, goal) = (self.operator, self.options.goal);
         let mut ending = Ending::Reached(goal);
         let mut phase = Phase::Planning;
@@ -163,6 +180,7 @@ impl<O: Operator> Failback<'_, O> {
             operator.show(Event::Entered(phase));
             let outcome = match phase {
                 Phase::Planning => Box::pin(self.plan()).await?,
+                Phase::Following => Box::pin(self.follow()).await?,
                 Phase::Binding => Box::pin(self.bind()).await?,
                 Phase::Exporting => Box::pin(self.export()).await?,
                 Phase::Staging => Box::pin(self.stage()).await?,
@@ -172,8 +190,11 @@ impl<O: Operator> Failback<'_, O> {
                 Phase::Swapping => Box::pin(self.swap()).await?,
                 Phase::Resuming => Box::pin(self.resume()).await?,
                 Phase::CatchingUp => Box::pin(self.catch_up()).await?,
-                Phase::Done => return Ok(ending),
+                Phase::Done => return Ok(Some(ending)),
             };
+            if outcome == PhaseOutcome::StandbyInUse {
+                return Ok(None);
+            }
             ending = outcome.ending(ending);
             let may_start = outcome != PhaseOutcome::NotAwaited
                 && phase.releases_applications(self.scope.route);

@@ -1,7 +1,7 @@
 //! The decisions behind `heliograph standby`, which treats a mirror and all its topics as one
 //! thing. Each is made from the state of the clusters alone, so that an interrupted command can be
-//! repeated on any machine. The changes themselves are the operations of [`operations`], and
-//! the [`backfill`].
+//! repeated on any machine. The changes themselves are made by [`operations`] and by the
+//! [`backfill`].
 
 pub mod applications;
 pub mod backfill;
@@ -14,5 +14,7 @@ pub mod failover;
 pub mod inventory;
 pub mod remove;
 pub mod settings;
+pub mod stuck_commits;
 pub mod switchover;
+pub mod usage;
 pub mod writers;

@@ -17,6 +17,9 @@ pub const MAPPING_ADVICE: &str = "This command converts consumer groups' offsets
     before the application reads from Kafka. Otherwise the application may skip records. If an \
     offset is lower than the first one listed for its partition, leave it unchanged.";
 
+/// What the status and the plan say about a standby that has nothing which Kafka lacks.
+pub const UNUSED: &str = "Nobody has used the standby since the failover.";
+
 /// Says where to start the applications. The arguments are the two clusters' addresses.
 pub fn start_applications(route: Route, standby: &str, kafka: &str) -> String {
     match route {

@@ -170,8 +170,18 @@ impl MetadataImage {
         Ok(PreviewMirrorStartResponse { topics, ..Default::default() })
     }
 
+    /// The failback of an unused standby makes its topics read-only, without a checkpoint, and then
+    /// starts them. A failover in between has made them writable again.
     fn check_not_stopped(&self, name: &str) -> Result<(), Error> {
-        let member = self.topics.by_name(name).and_then(|topic| topic.mirror.as_ref());
+        let is_about_to_start = |partition: &PartitionImage| {
+            partition
+                .backfill()
+                .is_some_and(|it| it.phase.is_read_only() && it.checkpoint.is_empty())
+        };
+        let topic = self.topics.by_name(name);
+        let topic =
+            topic.filter(|topic| !topic.partitions.values().all(|it| is_about_to_start(it)));
+        let member = topic.and_then(|topic| topic.mirror.as_ref());
         let is_stopped = member.is_some_and(|member| member.desired == MirrorDesired::Stopped);
         if is_stopped { Err(Error::StagingFenced) } else { Ok(()) }
     }

@@ -84,6 +84,18 @@ impl Admin {
         none_if_unsupported(self.retry(attempt).await)
     }
 
+    /// The transactions in one state, among those that the user may describe.
+    pub async fn transactions_in(&self, state: &str) -> Result<Vec<TransactionState>> {
+        let state_filters = vec![state.to_owned()];
+        let request = ListTransactionsRequest { state_filters, ..Default::default() };
+        let attempt = || async {
+            let brokers = self.brokers().await?;
+            let states = self.describe_listed(&brokers, &request).await?;
+            Ok(states.into_values().flatten().collect())
+        };
+        self.retry(attempt).await
+    }
+
     /// Finds those of the `open` transactions that are hanging.
     pub async fn hanging_transactions(
         &self,
@@ -207,11 +219,20 @@ impl Admin {
         brokers: &[i32],
         producers: &BTreeSet<i64>,
     ) -> Result<BTreeMap<i64, Vec<TransactionState>>> {
+        let producer_id_filters = producers.iter().copied().collect();
+        let request = ListTransactionsRequest { producer_id_filters, ..Default::default() };
+        self.describe_listed(brokers, &request).await
+    }
+
+    /// Describes the transactions that the brokers list, by producer id.
+    async fn describe_listed(
+        &self,
+        brokers: &[i32],
+        request: &ListTransactionsRequest,
+    ) -> Result<BTreeMap<i64, Vec<TransactionState>>> {
         let mut states = BTreeMap::<_, Vec<_>>::new();
         for &broker in brokers {
-            let producer_id_filters = producers.iter().copied().collect();
-            let request = ListTransactionsRequest { producer_id_filters, ..Default::default() };
-            let listed: ListTransactionsResponse = self.call(broker, request).await?;
+            let listed: ListTransactionsResponse = self.call(broker, request.clone()).await?;
             check("the list of transactions", listed.error_code, None)?;
             let listed = listed.transaction_states.into_iter();
             let listed =

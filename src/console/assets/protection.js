@@ -94,7 +94,8 @@ export function stateOf(mirror) {
     return { label: "FAILING BACK", text, tone: "warn", symbol: "mirrors" };
   }
   if (state === "failed-over" && cause === "source-in-use") {
-    const text = `Applications have written to Kafka since the failover. Stop them. ${headline}`;
+    const advice = "Stop them, unless nobody has used the standby.";
+    const text = `Applications have written to Kafka since the failover. ${advice} ${headline}`;
     return { label: "FAILED OVER", text, tone: "warn", symbol: "alert" };
   }
   if (state === "failed-over") {

@@ -15,6 +15,10 @@ use super::transaction::{Phase, Transaction};
 /// States that Kafka passes through in memory. They are valid filters that match nothing.
 const TRANSIENT_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 
+/// Our own filter, for the forwarded commits whose outcome is not known yet. Their state is shown
+/// as Ongoing, because Kafka's clients know no other.
+const AWAITING_SOURCE: &str = "AwaitingSource";
+
 impl Phase {
     fn name(self) -> &'static str {
         match self {
@@ -32,7 +36,9 @@ impl Phase {
 #[must_use]
 pub fn unknown_states(request: &ListTransactionsRequest) -> Vec<String> {
     let names = Phase::ALL.map(Phase::name);
-    let is_known = |name: &str| names.contains(&name) || TRANSIENT_STATES.contains(&name);
+    let is_known = |name: &str| {
+        names.contains(&name) || TRANSIENT_STATES.contains(&name) || name == AWAITING_SOURCE
+    };
     let unknown = request.state_filters.iter().filter(|name| !is_known(name));
     unknown.collect::<BTreeSet<_>>().into_iter().cloned().collect()
 }
@@ -84,7 +90,8 @@ pub(super) fn list(
     TransactionFilter { states, producers, longer_than_ms }: &TransactionFilter,
 ) -> TransactionResponse {
     let matches = |it: &Transaction| {
-        (states.is_empty() || states.contains(it.phase.name()))
+        let is_awaiting = it.phase == Phase::AwaitingSource && states.contains(AWAITING_SOURCE);
+        (states.is_empty() || states.contains(it.phase.name()) || is_awaiting)
             && (producers.is_empty() || producers.contains(&it.producer.id.0))
             && (*longer_than_ms < 0 || now.0.saturating_sub(it.started.0) > *longer_than_ms)
     };

@@ -1,5 +1,7 @@
 //! What a backfill knows about a group that reads the backfilled topics. No I/O.
 
+pub(super) mod choice;
+pub(super) mod conflicts;
 mod counts;
 pub(super) mod lost_offsets;
 pub(super) mod moves;
@@ -33,6 +35,8 @@ pub struct Group {
     /// The offsets that the mirror has copied from the source, where the source now has a lower
     /// one or none. It has lost a commit, unless somebody has rewound the group.
     pub forgotten: BTreeMap<TopicPartition, i64>,
+    /// Whether it has got further on the standby than the source knows.
+    pub is_ahead_of_source: bool,
     /// The offsets that this run has committed for it at the source.
     pub moved: Commits,
     /// Whether it may read records again.
@@ -53,7 +57,7 @@ pub enum Obstacle {
     /// It is a share group, and the source serves none.
     Unsupported,
     MembersAtDestination,
-    /// It runs at the source, and has not committed here.
+    /// It runs at the source, and has not worked on the standby.
     StaysAtSource,
     MembersAtSource,
 }

@@ -18,9 +18,9 @@ pub struct Options {
     pub is_restore: bool,
     /// Whether the source may be a cluster that the mirror is not bound to yet.
     pub accepts_new_cluster: bool,
-    /// Whose offsets count for groups that have committed on both clusters, or whose offset at
-    /// the source lies before the one that the mirror has copied.
-    pub preferred_offsets: Cluster,
+    /// Whose offsets count for groups that have worked on both clusters, or whose offset at the
+    /// source lies before the one that the mirror has copied. The former need a choice.
+    pub preferred_offsets: Option<Cluster>,
     /// Whether to copy schemas although the source has registered some of its own, and to put
     /// records that it has lost behind newer ones.
     pub is_forced: bool,
@@ -41,9 +41,8 @@ pub struct Drain {
 }
 
 /// One of the two clusters of a backfill.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cluster {
-    #[default]
     Standby,
     Source,
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use client::admin::offsets::topic_names;
 use client::admin::transactions::OpenTransaction;
 use mirror::backfill::BackfillPhase;
+use mirror::problem::List;
 use protocol::ids::TopicPartition;
 
 use super::Blocker;
@@ -12,10 +13,12 @@ use super::checkpoint::Shift;
 use super::checkpoint::mapping::{self, MappedRange};
 use super::error::Error;
 use super::groups::Group;
+use super::options::Cluster;
 use super::plan::outcomes::Disagreement;
 use super::records::estimate;
 use super::topics::partition::{Partition, Totals};
 use super::topics::topic_pair::TopicPair;
+use crate::codes::FailbackDetail;
 
 /// What a run has done. For a dry run, what the real run would do.
 #[derive(Debug)]
@@ -27,7 +30,7 @@ pub struct Report {
     pub partitions: Vec<PartitionReport>,
     /// Empty if the run ended before it began to move the groups.
     pub groups: Vec<Group>,
-    /// One example for each group that has committed on both clusters.
+    /// Where groups have worked on both clusters since the failover.
     pub offset_conflicts: Vec<OffsetConflict>,
     pub records_exported: u64,
     /// Whether the login at the source may not write fillers, so that offsets can shift.
@@ -43,6 +46,20 @@ impl Report {
             ranges.extend(partition.mapping.iter().map(|range| (&partition.id, *range)));
         }
         ranges
+    }
+
+    /// Whether a dry run has found that the source lacks nothing, and no run has begun to copy.
+    pub fn is_source_complete(&self) -> bool {
+        let is_complete = |partition: &PartitionReport| {
+            !partition.has_checkpoint
+                && partition.totals.records == 0
+                && !partition.source_lost_mirrored_records
+        };
+        self.partitions.iter().all(is_complete)
+            && self.topics.iter().all(|topic| {
+                !topic.is_lost && topic.destination_partitions <= topic.partitions_at_source
+            })
+            && !self.groups.iter().any(|group| group.is_ahead_of_source)
     }
 
     /// The number of records that were backfilled.
@@ -173,6 +190,8 @@ impl TopicReport {
 pub struct PartitionReport {
     pub id: TopicPartition,
     pub phase: BackfillPhase,
+    /// Whether this run or an earlier one has stored its progress.
+    pub has_checkpoint: bool,
     pub totals: Totals,
     /// The retried records that are not backfilled, because the source has them.
     pub retries_left_out: i64,
@@ -214,6 +233,7 @@ impl PartitionReport {
         PartitionReport {
             id: partition.id.clone(),
             phase: partition.phase,
+            has_checkpoint: partition.is_stored,
             totals: partition.totals,
             retries_left_out: checkpoint.retried.iter().map(|run| run.count).sum(),
             retries_copied: partition.retries.records_copied(),
@@ -234,11 +254,48 @@ impl PartitionReport {
     }
 }
 
-/// A partition in which a group has a new offset on both clusters.
+/// A partition in which a group has worked on both clusters since the failover.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OffsetConflict {
     pub group: String,
     pub partition: TopicPartition,
-    pub destination: i64,
+    pub on_standby: i64,
     pub at_source: i64,
+    pub with_source_offset: Cost,
+    pub with_standby_offset: Cost,
+}
+
+/// What a group does wrong if it resumes at one cluster's offset, in records.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Cost {
+    /// It has read these on either cluster, and reads them again.
+    pub repeated: u64,
+    /// It has read these on neither cluster. Only the source has them, so they are exported.
+    pub skipped: u64,
+}
+
+impl OffsetConflict {
+    /// For each group, what it costs in all partitions together to prefer `cluster`'s offsets.
+    /// The conflicts of a group must follow each other.
+    pub fn costs(conflicts: &[OffsetConflict], cluster: Cluster) -> Vec<FailbackDetail> {
+        let cost = |conflict: &OffsetConflict| match cluster {
+            Cluster::Source => conflict.with_source_offset,
+            Cluster::Standby => conflict.with_standby_offset,
+        };
+        let groups = conflicts.chunk_by(|a, b| a.group == b.group);
+        let sum = |all: &[OffsetConflict]| FailbackDetail::CostOfChoice {
+            group: all[0].group.clone(),
+            repeated: all.iter().map(|it| cost(it).repeated).sum(),
+            skipped: all.iter().map(|it| cost(it).skipped).sum(),
+        };
+        groups.map(sum).collect()
+    }
+
+    pub(crate) fn blocker(conflicts: &[OffsetConflict]) -> Blocker {
+        let costs = |cluster| List::abbreviated(OffsetConflict::costs(conflicts, cluster));
+        Blocker::GroupsWorkedOnBoth {
+            kafka: costs(Cluster::Source),
+            standby: costs(Cluster::Standby),
+        }
+    }
 }

@@ -1,12 +1,13 @@
 //! The reasons for which a failback or a restore is refused.
 
 use mirror::codes;
+use mirror::problem::List;
 use mirror::problem::field::Field;
 use mirror::problem::sentences::{Show, Style};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::SENTENCES;
+use super::{FailbackDetail, SENTENCES};
 
 codes! {
     /// Why a failback does not go on until the operator has acted.
@@ -58,6 +59,9 @@ codes! {
         RestoreSkippedCommits { topics: Vec<String> } = "restore-skipped-commits",
         /// These groups still have members at the source, which would process records again.
         ConsumersAtSource { groups: Vec<String> } = "consumers-at-source",
+        /// Groups have worked on both clusters. The fields say what each cluster's offsets cost.
+        GroupsWorkedOnBoth { kafka: List<FailbackDetail>, standby: List<FailbackDetail> }
+            = "groups-worked-on-both",
         /// A broker of the standby has too little space for the staging logs. Sizes are in MB.
         StagingLacksSpace { broker: i32, needed: u64, missing: u64 } = "staging-lacks-space",
         /// The staging logs have reached the limit of this broker's disk.
@@ -83,6 +87,8 @@ codes! {
         ExtraPartitions { topics: Vec<String> } = "extra-partitions",
         /// A restore was requested for topics that have failed over.
         RestoreAfterFailover = "restore-after-failover",
+        /// A forwarded commit that cannot end has records or offsets in these topics.
+        CommitInFlight { topics: Vec<String> } = "commit-in-flight",
     }
 }
 

@@ -66,6 +66,7 @@ mod tests {
         let partition = PartitionReport {
             id: TopicPartition::new(topic, 0),
             phase: BackfillPhase::Writable,
+            has_checkpoint: false,
             totals: Totals { records, only_at_source, ..Totals::default() },
             divergence: 0,
             retries_left_out: 0,

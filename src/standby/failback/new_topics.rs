@@ -34,7 +34,7 @@ pub struct NewTopics {
 impl NewTopics {
     /// Finds the topics. `stopped` has the mirror's stopped partitions that it does not exclude.
     /// Those that are left behind count too, because they tell when the failover was.
-    pub(super) async fn find(
+    pub(crate) async fn find(
         admin: &MirrorAdmin,
         settings: &StoredSettings,
         stopped: &[PartitionRow],

@@ -49,6 +49,8 @@ pub trait Operator {
 pub enum Question<'a> {
     /// Copy records and offsets to the source as planned?
     Backfill { scope: &'a Scope, plan: &'a Plan },
+    /// Follow the source again? It lacks nothing, so there is nothing to copy.
+    Follow { scope: &'a Scope, plan: &'a Plan },
     /// Restore the mirror's patterns and the bootstrap port? No topic is left to fail back.
     Resume,
     /// Give up these records, which the source has deleted? They are saved first.
@@ -83,6 +85,10 @@ pub enum Event<'a> {
     },
     /// A log or a position has changed, so the run drains and moves the groups again.
     SwapPostponed,
+    /// Somebody has used the standby since its plan was made, so the run begins again.
+    StandbyInUse,
+    /// All selected topics of an unused standby are mirrored again.
+    Following,
     /// All selected topics are mirrored again.
     Swapped,
     /// The mirror has its patterns again. Any failures concern new topics of the source.

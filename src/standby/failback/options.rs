@@ -29,8 +29,8 @@ pub struct Options {
     pub shifts_offsets: bool,
     /// The same for only these topics.
     pub shifted_topics: Vec<String>,
-    /// Whose offsets count for groups that have committed on both clusters.
-    pub preferred_offsets: Cluster,
+    /// Whose offsets count for groups that have worked on both clusters since the failover.
+    pub preferred_offsets: Option<Cluster>,
     /// Whether to go on although both clusters have registered schemas since the failover,
     /// records that the source has lost would follow newer ones, or the source checks no ACLs.
     pub is_forced: bool,

@@ -3,8 +3,11 @@
 //! | From         | Outcome           | Goal      | To           |
 //! |--------------|-------------------|-----------|--------------|
 //! | Planning     | Completed         | any       | Binding      |
+//! | Planning     | StandbyUnused     | any       | Following    |
 //! | Planning     | NothingToCopy     | any       | Resuming     |
 //! | Planning     | NothingFailedOver | any       | CatchingUp   |
+//! | Following    | Completed         | any       | Resuming     |
+//! | Following    | StandbyInUse      | any       | Done         |
 //! | Binding      | Completed         | any       | Exporting    |
 //! | Exporting    | Completed         | Copied    | Copying      |
 //! | Exporting    | Completed         | Mirroring | Staging      |
@@ -20,7 +23,8 @@
 //! | CatchingUp   | NotAwaited        | any       | Done         |
 //!
 //! An error ends the run in any phase. The next run begins with Planning again, so that it repeats
-//! every check, and each phase skips the work that the clusters show to be done.
+//! every check, and each phase skips the work that the clusters show to be done. After
+//! StandbyInUse, the command begins that next run itself.
 
 use serde::{Deserialize, Serialize};
 
@@ -32,6 +36,8 @@ use super::Ending;
 pub enum Phase {
     /// Compares the clusters, makes the safety checks, and asks the operator. Changes nothing.
     Planning,
+    /// Starts mirroring again, if nobody has used the standby and the source has lost nothing.
+    Following,
     /// Waits for consumers to leave the source, and gives it the ACLs and topics that it lacks.
     /// Binds the mirror to a rebuilt source, and freezes the copies that a restore puts back.
     Binding,
@@ -59,6 +65,10 @@ pub enum Phase {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PhaseOutcome {
     Completed,
+    /// The source lacks nothing that the standby has.
+    StandbyUnused,
+    /// That has changed since the plan was made.
+    StandbyInUse,
     /// An earlier run has swapped the logs, so only the mirror's settings are left to change.
     NothingToCopy,
     /// The selected topics are mirrored already.
@@ -71,7 +81,9 @@ impl PhaseOutcome {
     /// How a run ends after this outcome, if it was `expected` to end so before.
     pub(super) fn ending(self, expected: Ending) -> Ending {
         match self {
-            PhaseOutcome::Completed => expected,
+            PhaseOutcome::Completed | PhaseOutcome::StandbyUnused | PhaseOutcome::StandbyInUse => {
+                expected
+            }
             PhaseOutcome::NothingToCopy | PhaseOutcome::NothingFailedOver => {
                 Ending::Reached(Goal::Mirroring)
             }
@@ -116,11 +128,13 @@ impl Phase {
                 Phase::Copying => Some(Phase::Draining),
                 Phase::Draining => Some(Phase::MovingGroups),
                 Phase::MovingGroups if swaps => Some(Phase::Swapping),
-                Phase::Swapping => Some(Phase::Resuming),
+                Phase::Following | Phase::Swapping => Some(Phase::Resuming),
                 Phase::Resuming => Some(Phase::CatchingUp),
                 Phase::MovingGroups | Phase::CatchingUp => Some(Phase::Done),
                 Phase::Done => None,
             },
+            PhaseOutcome::StandbyUnused => (self == Phase::Planning).then_some(Phase::Following),
+            PhaseOutcome::StandbyInUse => (self == Phase::Following).then_some(Phase::Done),
             PhaseOutcome::NothingToCopy => (self == Phase::Planning).then_some(Phase::Resuming),
             PhaseOutcome::NotAwaited => (self == Phase::CatchingUp).then_some(Phase::Done),
             PhaseOutcome::NothingFailedOver => {
@@ -152,7 +166,9 @@ mod tests {
     use super::*;
 
     const GOALS: [Goal; 2] = [Goal::Copied, Goal::Mirroring];
-    const OUTCOMES: [PhaseOutcome; 4] = [
+    const OUTCOMES: [PhaseOutcome; 6] = [
+        PhaseOutcome::StandbyUnused,
+        PhaseOutcome::StandbyInUse,
         PhaseOutcome::Completed,
         PhaseOutcome::NothingToCopy,
         PhaseOutcome::NothingFailedOver,
@@ -176,7 +192,7 @@ mod tests {
             }
         }
         let mut actual = BTreeSet::new();
-        for from in longest_run(Goal::Mirroring) {
+        for from in longest_run(Goal::Mirroring).chain([Phase::Following]) {
             for outcome in OUTCOMES {
                 for goal in GOALS {
                     let Some(to) = from.next(outcome, goal) else { continue };

@@ -8,6 +8,7 @@ use operations::check::Cause;
 use operations::request::TopicSelector;
 use operations::rows::PartitionRow;
 use operations::staging::{StagingPartition, StagingTopic};
+use operations::start::needs_consent;
 use protocol::ids::TopicId;
 
 use super::access::{self, Access};
@@ -22,6 +23,7 @@ use super::rebinding::Rebinding;
 use super::scope::Scope;
 use super::{Failback, PhaseResult, Plan, compaction, connect_to_source};
 use crate::backfill::{self, Backfill, Report};
+use crate::{stuck_commits, usage};
 
 impl<O: Operator> Failback<'_, O> {
     pub(super) async fn plan(&mut self) -> PhaseResult<O> {
@@ -40,7 +42,18 @@ impl<O: Operator> Failback<'_, O> {
         let mut topics = self.options.shifted_topics.clone();
         topics.retain(|name| !scope.returning_topics().contains(name));
         refuse_if_any((!topics.is_empty()).then_some(Blocker::UnknownTopics { topics }))?;
+        if self.options.is_restore {
+            let stuck = Box::pin(stuck_commits::affected_topics(self.admin)).await?;
+            let mut topics = scope.mirrored_topics.clone();
+            topics.retain(|topic| stuck.contains(topic));
+            refuse_if_any((!topics.is_empty()).then_some(Blocker::CommitInFlight { topics }))?;
+        }
         let mut plan = Box::pin(self.compare()).await?;
+        if plan.is_standby_unused {
+            let question = Question::Follow { scope, plan: &plan };
+            self.operator.confirm(question).await.map_err(Error::Operator)?;
+            return Ok(PhaseOutcome::StandbyUnused);
+        }
         Box::pin(self.check_plan(&mut plan)).await?;
         self.operator.show(Event::TopicsRemain(&scope.new_topics.unmatched));
         Box::pin(self.ask(&plan)).await?;
@@ -84,12 +97,20 @@ impl<O: Operator> Failback<'_, O> {
             access = Some(planned.map_err(access::explain::<O::Error>)?);
         }
         let swaps = options.goal == Goal::Mirroring;
+        let is_standby_unused = swaps
+            && !options.is_restore
+            && rebinding.is_none()
+            && !has_lost_data
+            && preview.is_source_complete()
+            && !previews.iter().any(needs_consent)
+            && Box::pin(usage::is_unused(admin, &options.mirror)).await?;
         let shortened =
             previews.into_iter().filter(|it| swaps && it.deleted_at_source.minimum() > 0);
         Ok(Plan {
             shortened_topics: shortened.map(|preview| preview.outcome.topic).collect(),
             is_source_in_use: !options.is_restore && self.is_source_in_use(&preview).await?,
             groups_at_source: groups_with_members(&source, &preview).await?,
+            is_standby_unused,
             space_needed: None,
             questions: Vec::new(),
             source,

@@ -50,7 +50,7 @@ impl<O: Operator> Failback<'_, O> {
         Ok(PhaseOutcome::Completed)
     }
 
-    async fn start_unless_stopped(
+    pub(super) async fn start_unless_stopped(
         &self,
         request: &TopicRequest<'_>,
     ) -> Result<Vec<TopicOutcome>, Error<O::Error>> {

@@ -470,7 +470,7 @@ mod tests {
             acls: None,
             shifts_offsets: false,
             shifted_topics: Vec::new(),
-            preferred_offsets: backfill::Cluster::Standby,
+            preferred_offsets: None,
             is_forced: false,
             rate_mb: None,
             drain: backfill::Drain { quiet_period: Duration::ZERO, timeout: Duration::MAX },

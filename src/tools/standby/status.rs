@@ -1,5 +1,6 @@
 //! `standby status`: the verdict, and a command for each problem.
 
+use std::collections::BTreeSet;
 use std::io::IsTerminal;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -9,11 +10,13 @@ use anyhow::Context;
 use client::text::plural;
 use config::SecurityProtocol;
 use mirror::automatic_failover::State;
-use mirror::problem::{Clusters, Problem};
+use mirror::problem::{Clusters, Item, Problem};
 use mirror::verdict::remedy::Remedy;
 use operations::check::{Cause, Finding, Readiness, Severity, Verdict};
 use standby::settings::StoredSettings;
+use standby::{stuck_commits, usage};
 use wording::direct_clients::LEAVE_BEHIND;
+use wording::failback::UNUSED;
 use wording::remedy;
 use wording::timestamp::utc;
 
@@ -121,6 +124,10 @@ async fn watch(dialog: &Dialog, connection: &Connection, arguments: &Arguments) 
 pub(super) struct Status<'a> {
     readiness: Readiness,
     paste: Paste<'a>,
+    /// Whether the standby is known to have got nothing since its failover.
+    is_unused: bool,
+    /// The topics whose restore would be refused, because a forwarded commit cannot end.
+    unrestorable: BTreeSet<String>,
 }
 
 impl Status<'_> {
@@ -133,11 +140,17 @@ impl Status<'_> {
         let is_plain = settings.is_ok_and(|settings| {
             config::source_protocol(&settings.readable()) == SecurityProtocol::Plaintext
         });
-        Ok(Status {
-            readiness: readiness
-                .with_context(|| format!("Cannot check the standby at {}", connection.servers))?,
-            paste: Paste { connection, is_kafka_secured: !is_plain },
-        })
+        let readiness = readiness
+            .with_context(|| format!("Cannot check the standby at {}", connection.servers))?;
+        // These only choose the advice, so the status does not fail without them.
+        let is_unused = readiness.verdict == Verdict::FailedOver
+            && or_default(usage::is_unused(admin, mirror)).await;
+        let mut unrestorable = BTreeSet::new();
+        if readiness.findings.iter().any(is_loss) {
+            unrestorable = or_default(stuck_commits::affected_topics(admin)).await;
+        }
+        let paste = Paste { connection, is_kafka_secured: !is_plain };
+        Ok(Status { readiness, paste, is_unused, unrestorable })
     }
 
     pub fn verdict(&self) -> Verdict {
@@ -248,10 +261,14 @@ impl Status<'_> {
     fn entry(&self, finding: &Finding, number: usize) -> String {
         let commands = remedy::commands(&self.paste.connection.mirror, finding);
         let mut lines = vec![labelled(finding.severity, number, &finding.text(Clusters::STANDBY))];
-        let is_loss = finding.remedy == Some(Remedy::RestoreTopics);
-        if let Some(restore) = commands.first().filter(|_| is_loss) {
-            lines.push("  To put the data back on Kafka, run:".to_owned());
-            lines.push(self.paste.line(restore));
+        if let Some(restore) = commands.first().filter(|_| is_loss(finding)) {
+            if self.would_refuse_restore(finding) {
+                lines.push("  A forwarded commit cannot end, so fail over and then back:".into());
+                lines.extend(["failover", "failback"].map(|it| self.paste.connection.command(it)));
+            } else {
+                lines.push("  To put the data back on Kafka, run:".to_owned());
+                lines.push(self.paste.line(restore));
+            }
             if let Some(drop) = remedy::drop_command(finding) {
                 lines.push("  Or, if you do not need it, delete it from the standby:".to_owned());
                 lines.push(self.paste.line(&drop));
@@ -266,6 +283,32 @@ impl Status<'_> {
             lines.push("  Afterwards, check the status again to see the others.".to_owned());
         }
         lines.join("\n")
+    }
+
+    fn would_refuse_restore(&self, loss: &Finding) -> bool {
+        let mut topics = loss.items.iter().filter_map(Item::name);
+        let is_everything = loss.problem == Problem::SourceLostTopics;
+        (is_everything && !self.unrestorable.is_empty())
+            || topics.any(|topic| self.unrestorable.contains(topic))
+    }
+
+    fn next_step_after_failover(&self) -> String {
+        let command = |arguments| self.paste.connection.command(arguments);
+        let is_kafka_in_use = self.readiness.protection.cause == Some(Cause::SourceInUse);
+        let report = format!("To see what was lost, run:\n{}", command("status --report"));
+        let failback = command("failback");
+        let only_follows = "Unless Kafka has lost data, a failback only follows Kafka again";
+        match (self.is_unused, is_kafka_in_use) {
+            (true, true) => format!(
+                "{UNUSED} Applications have written to Kafka, and can keep running there. \
+                 {only_follows}:\n{failback}"
+            ),
+            (true, false) => format!("{report}\n{UNUSED} {only_follows}:\n{failback}"),
+            (false, true) => {
+                format!("{}{report}\nTo return to Kafka, run:\n{failback}", self.use_of_kafka())
+            }
+            (false, false) => format!("{report}\nTo return to Kafka, run:\n{failback}"),
+        }
     }
 
     /// The warning that Kafka has been written to since the failover.
@@ -390,20 +433,20 @@ impl Status<'_> {
                 "To let your applications continue on the standby instead, run:\n{}",
                 command("failover")
             )),
-            Verdict::FailedOver => {
-                let warning = match cause == Some(Cause::SourceInUse) {
-                    true => self.use_of_kafka(),
-                    false => String::new(),
-                };
-                Some(format!(
-                    "{warning}To see what was lost, run:\n{}\nTo return to Kafka, run:\n{}",
-                    command("status --report"),
-                    command("failback")
-                ))
-            }
+            Verdict::FailedOver => Some(self.next_step_after_failover()),
             Verdict::FailingBack => Some(continue_failback()),
         }
     }
+}
+
+fn is_loss(finding: &Finding) -> bool {
+    finding.remedy == Some(Remedy::RestoreTopics)
+}
+
+/// The result of a query, unless it fails or takes long.
+async fn or_default<T: Default>(query: impl Future<Output = client::Result<T>>) -> T {
+    let result = tokio::time::timeout(CHECK_TIMEOUT, Box::pin(query)).await;
+    result.ok().and_then(Result::ok).unwrap_or_default()
 }
 
 /// Begins a paragraph about a finding. Only problems show their `number`.

@@ -1,7 +1,8 @@
 //! The plan that the operator of a failback is asked to agree to.
 
 use client::text::plural;
-use standby::backfill::{Cluster, Report, Warning};
+use mirror::problem::Clusters;
+use standby::backfill::{Cluster, OffsetConflict, Report, Warning};
 use standby::codes::{FailbackDetail, FailbackNote};
 use standby::failback::Plan;
 use standby::failback::creation::Creation;
@@ -142,20 +143,17 @@ fn transaction_lines(plan: &Report) -> Vec<String> {
     lines
 }
 
-fn conflict_line(preview: &Report, preferred: Cluster) -> Option<String> {
-    let conflicts = &preview.offset_conflicts;
-    let groups = short_list(conflicts.iter().map(|conflict| &conflict.group));
-    let choice = match preferred {
-        Cluster::Source => {
-            "These groups will resume on Kafka from the offsets they committed there."
-        }
-        Cluster::Standby => {
-            "These groups will resume on Kafka from where they left off on the standby, unless \
-             you add --keep-kafka-offsets."
-        }
-    };
-    (!conflicts.is_empty())
-        .then(|| format!("- These groups have committed on both clusters: {groups}. {choice}"))
+fn conflict_line(preview: &Report, preferred: Option<Cluster>) -> Option<String> {
+    let cluster = preferred.unwrap_or(Cluster::Standby);
+    let costs = OffsetConflict::costs(&preview.offset_conflicts, cluster);
+    let costs = Vec::from_iter(costs.iter().map(|cost| cost.text(Clusters::STANDBY)));
+    let owner = if cluster == Cluster::Source { "Kafka's" } else { "the standby's" };
+    (!costs.is_empty()).then(|| {
+        format!(
+            "- Groups that have worked on both clusters resume at {owner} offsets: {}.",
+            some_phrases(&costs)
+        )
+    })
 }
 
 fn new_topics_line(scope: &Scope, creation: &Creation) -> Option<String> {

@@ -17,6 +17,7 @@ mod promises;
 mod records;
 mod restores;
 mod story;
+mod users;
 
 use std::time::Duration;
 

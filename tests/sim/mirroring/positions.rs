@@ -211,9 +211,7 @@ fn groups_of_every_kind_keep_their_positions_through_two_swaps_and_a_full_failba
 #[test]
 #[ignore = "slow: seconds of processor time"]
 fn offset_that_kafka_has_forgotten_is_restored_without_any_record_unless_kafkas_is_kept() {
-    for (options, next, named) in
-        [("", 6, json!(["idle"])), ("--keep-kafka-offsets", 3, json!([]))]
-    {
+    for (options, next, named) in [("", 6, json!(["idle"])), ("--offsets kafka", 3, json!([]))] {
         run(async |trip| {
             trip.fail_over().await;
             trip.kafka.consume("idle", 2).await;
@@ -356,7 +354,7 @@ fn offset_beyond_kafkas_end_is_lowered_before_other_records_take_its_place() {
         trip.kafka.expect(&[("g", 100)]).await;
         assert_eq!(named_by(&copied, "groups-moved-to-end"), json!(["g"]));
         // The lowered offset is not one of Kafka's own.
-        trip.run("failback --keep-kafka-offsets").await;
+        trip.run("failback --offsets kafka").await;
         trip.expect_on_both(&[("g", 102)]).await;
     });
 }

@@ -91,6 +91,11 @@ cases! {
 /// The codes whose commands other tests run: the code, the file below `tests`, and the test.
 const TESTED_ELSEWHERE: &[(&str, &str, &str)] = &[
     (
+        "commit-in-flight",
+        "sim/mirroring/failback/restores.rs",
+        "restore_is_refused_and_not_offered_while_a_forwarded_commit_cannot_end",
+    ),
+    (
         "copy-outdated",
         "it/mirroring/compacted.rs",
         "outdated_copy_with_records_that_the_source_lost_is_not_emptied",

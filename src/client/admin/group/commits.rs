@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use protocol::api::ApiKey;
+use protocol::error_code::ErrorCode;
 use protocol::ids::{TopicId, TopicPartition};
 use protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
 use protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use protocol::messages::offset_fetch_response::OffsetFetchResponsePartitions;
 use protocol::messages::{
     OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest, OffsetFetchResponse,
 };
@@ -49,15 +51,26 @@ impl Committer {
 impl Group {
     /// All committed offsets. With `stable`, waits for those of open transactions.
     pub async fn committed(&self, stable: bool) -> Result<Commits> {
-        Ok(self.committed_with_metadata(stable).await?.0)
+        Ok(self.committed_with_metadata(stable, |_| true).await?.0)
     }
 
-    /// Like [`Group::committed`].
+    /// Like [`Group::committed`], in only some partitions. It waits for no other partition.
     pub async fn committed_with_metadata(
         &self,
         stable: bool,
+        is_wanted: impl Fn(&TopicPartition) -> bool,
     ) -> Result<(Commits, CommitMetadata)> {
-        self.admin.retry(|| self.committed_once(stable)).await
+        self.admin.retry(|| self.committed_once(stable, &is_wanted)).await
+    }
+
+    /// The partitions in which an open transaction has an offset of this group.
+    pub async fn pending_partitions(&self) -> Result<Vec<TopicPartition>> {
+        if self.is_share {
+            return Ok(Vec::new());
+        }
+        let mut fetched = self.admin.retry(|| self.fetch_offsets(true)).await?;
+        fetched.retain(|_, it| it.error_code == ErrorCode::UnstableOffsetCommit.code());
+        Ok(fetched.into_keys().collect())
     }
 
     /// Commits offsets, and retries while the coordinator moves.
@@ -78,10 +91,36 @@ impl Group {
         self.admin.retry(|| self.commit_once(committer, commits, metadata)).await
     }
 
-    async fn committed_once(&self, stable: bool) -> Result<(Commits, CommitMetadata)> {
+    async fn committed_once(
+        &self,
+        stable: bool,
+        is_wanted: &impl Fn(&TopicPartition) -> bool,
+    ) -> Result<(Commits, CommitMetadata)> {
+        let (mut commits, mut metadata) = (Commits::new(), CommitMetadata::new());
         if self.is_share {
-            return Ok((self.start_offsets().await?, CommitMetadata::new()));
+            commits.extend(self.start_offsets().await?.into_iter().filter(|it| is_wanted(&it.0)));
+            return Ok((commits, metadata));
         }
+        for (id, partition) in self.fetch_offsets(stable).await? {
+            if !is_wanted(&id) {
+                continue;
+            }
+            self.check(partition.error_code, None)?;
+            let offset = partition.committed_offset;
+            if offset >= 0 {
+                metadata.extend(partition.metadata.map(|text| (id.clone(), text)));
+                let leader_epoch = partition.committed_leader_epoch;
+                commits.insert(id, Commit { offset, leader_epoch });
+            }
+        }
+        Ok((commits, metadata))
+    }
+
+    /// The response for each partition whose topic still exists, with its own error code.
+    async fn fetch_offsets(
+        &self,
+        stable: bool,
+    ) -> Result<BTreeMap<TopicPartition, OffsetFetchResponsePartitions>> {
         let request = |version: i16| {
             let mut request = if version < OffsetFetchRequest::MANY_GROUPS_VERSION {
                 OffsetFetchRequest::for_single_group(OffsetFetchRequestGroup::all_offsets(
@@ -106,28 +145,14 @@ impl Group {
         let unnamed = group.topics.iter().filter(|topic| topic.name.is_empty());
         let ids: Vec<TopicId> = unnamed.map(|topic| TopicId(topic.topic_id)).collect();
         let names = self.topic_names(&ids).await?;
-        let mut commits = Commits::new();
-        let mut metadata = CommitMetadata::new();
-        for topic in &group.topics {
+        let mut fetched = BTreeMap::new();
+        for topic in group.topics {
             let name = names.get(&TopicId(topic.topic_id)).unwrap_or(&topic.name);
-            if name.is_empty() {
-                continue;
-            }
-            for partition in &topic.partitions {
-                self.check(partition.error_code, None)?;
-                let offset = partition.committed_offset;
-                if offset < 0 {
-                    continue;
-                }
-                let id = TopicPartition::new(name, partition.partition_index);
-                if let Some(text) = &partition.metadata {
-                    metadata.insert(id.clone(), text.clone());
-                }
-                let leader_epoch = partition.committed_leader_epoch;
-                commits.insert(id, Commit { offset, leader_epoch });
+            for partition in topic.partitions.into_iter().filter(|_| !name.is_empty()) {
+                fetched.insert(TopicPartition::new(name, partition.partition_index), partition);
             }
         }
-        Ok((commits, metadata))
+        Ok(fetched)
     }
 
     /// Leaves out the offsets of topics that have been deleted.

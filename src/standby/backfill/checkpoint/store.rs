@@ -63,7 +63,7 @@ impl<'a> Store<'a> {
         for _ in 0..TAKEOVER_ATTEMPTS {
             let mut of_other_runs: Vec<_> = partitions
                 .iter_mut()
-                .filter(|partition| partition.is_stored() && partition.checkpoint.run != run_id)
+                .filter(|partition| partition.is_stored && partition.checkpoint.run != run_id)
                 .collect();
             if of_other_runs.is_empty() {
                 return Box::pin(wait_for_last_writes(partitions)).await;
@@ -184,7 +184,7 @@ fn confirm(
     {
         return Err(Error::Fenced);
     }
-    partition.version = sent.version;
+    (partition.version, partition.is_stored) = (sent.version, true);
     partition.saved_at = Instant::now();
     partition.saved_plan.clone_from(&partition.checkpoint.planned);
     Ok(())
@@ -193,6 +193,12 @@ fn confirm(
 /// Replaces the partition's checkpoint and phase with the stored ones, if there are any.
 fn adopt(stored: Option<&StoredBackfill>, partition: &mut Partition) -> Result<()> {
     let Some(stored) = stored else { return Ok(()) };
+    partition.version = stored.version;
+    // The failback of an unused standby stores only a phase.
+    partition.is_stored = !stored.checkpoint.is_empty();
+    if !partition.is_stored {
+        return Ok(());
+    }
     let id = &partition.id;
     partition.checkpoint = serde_json::from_str(&stored.checkpoint)
         .map_err(|cause| Error::MalformedCheckpoint { partition: id.clone(), cause })?;
@@ -212,6 +218,5 @@ fn adopt(stored: Option<&StoredBackfill>, partition: &mut Partition) -> Result<(
         BackfillPhase::Abandoned => BackfillPhase::Writable,
         BackfillPhase::Writable | BackfillPhase::ReadOnly => phase,
     };
-    partition.version = stored.version;
     Ok(())
 }

@@ -11,7 +11,8 @@ use client::topic::Isolation;
 use mirror::positions::{Point, Translation};
 use protocol::ids::TopicPartition;
 
-use super::search::PendingOffsets;
+use super::choice::is_progress;
+use super::search::{PendingOffsets, group_patterns};
 use super::translate::{ShiftedOffsets, translate};
 use super::{Group, Obstacle};
 use crate::backfill::Backfill;
@@ -111,7 +112,7 @@ impl Backfill<'_> {
     /// and without the source. Groups that cannot move are ignored, because they need not stop.
     pub async fn are_positions_current(&self, positions: &Positions) -> Result<bool> {
         let Some(before) = &positions.translated else { return Ok(false) };
-        let patterns = self.group_patterns().await?;
+        let patterns = group_patterns(&self.destination, &self.options.mirror).await?;
         let can_move = |id: &str| patterns.matches(id) && !positions.unsupported.contains(id);
         let ids = positions.partitions.keys().collect();
         let now = Box::pin(self.stored_offsets(&ids, can_move)).await?;
@@ -199,7 +200,7 @@ impl Reader<'_> {
         Partition { id, checkpoint, .. }: &Partition,
         ours: i64,
         source_end: i64,
-        preferred: Cluster,
+        preferred: Option<Cluster>,
     ) -> i64 {
         if let Some(moved) = self.handed_over.and_then(|group| group.moved.get(id)) {
             return moved.offset.min(ours);
@@ -209,12 +210,14 @@ impl Reader<'_> {
         let Some(theirs) = theirs.filter(|offset| *offset <= source_end) else { return ours };
         let stored = self.stored[id];
         let has_moved = |offset| checkpoint.known_offsets.has_moved(&self.group.id, offset);
-        match preferred {
+        match preferred.unwrap_or(Cluster::Standby) {
             Cluster::Source => theirs,
             // An earlier run has held the group back.
             Cluster::Standby if has_moved(theirs) && !has_moved(ours) => theirs,
             // Such a group has yet to read the records that only the source has.
-            Cluster::Standby if stored.origin.is_copy() => theirs.max(ours.min(stored.offset)),
+            Cluster::Standby if !is_progress(stored.origin, stored.offset) => {
+                theirs.max(ours.min(stored.offset))
+            }
             Cluster::Standby => theirs.max(ours),
         }
     }

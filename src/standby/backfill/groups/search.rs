@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use client::admin::Admin;
+use client::admin::configs::{MIRROR, Resource};
 use client::admin::group::commits::Commits;
 use client::admin::group::description::is_absent;
 use client::admin::group::{Group as GroupClient, GroupListing};
@@ -11,6 +13,7 @@ use protocol::error_code::ErrorCode;
 use protocol::ids::TopicPartition;
 use protocol::messages::{HeartbeatRequest, HeartbeatResponse};
 
+use super::choice::is_progress;
 use super::{Group, Obstacle};
 use crate::backfill::Backfill;
 use crate::backfill::concurrency::concurrently;
@@ -37,7 +40,7 @@ struct Search<'a> {
 impl Backfill<'_> {
     /// The groups that have offsets or members in the backfilled partitions now.
     pub(crate) async fn find_groups(&self, pending: PendingOffsets) -> Result<Vec<Group>> {
-        let patterns = self.group_patterns().await?;
+        let patterns = group_patterns(&self.destination, &self.options.mirror).await?;
         let at_source = self.source.groups().await.map_err(Error::at_source)?;
         let active_at_source = at_source.into_iter().filter(GroupListing::has_members);
         let search = Search {
@@ -51,13 +54,6 @@ impl Backfill<'_> {
         Ok(concurrently(groups).await?.into_iter().flatten().collect())
     }
 
-    pub(super) async fn group_patterns(&self) -> Result<TopicPatterns> {
-        let settings = self.mirror_settings(&[INCLUDE_KEY, EXCLUDE_KEY]).await?;
-        let list = |key: &str| split_list(settings.get(key).map_or("", String::as_str));
-        let patterns = TopicPatterns::new(&list(INCLUDE_KEY), &list(EXCLUDE_KEY));
-        Ok(patterns.map_err(client::Error::Pattern)?)
-    }
-
     /// Returns `None` if the group has nothing to do with the backfilled partitions.
     async fn examine_group(
         &self,
@@ -67,8 +63,9 @@ impl Backfill<'_> {
         let destination = self.destination_groups.get(&listing.id, &listing.group_type);
         let description = if listing.has_members() { destination.describe().await? } else { None };
         let requires_stable = search.pending == PendingOffsets::Await && description.is_none();
-        let (mut commits, metadata) = destination.committed_with_metadata(requires_stable).await?;
-        commits.retain(|id, _| search.backfilled.contains(id));
+        let is_backfilled = |id: &TopicPartition| search.backfilled.contains(id);
+        let (commits, metadata) =
+            destination.committed_with_metadata(requires_stable, is_backfilled).await?;
         let is_reading_at_destination = description.is_some_and(|description| {
             let mut assigned = description.members.iter().flat_map(|member| &member.assignment);
             // During a rebalance, the assignments do not show what the group reads.
@@ -95,7 +92,7 @@ impl Backfill<'_> {
             .any(|it| it.topic.is_lost && group.commits.contains_key(&it.id));
         let stays_at_source = is_active_at_source
             && !reads_lost_topic
-            && has_only_copies(&destination, &group.commits).await?;
+            && !has_progress(&destination, &group.commits).await?;
         group.obstacle = if !search.patterns.matches(&group.id) {
             Some(Obstacle::Excluded)
         } else if is_unsupported {
@@ -130,8 +127,16 @@ impl Backfill<'_> {
     }
 }
 
-/// Whether all these offsets of a group were copied by the mirror, not committed by a client.
-async fn has_only_copies(group: &GroupClient, commits: &Commits) -> Result<bool> {
-    let origins = group.origins().await?;
-    Ok(commits.keys().all(|id| origins.get(id).is_some_and(|origin| origin.is_copy())))
+/// Selects the groups whose offsets the mirror copies.
+pub async fn group_patterns(standby: &Admin, mirror: &str) -> client::Result<TopicPatterns> {
+    let mirror = Resource { kind: MIRROR, name: mirror.to_owned() };
+    let settings = standby.settings(&mirror, &[INCLUDE_KEY, EXCLUDE_KEY]).await?;
+    let list = |key: &str| split_list(settings.get(key).map_or("", String::as_str));
+    Ok(TopicPatterns::new(&list(INCLUDE_KEY), &list(EXCLUDE_KEY))?)
+}
+
+/// Whether a client has committed any of these offsets only on the standby.
+async fn has_progress(group: &GroupClient, commits: &Commits) -> Result<bool> {
+    let stored = group.stored_offsets().await?;
+    Ok(commits.keys().any(|id| stored.get(id).is_none_or(|it| is_progress(it.origin, it.offset))))
 }

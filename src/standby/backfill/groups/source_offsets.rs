@@ -1,6 +1,5 @@
-//! Compares the groups' offsets on both clusters. `known_offsets.rs` decides which of them count.
+//! Compares the groups' offsets on both clusters. `choice.rs` decides which of them count.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use client::admin::group::GroupListing;
@@ -9,12 +8,11 @@ use client::admin::group::origins::Origins;
 use client::admin::offsets::{OffsetSpec, Offsets};
 use client::topic::Isolation;
 use protocol::error_code::ErrorCode;
-use protocol::ids::TopicPartition;
 use tokio::time::Instant;
 
+use super::choice::{self, CommitTime, Finding, Position};
+use super::conflicts::{self, Reader};
 use super::{Group, Obstacle};
-use crate::backfill::Backfill;
-use crate::backfill::checkpoint::known_offsets::Position;
 use crate::backfill::concurrency::concurrently;
 use crate::backfill::error::{Error, Result};
 use crate::backfill::event::Stage;
@@ -22,75 +20,145 @@ use crate::backfill::options::Cluster;
 use crate::backfill::report::{OffsetConflict, Warning};
 use crate::backfill::topics::log_offsets::log_offsets;
 use crate::backfill::topics::partition::Partition;
+use crate::backfill::{Backfill, Blocker};
 
 /// What a group's offsets here are compared with.
-pub(super) struct Comparison {
+struct Comparison {
     /// For each offset here, whether the mirror has copied it or a client has committed it.
     origins: Origins,
-    pub at_source: Commits,
+    at_source: Commits,
     /// For a share group, how far it has read at the source, according to its lag there.
     read_at_source: Offsets,
 }
 
-impl Comparison {
-    /// Whether the source had the offset when it was stored here.
-    pub fn is_copy(&self, id: &TopicPartition) -> bool {
-        self.origins.get(id).is_some_and(|origin| origin.is_copy())
-    }
+/// A group's offsets in a partition where both clusters have one.
+struct Compared<'a> {
+    partition: &'a Partition,
+    position: Position<'a>,
+    finding: Finding,
+    has_worked_on_both: bool,
+}
 
-    /// The position of a group that is at `destination` here. The source must have an offset too.
-    pub fn position<'a>(
-        &self,
-        group: &'a str,
-        is_share: bool,
-        partition: &Partition,
-        destination: i64,
-    ) -> Position<'a> {
-        let Partition { id, checkpoint, failover, .. } = partition;
-        let at_source = self.at_source[id].offset;
-        Position {
-            group,
-            is_share,
-            destination,
+impl Compared<'_> {
+    fn reader(&self) -> Reader {
+        (self.position.group.to_owned(), self.partition.id.clone())
+    }
+}
+
+impl Comparison {
+    /// Returns `None` unless the source has an offset that refers to the partition's records.
+    fn compare<'a>(&self, group: &'a Group, partition: &'a Partition) -> Option<Compared<'a>> {
+        let Partition { id, topic, checkpoint, failover, totals, .. } = partition;
+        let known = &checkpoint.known_offsets;
+        let at_source = self.at_source.get(id)?.offset;
+        let position = Position {
+            group: &group.id,
+            is_share: group.is_share_group(),
+            on_standby: group.commits.get(id)?.offset,
             origin: self.origins.get(id).copied().unwrap_or_default(),
             at_source,
             read_at_source: at_source.max(*self.read_at_source.get(id).unwrap_or(&0)),
             copy_start: failover.log_start_offset.unwrap_or(-1),
+            divergence: checkpoint.start,
             has_source_lost_records: partition.source_lost_mirrored_records(),
+            is_source_in_use: totals.is_source_in_use,
             first_stranded: checkpoint.first_stranded,
-            forwarded_max: checkpoint.start,
+        };
+        let finding = choice::compare(&position, known);
+        let compared = Compared { partition, position, finding, has_worked_on_both: false };
+        (!topic.is_lost || known.has_moved_any()).then_some(compared)
+    }
+
+    /// Notes the offsets that the source lacks. They are always committed there, or a consumer
+    /// might skip to the end of the log.
+    fn note_missing(&self, group: &mut Group, partitions: &[Partition]) {
+        for Partition { id, topic, checkpoint, .. } in partitions {
+            let Some(ours) = group.commits.get(id) else { continue };
+            let is_missing = !self.at_source.contains_key(id);
+            group.is_ahead_of_source |= is_missing;
+            if is_missing
+                && self.origins.get(id).is_some_and(|origin| origin.is_copy())
+                && (!topic.is_lost || checkpoint.known_offsets.has_moved_any())
+            {
+                group.forgotten.insert(id.clone(), ours.offset);
+            }
         }
     }
 }
 
 impl Backfill<'_> {
-    /// Marks the offsets to leave alone at the source. Also notes the groups that have new
-    /// offsets on both clusters.
-    pub(crate) async fn compare_offsets(&mut self, groups: &mut [Group]) -> Result<()> {
+    /// Marks the offsets to leave alone at the source. Returns a refusal if groups have worked on
+    /// both clusters, and the operator has not chosen between their offsets.
+    pub(crate) async fn compare_offsets(
+        &mut self,
+        groups: &mut [Group],
+    ) -> Result<Option<Blocker>> {
         Box::pin(self.warn_of_other_lost_offsets(groups)).await?;
-        let groups = Vec::from_iter(groups.iter_mut().filter(|group| !group.is_local()));
+        let mut groups = Vec::from_iter(groups.iter_mut().filter(|group| !group.is_local()));
         let reads = groups.iter().map(|group| self.read_comparison(group));
         let comparisons = Box::pin(concurrently(reads)).await?;
         self.note_offsets_before_first_backfill(&comparisons);
-        let partitions = self.partitions.iter();
-        let partitions: BTreeMap<_, _> =
-            partitions.map(|partition| (&partition.id, partition)).collect();
+
+        let before = Vec::from_iter(groups.iter().map(|group| Group::clone(group)));
+        let compare = |(group, comparison): (_, &Comparison)| {
+            Vec::from_iter(self.partitions.iter().filter_map(|it| comparison.compare(group, it)))
+        };
+        let mut all = Vec::from_iter(before.iter().zip(&comparisons).map(compare));
+        Box::pin(self.find_work_on_both(all.iter_mut().flatten())).await?;
         let preferred = self.options.preferred_offsets;
-        let mut conflicts = Vec::new();
-        for (group, comparison) in groups.into_iter().zip(&comparisons) {
-            conflicts.extend(choose_offsets(group, comparison, &partitions, preferred));
+        for ((group, comparison), compared) in groups.iter_mut().zip(&comparisons).zip(&all) {
+            let cluster = |it: &Compared<'_>| it.finding.cluster(it.has_worked_on_both, preferred);
             if group.obstacle == Some(Obstacle::StaysAtSource) {
-                decide_whether_it_stays(group, comparison, &partitions);
+                // A missing offset may just have expired, in a topic that it no longer reads.
+                if !compared.iter().any(|it| must_leave_source(it, cluster(it))) {
+                    continue;
+                }
+                group.obstacle = Some(Obstacle::MembersAtSource);
             }
+            comparison.note_missing(group, &self.partitions);
+            compared.iter().for_each(|it| apply(group, it, cluster(it)));
         }
-        self.offset_conflicts = conflicts;
+
+        let on_both = Vec::from_iter(all.iter().flatten().filter(|it| it.has_worked_on_both));
+        // The commits of an interrupted run look like those of clients.
+        let needs_choice = preferred.is_none()
+            && on_both.iter().any(|it| !it.partition.checkpoint.known_offsets.is_moving());
+        let counts = on_both.iter().map(|it| conflicts::describe(it.partition, &it.position));
+        self.offset_conflicts = Box::pin(concurrently(counts)).await?;
+        Ok(needs_choice.then(|| OffsetConflict::blocker(&self.offset_conflicts)))
+    }
+
+    /// Among the offsets that have moved on both clusters, marks those that have moved at the
+    /// source since the failover. Without a failover, there are none.
+    async fn find_work_on_both<'c, 'p: 'c>(
+        &self,
+        all: impl Iterator<Item = &'c mut Compared<'p>>,
+    ) -> Result<()> {
+        let failover_ms = |it: &Compared<'_>| it.partition.failover.time_ms;
+        let moved =
+            all.filter(|it| it.finding == Finding::MovedOnBoth && failover_ms(it).is_some());
+        let moved = Vec::from_iter(moved);
+        let Some(time_ms) = moved.iter().filter_map(|it| failover_ms(it)).min() else {
+            return Ok(());
+        };
+        let readers = moved.iter().map(|it| it.reader()).collect();
+        let recent = Box::pin(conflicts::committed_since(&self.source, &readers, time_ms)).await?;
+        for compared in moved {
+            // The start offsets of share groups are not in the offsets topic.
+            let time = match recent.as_ref().filter(|_| !compared.position.is_share) {
+                None => CommitTime::Unknown,
+                Some(recent) if recent.contains(&compared.reader()) => CommitTime::SinceFailover,
+                Some(_) => CommitTime::BeforeFailover,
+            };
+            compared.has_worked_on_both = choice::has_worked_on_both(&compared.position, time);
+        }
         Ok(())
     }
 
     /// Names the source's groups that are beyond the end of its log, and have no offset here that
     /// could replace theirs. That shows only before the first record is backfilled.
     async fn warn_of_other_lost_offsets(&mut self, ours: &[Group]) -> Result<()> {
-        if self.partitions.iter().all(Partition::is_stored) {
+        if self.partitions.iter().all(|partition| partition.is_stored) {
             return Ok(());
         }
         let mut listings = self.source.groups().await.map_err(Error::at_source)?;
@@ -101,7 +169,7 @@ impl Backfill<'_> {
             let Ok(theirs) = theirs else { return Ok(None) };
             let known = ours.iter().find(|group| group.id == id && !group.is_local());
             let skips = self.partitions.iter().any(|partition| {
-                !partition.is_stored()
+                !partition.is_stored
                     && known.is_none_or(|group| !group.commits.contains_key(&partition.id))
                     && theirs
                         .get(&partition.id)
@@ -140,7 +208,7 @@ impl Backfill<'_> {
         Ok(())
     }
 
-    pub(super) async fn read_comparison(&self, group: &Group) -> Result<Comparison> {
+    async fn read_comparison(&self, group: &Group) -> Result<Comparison> {
         let origins = self.destination_groups.get(&group.id, &group.group_type).origins().await?;
         let at_source = self.offsets_at_source(group).await?;
         let mut read_at_source = Offsets::new();
@@ -165,7 +233,7 @@ impl Backfill<'_> {
     }
 
     fn note_offsets_before_first_backfill(&mut self, comparisons: &[Comparison]) {
-        for partition in self.partitions.iter_mut().filter(|partition| !partition.is_stored()) {
+        for partition in self.partitions.iter_mut().filter(|partition| !partition.is_stored) {
             let intact_end = if partition.source_lost_mirrored_records() {
                 partition.checkpoint.start
             } else {
@@ -204,71 +272,29 @@ fn is_denied(error: &client::Error) -> bool {
     error.code() == Some(ErrorCode::GroupAuthorizationFailed)
 }
 
-/// A group with members at the source must leave it after all, if its offsets there are wrong. A
-/// restarted source lists even dead members for a while.
-fn decide_whether_it_stays(
-    group: &mut Group,
-    comparison: &Comparison,
-    partitions: &BTreeMap<&TopicPartition, &Partition>,
-) {
-    let has_lost_offset = group.commits.keys().any(|id| {
-        let known = &partitions[id].checkpoint.known_offsets;
-        // Once records are backfilled, a running group passes through the lost offsets.
-        !partitions[id].is_stored()
-            && comparison.at_source.get(id).is_some_and(|commit| known.is_lost(commit.offset))
-    });
-    // A missing offset may just have expired, in a topic that the group no longer reads.
-    let has_fallen_back = group
-        .forgotten
-        .keys()
-        .any(|id| comparison.at_source.contains_key(id) && !group.left_alone.contains(id));
-    if has_lost_offset || has_fallen_back {
-        group.obstacle = Some(Obstacle::MembersAtSource);
-    } else {
-        group.left_alone.clear();
-        group.forgotten.clear();
+/// Notes in a group what follows from the finding in one of its partitions.
+fn apply(group: &mut Group, compared: &Compared<'_>, cluster: Cluster) {
+    let Compared { partition: Partition { id, checkpoint, .. }, position, finding, .. } = compared;
+    let &Position { on_standby, at_source, .. } = position;
+    if cluster == Cluster::Source {
+        group.left_alone.insert(id.clone());
+        group.stays_before_second_copies |= checkpoint
+            .first_stranded
+            .is_some_and(|first| first < at_source && at_source <= checkpoint.origin);
     }
+    if let Finding::Forgotten(copied) = finding {
+        group.forgotten.insert(id.clone(), *copied);
+    }
+    group.is_ahead_of_source |= cluster == Cluster::Standby && at_source != on_standby;
 }
 
-/// Marks the partitions in which the source's offset counts or is forgotten, and returns
-/// the last conflict.
-fn choose_offsets(
-    group: &mut Group,
-    comparison: &Comparison,
-    partitions: &BTreeMap<&TopicPartition, &Partition>,
-    preferred: Cluster,
-) -> Option<OffsetConflict> {
-    let mut conflict = None;
-    for (id, ours) in &group.commits {
-        let Partition { topic, checkpoint, .. } = partitions[id];
-        if topic.is_lost && !checkpoint.known_offsets.has_moved_any() {
-            // No offset at the source refers to these records yet.
-            continue;
-        }
-        // Without an offset there is nothing to keep, and a consumer might skip to the log's end.
-        let Some(theirs) = comparison.at_source.get(id) else {
-            group.forgotten.extend(comparison.is_copy(id).then(|| (id.clone(), ours.offset)));
-            continue;
-        };
-        let position =
-            comparison.position(&group.id, group.is_share_group(), partitions[id], ours.offset);
-        let known = &checkpoint.known_offsets;
-        if known.choose(&position, Some(preferred)) == Some(Cluster::Source) {
-            group.left_alone.insert(id.clone());
-            group.stays_before_second_copies |= checkpoint
-                .first_stranded
-                .is_some_and(|first| first < theirs.offset && theirs.offset <= checkpoint.origin);
-        }
-        if let Some(copied) = known.forgotten(&position) {
-            group.forgotten.insert(id.clone(), copied);
-        } else if known.choose(&position, None).is_none() {
-            conflict = Some(OffsetConflict {
-                group: group.id.clone(),
-                partition: id.clone(),
-                destination: ours.offset,
-                at_source: theirs.offset,
-            });
-        }
-    }
-    conflict
+/// Whether a group that runs at the source must leave it after all, because its offset there is
+/// wrong. A restarted source lists even dead members for a while.
+fn must_leave_source(compared: &Compared<'_>, cluster: Cluster) -> bool {
+    let Compared { partition, position, finding, .. } = compared;
+    // Once records are backfilled, a running group passes through the lost offsets.
+    let is_lost =
+        !partition.is_stored && partition.checkpoint.known_offsets.is_lost(position.at_source);
+    let is_behind = matches!(finding, Finding::Forgotten(_) | Finding::CommittedOnlyOnStandby);
+    is_lost || (is_behind && cluster == Cluster::Standby)
 }

@@ -16,7 +16,7 @@ use crate::backfill::error::{Error, Result};
 use crate::backfill::event::Event;
 use crate::backfill::report::Warning;
 use crate::backfill::topics::log_offsets::log_offsets;
-use crate::backfill::{Backfill, Blocker, Permission};
+use crate::backfill::{Backfill, Blocker, OFFSETS_TOPIC, Permission};
 
 /// Kafka's default `transaction.timeout.ms`, plus time for the coordinator to abort.
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(90);
@@ -26,7 +26,6 @@ pub const TRANSACTION_TIMEOUT_MAX: Duration = Duration::from_secs(930);
 const PAUSE: Duration = Duration::from_millis(500);
 /// Interval between the events that report this wait.
 const NOTICE_PERIOD: Duration = Duration::from_secs(15);
-const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 /// Where the source's logs end.
 pub struct SourceEnds {

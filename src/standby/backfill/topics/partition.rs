@@ -85,7 +85,9 @@ pub struct Partition {
     pub retries: RetrySearch,
     pub disagreements: Vec<Disagreement>,
     pub checkpoint: Checkpoint,
-    /// The version of the stored checkpoint; 0 if there is none.
+    /// Whether any run has stored a checkpoint for it.
+    pub is_stored: bool,
+    /// The version of what the controller stores of its backfill; 0 if that is nothing.
     pub version: i32,
     pub phase: BackfillPhase,
     /// When this run last stored the checkpoint.
@@ -117,6 +119,7 @@ impl Partition {
             retries: RetrySearch::default(),
             disagreements: Vec::new(),
             checkpoint: Checkpoint::default(),
+            is_stored: false,
             version: 0,
             phase: if is_frozen { BackfillPhase::ReadOnly } else { BackfillPhase::Writable },
             saved_at: Instant::now(),
@@ -128,11 +131,6 @@ impl Partition {
 
     pub fn index(&self) -> i32 {
         self.id.partition.0
-    }
-
-    /// Whether any run has stored a checkpoint for it.
-    pub fn is_stored(&self) -> bool {
-        self.version > 0
     }
 
     /// Whether the stored checkpoint announces the record at `offset`, so that a later run would

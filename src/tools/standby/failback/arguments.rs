@@ -34,10 +34,10 @@ pub struct CommonArguments {
     /// transactions or very high offsets
     #[arg(long, value_name = "LIST", num_args = 0..=1, default_missing_value = ALL_TOPICS)]
     shift_offsets: Option<String>,
-    /// If a group has committed on both clusters, or you have rewound it on Kafka, leave its
-    /// offsets on Kafka as they are
-    #[arg(long)]
-    keep_kafka_offsets: bool,
+    /// Whose offsets count for a group that has worked on both clusters, or that you have rewound
+    /// on Kafka; --yes alone does not choose
+    #[arg(long, value_name = "CLUSTER")]
+    offsets: Option<Offsets>,
     /// Continue even though both clusters have new schemas, records that Kafka has lost would
     /// follow newer ones, or only the standby checks ACLs
     #[arg(long)]
@@ -75,6 +75,12 @@ enum Acls {
     Kafka,
 }
 
+#[derive(clap::ValueEnum, Clone, Copy)]
+enum Offsets {
+    Kafka,
+    Standby,
+}
+
 impl CommonArguments {
     /// The subcommand with the options that decide what is copied, and how. `own` has those that
     /// only this subcommand has.
@@ -84,20 +90,21 @@ impl CommonArguments {
             Acls::Merge => "merge",
             Acls::Kafka => "kafka",
         });
+        let offsets = self.offsets.map(|choice| match choice {
+            Offsets::Kafka => "kafka",
+            Offsets::Standby => "standby",
+        });
         let values = [
             ("--from", self.from.as_ref().map(Endpoint::to_string)),
             ("--cluster-id", self.cluster_id.clone()),
             ("--acls", acls.map(str::to_owned)),
+            ("--offsets", offsets.map(str::to_owned)),
             ("--rate", self.rate.map(|rate| rate.to_string())),
             ("--quiet-period", Some(duration(self.quiet_period)).filter(|it| it != QUIET_PERIOD)),
             ("--timeout", self.timeout.map(duration)),
             ("--shift-offsets", self.shifted_topics().map(str::to_owned)),
         ];
-        let flags = [
-            ("--shift-offsets", self.shifts_all_topics()),
-            ("--keep-kafka-offsets", self.keep_kafka_offsets),
-            ("--force", self.force),
-        ];
+        let flags = [("--shift-offsets", self.shifts_all_topics()), ("--force", self.force)];
         let mut words = vec![subcommand.to_owned()];
         for (option, value) in own.iter().chain(&values) {
             words.extend(value.iter().map(|value| format!("{option} {}", shell_word(value))));
@@ -129,10 +136,10 @@ impl CommonArguments {
             taken_along: Vec::new(),
             shifts_offsets: self.shifts_all_topics(),
             shifted_topics: split_list(self.shifted_topics().unwrap_or_default()),
-            preferred_offsets: match self.keep_kafka_offsets {
-                true => Cluster::Source,
-                false => Cluster::Standby,
-            },
+            preferred_offsets: self.offsets.map(|choice| match choice {
+                Offsets::Kafka => Cluster::Source,
+                Offsets::Standby => Cluster::Standby,
+            }),
             is_forced: self.force,
             rate_mb: self.rate,
             drain: Drain {

@@ -25,7 +25,7 @@ use standby::failback::phase::{Goal, Phase, Route};
 use standby::failback::scope::Scope;
 use standby::failback::{Ending, Plan};
 use wording::failback::errors::blocker_text;
-use wording::failback::{export_reminder, losses, start_applications, state_advice};
+use wording::failback::{UNUSED, export_reminder, losses, start_applications, state_advice};
 use wording::notes::Mode;
 use wording::text::some_of;
 use wording::timestamp::utc;
@@ -91,6 +91,7 @@ impl Operator for Conversation<'_> {
         self.progress.borrow_mut().hide_spinner();
         match question {
             Question::Backfill { scope, plan } => Box::pin(self.confirm_plan(scope, plan)).await,
+            Question::Follow { scope, plan } => Box::pin(self.confirm_follow(scope, plan)).await,
             Question::Resume => self.confirm_resume().await,
             Question::Discard(discards) => self.confirm_discard(discards).await,
         }
@@ -149,6 +150,10 @@ impl Operator for Conversation<'_> {
                 "Records or offsets have changed meanwhile, so step 3 is repeated. Its new result \
                  replaces the one above.",
             ),
+            Event::StandbyInUse => self.dialog.say(
+                "An application has used the standby meanwhile, so its work must go to Kafka.",
+            ),
+            Event::Following => self.dialog.say("The standby follows Kafka again."),
             Event::Swapped => self.dialog.say("4/4  The standby follows Kafka again."),
             Event::Resumed(outcome) => self.show_resumed(outcome),
             Event::CannotResumeYet(failure) => {
@@ -304,6 +309,20 @@ impl<'a> Conversation<'a> {
         }
         let action = if self.options.is_restore { "Restore these topics" } else { "Fail back" };
         dialog.confirm(&format!("{action} to Kafka at {}?", kafka.servers)).await
+    }
+
+    async fn confirm_follow(&self, scope: &Scope, plan: &Plan) -> DialogResult {
+        let (dialog, kafka) = (self.dialog, self.kafka().await?);
+        json::set_plan(dialog, plan, self.options);
+        // The notes of the preview are about a copy, which will not take place.
+        dialog.set("notes", json!([]));
+        dialog.set("offsetMapping", json!([]));
+        dialog.say(&format!(
+            "{UNUSED} It only has to mirror Kafka again, so nothing is exported or written to \
+             Kafka. Applications on Kafka can keep running."
+        ));
+        Box::pin(changes::show(dialog, self.connection, kafka, scope, plan)).await;
+        dialog.confirm(&format!("Follow Kafka at {} again?", kafka.servers)).await
     }
 
     async fn confirm_resume(&self) -> DialogResult {

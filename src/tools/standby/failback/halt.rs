@@ -67,9 +67,17 @@ impl EndedRun<'_> {
                 self.connection.command(&self.repetition),
                 self.stop_command(self.stage.map(Vec::as_slice))
             ));
+        } else if self.phase == Phase::Following {
+            lines.push(format!(
+                "Kafka was not changed, and the standby has kept its records, but may be \
+                 read-only. To continue, run this again:\n{}\nTo make the standby writable, \
+                 run:\n{}",
+                self.connection.command(&self.repetition),
+                self.stop_command(self.stage.map(Vec::as_slice))
+            ));
         } else if self.phase > Phase::Swapping && !is_refusal {
             lines.push(format!(
-                "The records were copied to Kafka, and the standby has them too. To complete the \
+                "Kafka has all records, and the standby has them too. To complete the \
                  failback, run this again:\n{}\nIf Kafka has failed again, run:\n{}",
                 self.connection.command(&self.repetition),
                 self.connection.command("failover")

@@ -2,7 +2,9 @@
 
 use protocol::ids::TopicPartition;
 use serde_json::{Value, json};
-use standby::backfill::{Group, MappedRange, OffsetConflict, PartitionReport, Report, Shift};
+use standby::backfill::{
+    Cost, Group, MappedRange, OffsetConflict, PartitionReport, Report, Shift,
+};
 use standby::failback::Plan;
 use standby::failback::options::Options;
 
@@ -19,6 +21,7 @@ pub fn set_preview(dialog: &Dialog, preview: &Report) {
 
 /// Sets the fields that describe what Kafka has lost.
 pub fn set_plan(dialog: &Dialog, plan: &Plan, options: &Options) {
+    dialog.set("standbyUnused", plan.is_standby_unused);
     dialog.set("lostTopics", plan.lost_topics.clone());
     dialog.set("shiftedTopics", plan.preview.shifted_topics());
     dialog.set("topicsWithFewReplicas", plan.creation.topics_with_few_replicas());
@@ -101,12 +104,15 @@ fn mapping_json(id: &TopicPartition, range: &MappedRange) -> Value {
 }
 
 fn conflict_json(conflict: &OffsetConflict) -> Value {
+    let cost = |Cost { repeated, skipped }| json!({"repeated": repeated, "skipped": skipped});
     json!({
         "group": conflict.group,
         "topic": conflict.partition.topic.as_str(),
         "partition": conflict.partition.partition.0,
-        "offset": conflict.destination,
+        "offset": conflict.on_standby,
         "sourceOffset": conflict.at_source,
+    "kafka": cost(conflict.with_source_offset),
+    "standby": cost(conflict.with_standby_offset),
     })
 }
 

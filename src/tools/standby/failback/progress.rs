@@ -53,6 +53,7 @@ impl View {
         self.last_drain_notice = Instant::now();
         let label = match phase {
             Phase::Planning => Some("Comparing the standby with Kafka"),
+            Phase::Following => Some("Starting to mirror Kafka"),
             Phase::Resuming => Some("Restoring the mirror's settings"),
             Phase::Binding => Some("Waiting until Kafka has all topics, and no consumers"),
             Phase::Exporting | Phase::Staging => Some("Opening the topics"),

@@ -72,7 +72,7 @@ impl Command {
             acls: None,
             shifts_offsets: false,
             shifted_topics: Vec::new(),
-            preferred_offsets: Cluster::Standby,
+            preferred_offsets: Some(Cluster::Standby),
             is_forced: false,
             rate_mb: None,
             drain: Drain { quiet_period: QUIET_PERIOD, timeout: WAIT_TIMEOUT },

@@ -115,7 +115,7 @@ fn failover_before_the_swap_says_that_it_cancels_the_failback() {
 }
 
 /// Runs a failback, which stands still at `phrase` while `change` happens.
-async fn run_with_change(
+pub async fn run_with_change(
     story: &mut Story,
     phrase: &str,
     change: impl AsyncFnOnce(&mut Story),

@@ -1,20 +1,28 @@
 //! A Kafka that has lost a topic, the ends of its logs or everything gets it all back at the same
 //! offsets, by a failback or a restore, with the same incidents as any other failback.
 
+use std::time::Duration;
+
 use protocol::api::ApiKey;
 use protocol::batch::BatchBuilder;
+use protocol::control::TransactionEnd;
 use protocol::ids::TopicPartition;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
-use super::applications::{COMPACTED, IDLE};
+use super::applications::{COMPACTED, IDLE, OUTPUT};
 use super::losses::NOTICE_TIME;
 use super::plan::{Disaster, Extent, Incident, Loss, Outage, Plan, PowerCut, Setup, Trigger};
-use super::story::{self, Story};
+use super::story::{self, Story, create_internal_topics};
 use super::{at_each_step, complete, run_plan};
+use crate::harness::clients::transactional_producer::Output;
 use crate::harness::faults::kill_plan::{Kills, Moment};
+use crate::harness::mirroring::connection::Producer;
 use crate::harness::mirroring::site::TOPIC;
 use crate::harness::seeds::{check_seeds, seeds};
 use crate::harness::trace::Trace;
+
+/// The value of a record whose transaction does not end.
+const IN_FLIGHT: u64 = 999;
 
 const NEW_CLUSTER: Extent = Extent::Everything { keeps_cluster_id: false };
 const EMPTIED: Extent = Extent::Everything { keeps_cluster_id: true };
@@ -162,6 +170,68 @@ fn lost_value_does_not_replace_one_that_was_written_after_the_plan() {
         assert_eq!(run.await["errors"][0]["code"], "foreign-writer");
         assert_eq!(story.kafka.records(&id).await, newest);
         assert_eq!(story.command("restore").await["errors"][0]["code"], "lost-values-overtaken");
+    });
+}
+
+/// Leaves a forwarded commit in flight, whose group reads `input`. The link stays cut.
+async fn leave_commit_in_flight(story: &Story, group: &str, input: &TopicPartition) {
+    story.standby.commit(input, group, 0).await;
+    let mut connection = story.standby.connection.clone();
+    (connection.name, connection.group) = (group.to_owned(), group.to_owned());
+    let mut producer = Box::pin(Producer::start(connection)).await;
+    let output = Output::without_key(TopicPartition::new(OUTPUT, 0), IN_FLIGHT);
+    producer.send(&[output]).await.unwrap();
+    producer.send_offsets(None, &[(input.clone(), 1)]).await.unwrap();
+    story.pair.standby.cluster.to_source.cut();
+    let commit = timeout(Duration::from_secs(1), producer.end(TransactionEnd::Commit));
+    assert!(Box::pin(commit).await.is_err());
+}
+
+#[test]
+#[ignore = "slow: seconds of processor time"]
+fn restore_is_refused_and_not_offered_while_a_forwarded_commit_cannot_end() {
+    story::run(1, Setup { forwards: true, ..Setup::default() }, async |story| {
+        let (input, output) = (TopicPartition::new(TOPIC, 0), TopicPartition::new(OUTPUT, 0));
+        story.start_applications();
+        story.applications.write(&input).await;
+        Box::pin(leave_commit_in_flight(story, "billing", &input)).await;
+        story.rebuild_kafka(true).await;
+        story.pair.standby.cluster.to_source.heal();
+        sleep(2 * NOTICE_TIME).await;
+        assert_eq!(story.command("status").await["verdict"], "kafka-lost-data");
+        let status = story.laptops.last().unwrap();
+        assert!(status.has_shown("standby failover") && !status.has_shown("standby restore"));
+        // The transaction has written to one topic, and its group reads the other.
+        for topics in ["", "--topics output", &format!("--topics {TOPIC}")] {
+            let refused = story.command(&format!("restore {topics}")).await;
+            assert_eq!(refused["errors"][0]["code"], "commit-in-flight", "{refused}");
+            assert!(story.pair.source.topic_id().is_err());
+        }
+        story.succeed("failover").await;
+        story.succeed("failback").await;
+        create_internal_topics(&story.pair.source).await;
+        assert!(story.kafka.records(&output).await.values().any(|value| *value == IN_FLIGHT));
+        assert_eq!(story.kafka.position(&input, "billing").await, 1);
+    });
+}
+
+#[test]
+#[ignore = "slow: seconds of processor time"]
+fn stuck_commit_of_another_application_does_not_block_the_restore_of_a_topic() {
+    let setup = Setup { forwards: true, has_compacted_topic: true, ..Setup::default() };
+    story::run(1, setup, async |story| {
+        let (input, other) = (TopicPartition::new(TOPIC, 0), TopicPartition::new(COMPACTED, 0));
+        story.start_applications();
+        for id in [&input, &other] {
+            story.applications.write(id).await;
+        }
+        let records = story.standby.records(&input).await;
+        Box::pin(leave_commit_in_flight(story, "other", &other)).await;
+        story.rebuild_kafka(true).await;
+        story.pair.standby.cluster.to_source.heal();
+        sleep(2 * NOTICE_TIME).await;
+        story.succeed(&format!("restore --topics {TOPIC}")).await;
+        assert_eq!(story.kafka.records(&input).await, records);
     });
 }
 

@@ -1,0 +1,151 @@
+//! Decides which cluster's offset a group gets in one partition. No I/O.
+//!
+//! A group that has not worked on the standby keeps the source's offset, unless the source has
+//! lost that offset's commit or its records. A group that has worked only on the standby gets the
+//! standby's offset. If it has worked on both clusters since the failover, the operator chooses.
+//! `src/standby/testscripts/choice_of_offsets.script` has an example of every rule.
+
+use protocol::offset_origin::OffsetOrigin;
+
+use crate::backfill::checkpoint::known_offsets::KnownOffsets;
+use crate::backfill::options::Cluster;
+
+/// A group's offsets in one partition, and what is known about the two logs.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Position<'a> {
+    pub group: &'a str,
+    pub is_share: bool,
+    pub on_standby: i64,
+    /// Who has stored the offset on the standby.
+    pub origin: OffsetOrigin,
+    pub at_source: i64,
+    /// How far the group has read at the source. For a share group, that includes its last
+    /// acknowledgement, which the start offset that Kafka reports does not.
+    pub read_at_source: i64,
+    /// Where the standby's log began at the failover.
+    pub copy_start: i64,
+    /// The offset up to which both logs have the same records.
+    pub divergence: i64,
+    pub has_source_lost_records: bool,
+    /// Whether the source has got records of its own since the failover.
+    pub is_source_in_use: bool,
+    /// The offset of the first record that is written again because the source has aborted it.
+    pub first_stranded: Option<i64>,
+}
+
+/// What the two offsets say about a group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Finding {
+    /// It has not worked on the standby, so the source's offset counts.
+    IdleOnStandby,
+    /// The standby's offset counts, because the source's is outdated or meaningless.
+    OutdatedAtSource,
+    /// Only the standby has committed its last transaction. The backfill writes that transaction's
+    /// records again, so the standby's offset counts.
+    CommittedOnlyOnStandby,
+    /// The source had this offset, and now has a lower one. It has lost a commit, unless somebody
+    /// has rewound the group on purpose.
+    Forgotten(i64),
+    /// Both clusters have offsets that the other has never had. See [`has_worked_on_both`].
+    MovedOnBoth,
+}
+
+/// When the source has last stored a commit of a group in a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CommitTime {
+    BeforeFailover,
+    SinceFailover,
+    Unknown,
+}
+
+impl Finding {
+    /// The cluster whose offset counts. `preferred` is the operator's choice, if there is one.
+    pub fn cluster(self, has_worked_on_both: bool, preferred: Option<Cluster>) -> Cluster {
+        let is_open = has_worked_on_both || matches!(self, Finding::Forgotten(_));
+        match self {
+            Finding::IdleOnStandby => Cluster::Source,
+            Finding::OutdatedAtSource
+            | Finding::CommittedOnlyOnStandby
+            | Finding::Forgotten(_)
+            | Finding::MovedOnBoth => preferred.filter(|_| is_open).unwrap_or(Cluster::Standby),
+        }
+    }
+}
+
+/// Whether a client has committed the offset only on the standby, and not just repeated a copy.
+pub fn is_progress(origin: OffsetOrigin, offset: i64) -> bool {
+    !is_from_source(origin) && offset != origin.copied_offset
+}
+
+/// Whether the offset was copied from the source, or was committed through a forwarding standby.
+fn is_from_source(origin: OffsetOrigin) -> bool {
+    origin.is_copy() || is_forwarded_transaction(origin)
+}
+
+/// Any commit after the failover clears the transaction's offset.
+fn is_forwarded_transaction(origin: OffsetOrigin) -> bool {
+    !origin.is_copy() && origin.is_forwarded && origin.transaction_offset >= 0
+}
+
+/// Compares a group's offsets. `known` has what earlier runs have found out, and committed.
+pub fn compare(position: &Position<'_>, known: &KnownOffsets) -> Finding {
+    let &Position { group, is_share, on_standby, origin, at_source, divergence, .. } = position;
+    if known.is_lost(at_source) || known.has_moved(group, at_source) {
+        return Finding::OutdatedAtSource;
+    }
+    if let Some(copied) = forgotten_offset(position) {
+        return Finding::Forgotten(copied);
+    }
+    if is_forwarded_transaction(origin) && at_source < origin.transaction_offset.min(on_standby) {
+        return Finding::CommittedOnlyOnStandby;
+    }
+    if is_from_source(origin) {
+        // Even an idle group must move past the second copies of the records that it has read.
+        // One that has gone on at the source may have skipped them there as aborted.
+        let is_idle = (at_source..=position.read_at_source).contains(&on_standby);
+        let must_move = is_idle && position.first_stranded.is_some_and(|at| at < on_standby);
+        return if must_move { Finding::OutdatedAtSource } else { Finding::IdleOnStandby };
+    }
+    // A share group's copy can be ahead: it includes the last acknowledgement, which the start
+    // offset that Kafka reports does not.
+    let is_unchanged =
+        at_source == origin.copied_offset || (is_share && at_source < origin.copied_offset);
+    if is_unchanged || (at_source == on_standby && at_source <= divergence) {
+        Finding::OutdatedAtSource
+    } else if is_progress(origin, on_standby) {
+        Finding::MovedOnBoth
+    } else {
+        Finding::IdleOnStandby
+    }
+}
+
+/// The offset that the mirror has copied, if the source has fallen back behind it.
+fn forgotten_offset(position: &Position<'_>) -> Option<i64> {
+    let mut copied = position.origin.copied_offset;
+    // The copied offset of a transactional or share group that ran on the standby is outdated. The
+    // group has read what both clusters had deleted, and what a restored source has again.
+    if position.origin.has_run_here() && position.has_source_lost_records {
+        copied = copied.max(position.copy_start);
+    }
+    let copied = copied.min(position.on_standby);
+    let may_be_raised = position.origin.may_be_raised && copied <= position.copy_start;
+    (position.read_at_source < copied && !may_be_raised).then_some(copied)
+}
+
+/// For [`Finding::MovedOnBoth`], whether the group has worked at the source since the failover.
+/// Otherwise the source has only taken a last commit that the mirror could no longer copy.
+pub fn has_worked_on_both(position: &Position<'_>, time: CommitTime) -> bool {
+    let &Position { on_standby, at_source, divergence, is_source_in_use, .. } = position;
+    match time {
+        CommitTime::BeforeFailover => false,
+        CommitTime::SinceFailover => true,
+        // The operator is asked if the standby's offset would rewind the group, or if the group
+        // has read beyond the common records of a source that is in use.
+        CommitTime::Unknown => {
+            on_standby < at_source.min(divergence) || (is_source_in_use && at_source > divergence)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

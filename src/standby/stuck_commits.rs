@@ -1,0 +1,43 @@
+//! Finds the forwarded commits that cannot end, because the source has lost their transactions.
+//!
+//! The standby learns the outcome of a forwarded commit from the markers that it copies. If those
+//! never come, only a failover ends the transaction. A restore could neither copy its records nor
+//! read the offsets of its groups.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use client::Result;
+use client::admin::{Admin, TIMEOUT};
+use operations::admin::MirrorAdmin;
+
+/// The filter with which Heliograph lists the forwarded commits that await their outcome.
+const AWAITING_SOURCE: &str = "AwaitingSource";
+
+/// A commit that the source can still end takes far less time than this.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// The topics in which such commits have records, or in which their groups' offsets wait for them.
+pub async fn affected_topics(admin: &MirrorAdmin) -> Result<BTreeSet<String>> {
+    let standby = Admin::new(admin.client().clone(), TIMEOUT);
+    let list = async || -> Result<BTreeMap<_, _>> {
+        let found = Box::pin(standby.transactions_in(AWAITING_SOURCE)).await?.into_iter();
+        Ok(found.map(|it| ((it.producer_id, it.producer_epoch), it.topics)).collect())
+    };
+    let earlier = list().await?;
+    if earlier.is_empty() {
+        return Ok(BTreeSet::new());
+    }
+    tokio::time::sleep(PATIENCE).await;
+    let mut stuck = list().await?;
+    stuck.retain(|producer, _| earlier.contains_key(producer));
+    let mut topics = BTreeSet::from_iter(stuck.into_values().flatten().map(|it| it.topic));
+    if topics.remove(crate::backfill::OFFSETS_TOPIC) {
+        for listing in standby.groups().await? {
+            let group = standby.group(&listing.id).of_type(&listing.group_type);
+            let pending = group.pending_partitions().await?;
+            topics.extend(pending.iter().map(|id| id.topic.to_string()));
+        }
+    }
+    Ok(topics)
+}
