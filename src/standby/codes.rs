@@ -104,6 +104,7 @@ codes! {
     FailbackNote {
         // Partitions.
         StrandedRecords { records: usize, partitions: Vec<TopicPartition> } = "stranded-records",
+        OutcomeUnknown { records: usize, partitions: Vec<TopicPartition> } = "outcome-unknown",
         OffsetsShift { partitions: Vec<TopicPartition>, reason: FailbackDetail } = "offsets-shift",
         LogsPadded { offsets: i64, topics: Vec<String> } = "logs-padded",
         SourceRecordsStay { partitions: Vec<TopicPartition> } = "source-records-stay",

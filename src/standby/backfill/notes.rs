@@ -16,7 +16,7 @@ impl Report {
     /// All notes, in the order in which they are shown.
     pub fn notes(&self) -> Vec<Note> {
         let mut notes = self.comparison_notes();
-        notes.extend(self.stranded_note());
+        notes.extend(self.stranded_notes());
         notes.extend(self.restoration_notes());
         notes.extend(partition_notes(&self.partitions));
         notes.extend(topic_notes(&self.topics));
@@ -90,11 +90,17 @@ impl Report {
         List::complete(transactions).non_empty()
     }
 
-    /// The note that records from before the failover are backfilled, if there are any.
-    pub fn stranded_note(&self) -> Option<Note> {
-        let partitions = partitions_where(&self.partitions, |it| it.totals.stranded > 0)?;
-        let records = self.partitions.iter().map(|partition| partition.totals.stranded).sum();
-        Some(Note::StrandedRecords { records, partitions })
+    /// The notes about the records from before the failover that are backfilled.
+    pub fn stranded_notes(&self) -> Vec<Note> {
+        let count = |records: fn(&PartitionReport) -> usize| {
+            let partitions = partitions_where(&self.partitions, |it| records(it) > 0)?;
+            Some((self.partitions.iter().map(records).sum(), partitions))
+        };
+        let aborted = count(|it| it.totals.stranded.saturating_sub(it.totals.of_unknown_outcome))
+            .map(|(records, partitions)| Note::StrandedRecords { records, partitions });
+        let unknown = count(|it| it.totals.of_unknown_outcome)
+            .map(|(records, partitions)| Note::OutcomeUnknown { records, partitions });
+        aborted.into_iter().chain(unknown).collect()
     }
 }
 

@@ -245,9 +245,15 @@ async fn scan_partition(
     if let Some(&first) = stranded.first().filter(|_| checkpoint.is_new()) {
         checkpoint.begin_with_stranded(first);
     }
+    let mut deleted = 0;
+    if !stranded.is_empty() {
+        let source_start = partition.topic.source.start(partition.index()).await?;
+        deleted = stranded.range(checkpoint.next..).filter(|it| **it < source_start).count();
+    }
     // A later plan of the same run does not see what has been saved or copied since.
     let totals = &mut partition.totals;
     totals.stranded = totals.stranded.max(stranded.range(checkpoint.next..).count());
+    totals.of_unknown_outcome = totals.of_unknown_outcome.max(deleted);
     totals.only_at_source = totals.only_at_source.max(scan.foreign_records);
     totals.is_source_in_use |=
         partition.failover.time_ms.is_some_and(|time_ms| scan.newest_foreign_ms > Some(time_ms));

@@ -70,6 +70,7 @@ pub fn early_notes(preview: &Report) -> Vec<FailbackNote> {
         !matches!(
             note,
             FailbackNote::StrandedRecords { .. }
+                | FailbackNote::OutcomeUnknown { .. }
                 | FailbackNote::OffsetsShift { .. }
                 | FailbackNote::SourceRecordsStay { .. }
                 | FailbackNote::TransactionStillOpen { .. }
@@ -122,8 +123,7 @@ fn warnings(plan: &Plan) -> Vec<String> {
 
 /// What the plan says about the transactions that the failover has interrupted.
 fn transaction_lines(plan: &Report) -> Vec<String> {
-    let stranded = plan.stranded_note().map(|note| format!("- {note}"));
-    let mut lines = Vec::from_iter(stranded);
+    let mut lines = Vec::from_iter(plan.stranded_notes().iter().map(|note| format!("- {note}")));
     let repeating = plan.groups.iter().filter(|group| group.repeats_stranded());
     let repeating = Vec::from_iter(repeating.map(|group| &group.id));
     if !repeating.is_empty() {

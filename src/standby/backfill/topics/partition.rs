@@ -40,6 +40,9 @@ pub struct Totals {
     /// Those of the records to backfill that the source has aborted, but this cluster has
     /// committed.
     pub stranded: usize,
+    /// Those of the stranded records that the source has deleted, so that it may have committed
+    /// them after all.
+    pub of_unknown_outcome: usize,
     /// Backfilled records that the source has lost.
     pub lost_at_source: i64,
 }

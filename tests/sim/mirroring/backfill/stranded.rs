@@ -1,6 +1,7 @@
 //! The way back after a failover has completed the commit of a forwarded transaction.
 //! The source may have committed that transaction too, or aborts it when it times out.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use chaos::Command as Chaos;
@@ -18,11 +19,12 @@ use self::Write::{InTransaction, Plain};
 use super::command::Command;
 use crate::harness::faults::kill_plan::{KillPlan, KillPoint, Kills, Moment};
 use crate::harness::mirroring::clients::GROUPS;
+use crate::harness::mirroring::laptop::{Laptop, STANDBY};
 use crate::harness::mirroring::operator::{MIRROR, MIRROR_RESOURCE, Start, TOPIC_RESOURCE};
 use crate::harness::mirroring::pair::{self, Pair};
 use crate::harness::mirroring::site::{Site, TOPIC, retry};
 use crate::harness::mirroring::site_client::{SiteClient, SiteProducer, TRANSACTIONAL_ID};
-use crate::harness::mirroring::tool::FAULTS_MAX;
+use crate::harness::mirroring::tool::{FAULTS_MAX, Tool};
 use crate::harness::mirroring::workload::settled_records;
 use crate::harness::seeds::{check_seeds, seeds};
 use crate::harness::simulation::WAIT_TIMEOUT;
@@ -196,6 +198,27 @@ fn transaction_that_both_clusters_committed_is_neither_backfilled_nor_exported()
         assert_eq!(values(&pair.source).await, [1, 2, 3, 4, 5, 6]);
         assert_eq!(Vec::from_iter(command.exported.take()), [5]);
         start(&pair.standby, &pair.source, Start::Keep).await;
+    });
+}
+
+#[test]
+fn outcome_of_a_transaction_that_the_source_has_deleted_is_reported_as_unknown() {
+    pair::run_with_kafka(1, async |pair| {
+        forward_transactions(pair, "delete").await;
+        let producer = begin(&pair.standby, &INTERLEAVED).await;
+        commit_during_failover(&pair.standby, &producer).await;
+        end_at(&pair.source, &producer, TransactionEnd::Commit).await;
+        settled_records(&pair.source, 0).await;
+        pair.source.delete_records(0, 2).await;
+        let laptop = Laptop::new(pair, &Arc::new(Tool::new(pair)));
+        let command = format!("failback --until copied --yes --on {STANDBY}");
+        let result = Box::pin(laptop.run(&command)).await;
+        assert_eq!(values(&pair.source).await, [3, 4, 2]);
+        let notes = result["notes"].as_array().unwrap();
+        let note = |code: &str| notes.iter().find(|note| note["code"] == code);
+        assert_eq!(note("stranded-records"), None);
+        assert_eq!(note("outcome-unknown").unwrap()["fields"]["records"], 1);
+        assert!(laptop.has_shown("may get them a second time"));
     });
 }
 
