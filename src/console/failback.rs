@@ -13,7 +13,7 @@ use utoipa::ToSchema;
 
 #[derive(Serialize, ToSchema)]
 pub struct FailbackProgress {
-    /// `writable` at first, `read-only` once a partition is, and `finished` once all are.
+    /// `writable` at first, and `read-only` once a partition is.
     #[schema(value_type = String)]
     phase: BackfillPhase,
     /// The offsets that have been copied to Kafka. They include the markers of transactions.

@@ -11,7 +11,7 @@ const STEPS = [
   { title: "Save the records that only Kafka has" },
   { title: "Copy the new records to Kafka", phase: "writable" },
   { title: "Make the standby read-only, and move the groups", phase: "read-only" },
-  { title: "Make the standby follow Kafka again", phase: "finished" },
+  { title: "Make the standby follow Kafka again" },
 ];
 
 export function failbackCard(mirror) {
@@ -28,7 +28,7 @@ export function failbackCard(mirror) {
   return card("Failback", { note: `Step ${current + 1} of ${STEPS.length}` },
     h("div.prose",
       h("ol.steps", STEPS.map(step)),
-      failback.phase !== "finished" && h("p", "The standby keeps its records until it has " +
+      h("p", "The standby keeps its records until it has " +
         "copied them back from Kafka. If Kafka fails again, you can fail over."),
       h("p", "The command tells you when to stop and start your applications. If it was " +
         "interrupted, run it again:"),

@@ -23,8 +23,6 @@ const PROBLEM_LABELS = {
 const BACKFILL_PHASES = {
   writable: "Applications can still write to the standby, while its new records go to Kafka.",
   "read-only": "The standby is read-only, while the last records and the groups go to Kafka.",
-  finished: "Kafka has all records and groups. The standby is read-only, and does not follow " +
-    "Kafka yet.",
 };
 
 const SEVERITIES = {
@@ -67,7 +65,7 @@ export function isFailingBack({ protection, failback }) {
 
 /** Whether a failback has made topics read-only again. */
 export function isReturning({ failback }) {
-  return ["read-only", "finished"].includes(failback?.phase);
+  return failback?.phase === "read-only";
 }
 
 /** `{label, when, text, tone, symbol}` for a mirror. */
