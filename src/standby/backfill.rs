@@ -37,6 +37,7 @@ mod staging;
 mod topics;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use client::admin::configs::{MIRROR, Resource};
 use client::admin::group::GroupHandles;
@@ -112,6 +113,8 @@ pub struct Backfill<'a> {
     offset_conflicts: Vec<OffsetConflict>,
     forwards_transactions: bool,
     records_exported: u64,
+    /// Only a dry run measures it.
+    round_trip: Duration,
     warnings: Vec<Warning>,
 }
 
@@ -179,6 +182,7 @@ impl<'a> Backfill<'a> {
             offset_conflicts: Vec::new(),
             forwards_transactions: !config::transactional_ids(&settings).is_empty(),
             records_exported: 0,
+            round_trip: Duration::ZERO,
             warnings: Vec::new(),
         })
     }
@@ -214,6 +218,7 @@ impl<'a> Backfill<'a> {
         let mut refusals = plan.refusals();
         plan.apply_to(&mut self.partitions);
         self.count_all().await?;
+        self.round_trip = Box::pin(records::estimate::measure_round_trip(&self.source)).await?;
         let mut groups = self.find_groups(PendingOffsets::Ignore).await?;
         refusals.extend(Box::pin(self.compare_offsets(&mut groups)).await?);
         if refusals.is_empty() {
@@ -346,6 +351,7 @@ impl<'a> Backfill<'a> {
             groups: self.groups.clone(),
             offset_conflicts: self.offset_conflicts.clone(),
             records_exported: self.records_exported,
+            round_trip: self.round_trip,
             warnings: [self.warnings.clone(), self.lost_offset_warnings()].concat(),
         }
     }

@@ -31,6 +31,7 @@ mod resuming;
 mod swapping;
 
 use std::cell::Cell;
+use std::time::Duration;
 
 use client::admin::Admin;
 use operations::admin::MirrorAdmin;
@@ -77,6 +78,9 @@ pub struct Plan {
     pub groups_at_source: Vec<String>,
     /// The topics with records that the source has deleted, so that the swap needs consent.
     pub shortened_topics: Vec<String>,
+    /// For how long applications have been able to write what is now copied. `None` if the copy
+    /// includes older records.
+    pub time_since_failover: Option<Duration>,
     /// Whether the standby only has to follow the source again.
     pub is_standby_unused: bool,
 }

@@ -33,6 +33,8 @@ pub struct Report {
     /// Where groups have worked on both clusters since the failover.
     pub offset_conflicts: Vec<OffsetConflict>,
     pub records_exported: u64,
+    /// The round trip to the source that a dry run has measured.
+    pub round_trip: Duration,
     /// Whether the login at the source may not write fillers, so that offsets can shift.
     pub lacks_filler_permission: bool,
     pub warnings: Vec<Warning>,
@@ -82,9 +84,10 @@ impl Report {
         self.partitions.iter().map(|partition| partition.totals.padding).sum()
     }
 
-    /// Roughly how long the writes take on a local network, with an optional limit in MB/s.
+    /// Roughly how long the writes take, with an optional limit in MB/s.
     pub fn duration_estimate(&self, rate_mb: Option<u32>) -> Duration {
-        self.partitions.iter().map(|it| estimate::duration(&it.totals, rate_mb)).sum()
+        let totals = Vec::from_iter(self.partitions.iter().map(|partition| partition.totals));
+        estimate::duration(&totals, self.round_trip, rate_mb)
     }
 
     /// The topics in which records get other offsets.

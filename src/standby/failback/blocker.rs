@@ -89,6 +89,7 @@ mod tests {
             partitions: vec![partition],
             groups: Vec::new(),
             records_exported: 0,
+            round_trip: std::time::Duration::ZERO,
             offset_conflicts: Vec::new(),
             lacks_filler_permission: false,
             warnings: Vec::new(),

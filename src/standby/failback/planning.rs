@@ -1,6 +1,8 @@
 //! The phase Planning: finds out what has to be done, whether that is safe, and whether the
 //! operator agrees.
 
+use std::time::Duration;
+
 use client::admin::Admin;
 use mirror::loss::TopicLoss;
 use operations::admin::TopicPreview;
@@ -111,6 +113,7 @@ impl<O: Operator> Failback<'_, O> {
             is_source_in_use: !options.is_restore && self.is_source_in_use(&preview).await?,
             groups_at_source: groups_with_members(&source, &preview).await?,
             is_standby_unused,
+            time_since_failover: self.time_since_failover().filter(|_| !has_lost_data),
             space_needed: None,
             questions: Vec::new(),
             source,
@@ -120,6 +123,12 @@ impl<O: Operator> Failback<'_, O> {
             rebinding,
             access,
         })
+    }
+
+    fn time_since_failover(&self) -> Option<Duration> {
+        let failover_ms = self.scope.rows.iter().filter_map(|row| row.stop.failover.time_ms).min();
+        let elapsed_ms = self.operator.now().0.saturating_sub(failover_ms?);
+        u64::try_from(elapsed_ms).ok().map(Duration::from_millis)
     }
 
     /// Whether the topics were only deleted, so that the standby has kept following the source's

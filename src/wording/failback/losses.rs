@@ -1,7 +1,5 @@
 //! What the plan says about a Kafka that has lost data.
 
-use std::time::Duration;
-
 use client::text::plural;
 use mirror::problem::escape;
 use standby::failback::Plan;
@@ -42,7 +40,7 @@ pub fn rebinding_lines(rebinding: &Rebinding) -> Vec<String> {
 }
 
 /// Says what happens to the topics that Kafka has lost, and what that costs.
-pub fn topic_lines(plan: &Plan, options: &Options) -> Vec<String> {
+pub fn topic_lines(plan: &Plan) -> Vec<String> {
     let Plan { creation, lost_topics, preview, .. } = plan;
     let mut lines = Vec::new();
     let mut missing =
@@ -78,9 +76,8 @@ pub fn topic_lines(plan: &Plan, options: &Options) -> Vec<String> {
         )
     });
     lines.push(format!(
-        "- The copy has {}, and should take {} on a local network.{}",
+        "- The copy has {}.{}",
         size(u64::try_from(preview.bytes()).unwrap_or(u64::MAX)),
-        rough_duration(preview.duration_estimate(options.rate_mb)),
         space.unwrap_or_default()
     ));
     if preview.shifted_topics().is_empty() {
@@ -165,13 +162,5 @@ fn size(bytes: u64) -> String {
     match bytes {
         0..1_000_000 => format!("{} kB", bytes.div_ceil(1_000)),
         _ => format!("{} MB", thousands(bytes.div_ceil(1_000_000))),
-    }
-}
-
-fn rough_duration(duration: Duration) -> String {
-    match duration.as_secs() {
-        0..60 => "less than a minute".to_owned(),
-        seconds @ 60..7_200 => format!("about {}", plural(seconds.div_ceil(60), "minute")),
-        seconds => format!("about {}", plural(seconds.div_ceil(3_600), "hour")),
     }
 }

@@ -9,7 +9,7 @@ use standby::failback::creation::Creation;
 use standby::failback::options::Options;
 use standby::failback::scope::Scope;
 
-use super::{losses, short_list, state_advice};
+use super::{duration, losses, short_list, state_advice};
 use crate::direct_clients::LEAVE_BEHIND;
 use crate::text::{some_of, some_phrases};
 
@@ -18,7 +18,8 @@ pub fn lines(scope: &Scope, plan: &Plan, options: &Options, kafka: &str) -> Vec<
     let preview = &plan.preview;
     let mut lines = warnings(plan);
     lines.push(headline(scope, plan, options, kafka));
-    lines.extend(losses::topic_lines(plan, options));
+    lines.extend(losses::topic_lines(plan));
+    lines.extend(duration::line(plan, options));
     lines.extend(plan.access.iter().flat_map(|access| losses::access_lines(access, options)));
     if preview.records_only_at_source() > 0 && !options.is_restore {
         lines.push(format!(

@@ -186,6 +186,7 @@ pub async fn count(partition: &mut Partition, end: i64, meter: &Meter<'_>) -> Re
             WriteStep::Fill(count) => {
                 partition.checkpoint.source_end += count;
                 partition.totals.fillers += count;
+                partition.totals.filler_requests += 1;
             }
             WriteStep::Write(batch) => {
                 partition.advance_past(BatchSize::of(batch)?, meter)?;

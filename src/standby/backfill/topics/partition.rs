@@ -27,6 +27,8 @@ pub struct Totals {
     /// The size of the records' keys, values and headers.
     pub bytes: usize,
     pub fillers: i64,
+    /// The requests that those fillers take. Only a dry run counts them.
+    pub filler_requests: u64,
     /// The empty records that have yet to be written and deleted in front of a restored log.
     pub padding: i64,
     /// Whether a dry run has read only the first records, and has extrapolated from them.

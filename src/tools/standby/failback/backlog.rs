@@ -29,7 +29,8 @@ impl BacklogDialog<'_> {
             "Kafka is not catching up: your applications write faster than their records are \
              copied.\n- You can stop the applications early so that Kafka can catch up. The \
              applications will be down for {rest} or more, while the remaining records are \
-             copied."
+             copied.\n- If this machine is far from Kafka, run the command near Kafka instead. It \
+             continues where this run has stopped."
         ));
         if !backlog.slowed_by_fillers.is_empty() && !self.has_declined.get() {
             self.dialog.say(&format!(

@@ -37,6 +37,7 @@ pub struct Tool {
     pub faults: Arc<RequestFaults>,
     standby: Client,
     source: Client,
+    pub to_source: Arc<Route>,
     to_login_listener: Arc<Route>,
     trace: Trace,
 }
@@ -51,15 +52,16 @@ impl Tool {
             route.lead_to(&site.cluster.running, Duration::from_millis(1 + pair.below(8)));
             route.pass_through(Proxy { poses_as_kafka, faults: Some(Arc::clone(&faults)) });
             let options = ClientOptions::new(site.bootstrap.clone(), "tool", 1);
-            Client::new(ClientOptions { connector: route, ..options })
+            let connector = Arc::<Route>::clone(&route);
+            (Client::new(ClientOptions { connector, ..options }), route)
         };
-        let standby = client(&pair.standby, false);
-        let source = client(&pair.source, true);
+        let (standby, _) = client(&pair.standby, false);
+        let (source, to_source) = client(&pair.source, true);
         let to_login_listener = Arc::<Route>::default();
         to_login_listener.lead_to(&pair.source.cluster.running, Duration::from_millis(1));
         to_login_listener.pass_through(Proxy { poses_as_kafka: true, faults: None });
         to_login_listener.use_listener(LOGIN_LISTENER);
-        Tool { faults, standby, source, to_login_listener, trace }
+        Tool { faults, standby, source, to_source, to_login_listener, trace }
     }
 
     /// A client of the standby for a new run.

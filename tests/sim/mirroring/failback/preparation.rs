@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use mirror::staging::StagingAction;
 use protocol::api::{ApiKey, Request};
+use protocol::control::TransactionEnd;
 use protocol::ids::{NodeId, TopicPartition};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::incidents::STOP_APPLICATIONS;
 use super::plan::{Incident, Setup, Trigger};
-use super::story::Story;
+use super::story::{self, Story};
 use super::{after_outage, complete};
 use crate::harness::faults::holds::Message;
 use crate::harness::faults::kill_plan::Moment;
@@ -201,5 +202,38 @@ fn swap_without_any_response_is_reported_as_unconfirmed() {
         story.note_pause();
         drop(hold);
         complete(story, "").await;
+    });
+}
+
+#[test]
+#[ignore = "slow: seconds of processor time"]
+fn estimate_for_many_transactions_follows_the_round_trip_to_kafka() {
+    story::run(1, Setup::default(), async |story| {
+        story.wait_for_copy().await;
+        story.fail_over("--force").await;
+        for _ in 0..200 {
+            story.applications.write_transaction(TransactionEnd::Commit, || {}).await;
+        }
+        story.tool.to_source.slow_down(Duration::from_millis(250));
+        let mut run = story.command("failback --until copied");
+        let laptop = Arc::clone(story.laptops.last().unwrap());
+        let id = TopicPartition::new(TOPIC, 0);
+        let (first, last) = (story.kafka.end(&id).await + 1, story.standby.end(&id).await);
+        // This is the simulation's time, which does not depend on the machine.
+        let time_at = async |end| {
+            while story.kafka.end(&id).await < end {
+                sleep(Duration::from_millis(100)).await;
+            }
+            Instant::now()
+        };
+        let actual = tokio::select! {
+            biased;
+            (began, ended) = async { (time_at(first).await, time_at(last).await) } => ended - began,
+            result = &mut run => panic!("{result}"),
+        };
+        let (estimate, actual) =
+            (run.await["estimatedSeconds"].as_u64().unwrap(), actual.as_secs());
+        assert!((actual / 2..actual * 2).contains(&estimate), "{estimate} s for {actual} s");
+        assert!(laptop.has_shown("cannot catch up") && laptop.has_shown("--shift-offsets"));
     });
 }
