@@ -1,5 +1,5 @@
-//! The codes of a failback's refusals, failures and notes. `codes/sentences.txt` has a sentence for
-//! each. Scripts decide by the codes and their fields, so those never change once they are released.
+//! The codes of a failback's refusals, failures and notes. `codes/sentences.txt` has a sentence
+//! for each. Scripts decide by the codes and their fields, so those never change after a release.
 
 mod blocker;
 

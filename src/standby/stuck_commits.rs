@@ -15,7 +15,7 @@ use operations::admin::MirrorAdmin;
 const AWAITING_SOURCE: &str = "AwaitingSource";
 
 /// A commit that the source can still end takes far less time than this.
-const PATIENCE: Duration = Duration::from_secs(2);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The topics in which such commits have records, or in which their groups' offsets wait for them.
 pub async fn affected_topics(admin: &MirrorAdmin) -> Result<BTreeSet<String>> {
@@ -28,7 +28,7 @@ pub async fn affected_topics(admin: &MirrorAdmin) -> Result<BTreeSet<String>> {
     if earlier.is_empty() {
         return Ok(BTreeSet::new());
     }
-    tokio::time::sleep(PATIENCE).await;
+    tokio::time::sleep(COMMIT_TIMEOUT).await;
     let mut stuck = list().await?;
     stuck.retain(|producer, _| earlier.contains_key(producer));
     let mut topics = BTreeSet::from_iter(stuck.into_values().flatten().map(|it| it.topic));

@@ -1,8 +1,8 @@
 //! Puts the results of the operations on mirrors and standbys into words, so that the tools, the
 //! console and the library say the same. It sends no request and prints nothing.
 //!
-//! Whatever `--json` shows becomes a [`operations::notice::Notice`] here, which has a code and takes
-//! its sentence from a table.
+//! Whatever `--json` shows becomes a [`operations::notice::Notice`] here, which has a code and
+//! takes its sentence from a table.
 
 pub mod applications;
 pub mod automatic_failover;
@@ -30,7 +30,8 @@ pub mod table;
 pub mod text;
 pub mod timestamp;
 
-#[cfg(test)]
-mod codes;
 mod gaps;
 mod min_isr;
+
+#[cfg(test)]
+mod tests;

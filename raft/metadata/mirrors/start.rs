@@ -170,8 +170,8 @@ impl MetadataImage {
         Ok(PreviewMirrorStartResponse { topics, ..Default::default() })
     }
 
-    /// The failback of an unused standby makes its topics read-only, without a checkpoint, and then
-    /// starts them. A failover in between has made them writable again.
+    /// The failback of an unused standby makes its topics read-only, without a checkpoint, and
+    /// then starts them. A failover in between has made them writable again.
     fn check_not_stopped(&self, name: &str) -> Result<(), Error> {
         let is_about_to_start = |partition: &PartitionImage| {
             partition

@@ -1,7 +1,7 @@
 //! The code and the fields of every problem. `sentences.txt` has a sentence for each code.
 //!
 //! Codes and the names of fields are stored and sent, so they never change once they are released.
-//! A field that is added later must be an `Option`; `src/wording/codes/released.txt` has a
+//! A field that is added later must be an `Option`; `src/wording/released_codes.txt` has a
 //! sample of each code.
 //!
 //! Fields are shown to everybody who may describe the mirror, except for those that

@@ -32,7 +32,7 @@ fn sentences() -> BTreeMap<String, String> {
 
 /// A sample of each code, once with all of its flags set and once with none.
 fn samples() -> Vec<Value> {
-    let released = read("src/wording/codes/released.txt");
+    let released = read("src/wording/released_codes.txt");
     let both = released.replace("true", "false") + &released.replace("false", "true");
     let sample = |line: &str| {
         let (code, fields) = line.split_once(' ').unwrap();
@@ -59,7 +59,7 @@ fn every_code_with_a_command_has_a_test_that_runs_it() {
     let (sentences, samples) = (sentences(), samples());
     let sampled = BTreeSet::from_iter(samples.iter().filter_map(|it| it["code"].as_str()));
     let unsampled = Vec::from_iter(sentences.keys().filter(|it| !sampled.contains(it.as_str())));
-    assert!(unsampled.is_empty(), "add these to src/wording/codes/released.txt: {unsampled:?}");
+    assert!(unsampled.is_empty(), "add these to src/wording/released_codes.txt: {unsampled:?}");
 
     let command = Regex::new(COMMAND).unwrap();
     let mut untested = codes_with_remedies(&samples);

@@ -117,10 +117,10 @@ fn optional_field_chooses_by_its_presence_and_not_by_its_value() {
     assert_eq!(texts, ["id 0", "id 7", "some without an id"]);
 }
 
-/// Lines are only ever added to `released.txt`.
+/// Lines are only ever added to `released_codes.txt`.
 #[test]
 fn released_codes_stay_readable() {
-    for line in include_str!("codes/released.txt").lines() {
+    for line in include_str!("released_codes.txt").lines() {
         let (code, fields) = line.split_once(' ').unwrap();
         let json = json!({"code": code, "fields": fields.parse::<Value>().unwrap()});
         let is_unknown = [
