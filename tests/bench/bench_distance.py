@@ -104,6 +104,7 @@ def measure_backfill(report):
             producer.commit_transaction(30)
         trip.wait_stable(standby)
         trip.connect(kafka.far)
+        trip.remember()
         began = time.monotonic()
         trip.fail_back("--until", "copied", timeout=600)
         rate = FAILBACK_TRANSACTIONS / (time.monotonic() - began)
@@ -140,7 +141,7 @@ def failback_pause(megabytes):
         wait_for("Start your applications")
         pause = time.monotonic() - stopped
         assert_ends(run, 0)
-        trip.assert_equal()
+        trip.assert_copy_equal()
     return pause
 
 

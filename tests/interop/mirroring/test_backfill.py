@@ -1,4 +1,4 @@
-"""`standby failback --until` and `kafka-mirrors --export`, with a real Kafka that has returned.
+"""`standby failback` and `kafka-mirrors --export`, with a real Kafka that has returned.
 
 Unless a test says otherwise, the history has the offsets 0 to 9, and the stop's control record 10.
 """
@@ -18,7 +18,7 @@ from harness.clusters.topics import alter, delete_records
 from harness.hosts.relay import OFFSET_COMMIT, PRODUCE, WRITE_TXN_MARKERS, Relay
 from harness.mirroring.mirrors import assert_refuses_writes, wait_equal
 from harness.mirroring.backfill import (
-    READ_ONLY,
+    COPIED,
     REFUSED,
     RoundTrip,
     assert_ends,
@@ -26,6 +26,8 @@ from harness.mirroring.backfill import (
     exported,
     lost_in_a_power_cut,
     notes,
+    output,
+    promptly,
     total,
     wait_output,
 )
@@ -83,6 +85,15 @@ def assert_cannot_become_standby(trip):
     assert trip.read(trip.standby) == before
 
 
+def kill_while_moving_groups(trip, relay):
+    """Leaves the standby read-only, with its own log."""
+    trip.connect(relay.address)
+    relay.hold(OFFSET_COMMIT, 1)
+    run = trip.spawn()
+    relay.held.get(timeout=60)
+    run.kill()
+
+
 def test_records_and_groups_keep_their_offsets_around_interleaved_transactions(trip, standby):
     trip.fail_over(partitions=2)
     kept, dropped = trip.begin(standby), trip.begin(standby)
@@ -97,16 +108,13 @@ def test_records_and_groups_keep_their_offsets_around_interleaved_transactions(t
     preview = trip.push("--dry-run")
     assert trip.ends() == [10, 10] and trip.position(f"{trip.topic}-at-4").offset < 0
     assert_cannot_become_standby(trip)
-    report = trip.push(*READ_ONLY)
+    report = trip.complete()
     assert report["partitions"] == preview["partitions"]
     assert [total(report, it) for it in ("records", "fillers", "offsetsEqual")] == [14, 16, 2]
     trip.assert_equal()
-    assert trip.read(trip.kafka, **{"isolation.level": "read_uncommitted"}) == trip.read(standby)
+    assert trip.read(trip.kafka, **{"isolation.level": "read_uncommitted"}) == trip.remembered
     trip.assert_groups_resume()
     assert_refuses_writes(standby, trip.topic)
-    harness.eventually(lambda: "has been backfilled since" in trip.cli.run("--list").stdout)
-
-    assert "Only the last step is left" in trip.fail_back().stdout
     wait_equal(trip.kafka, standby, trip.topic, 2)
 
 
@@ -125,6 +133,7 @@ def test_records_that_only_kafka_has_are_saved_first_and_skipped_by_groups(trip,
     assert codes(unsaved) == ["export-failed"] and unsaved["phase"] == "exporting"
     assert trip.ends() == [60]
 
+    trip.remember()
     report = trip.push("--export", trip.file)
     assert "A consumer group skips those records" in str(report["notes"])
     (note,) = [it for it in report["notes"] if it["code"] == "source-records-stay"]
@@ -147,6 +156,7 @@ def test_unusual_records_are_kept(trip, standby, codec):
             client.produce(trip.topic, value, key, headers=headers if key else None,
                            timestamp=now - random.randrange(86_400_000))
     assert client.flush(60) == 0
+    trip.remember()
     assert total(trip.push(), "records") == 12
     trip.assert_equal()
 
@@ -159,6 +169,7 @@ def test_batches_fit_the_topics_limit_even_if_a_record_does_so_only_compressed(t
     client.produce(trip.topic, b"v" * 500_000)
     assert client.flush(30) == 0
     trip.write(standby, 1)
+    trip.remember()
     assert total(trip.push(), "records") == 302
     trip.assert_equal()
 
@@ -173,10 +184,10 @@ def test_partition_without_visible_new_records_gets_fillers_only_if_a_client_wro
         trip.begin(standby).abort_transaction(30)
         trip.wait_stable(standby)
     trip.place_groups([history + 4])
-    trip.push(*READ_ONLY)
+    trip.complete()
     assert trip.ends() == [history + 5 if aborts else history]
     trip.assert_groups_resume()
-    trip.assert_standby_again()
+    trip.assert_mirroring()
 
 
 @pytest.mark.long
@@ -186,13 +197,14 @@ def test_open_transaction_holds_back_later_records_and_the_drain(trip, standby, 
     trip.write(standby, 2)
     client = trip.begin(standby, 2500)
     trip.write(standby, 2)
-    report = trip.push(*READ_ONLY, "--timeout", "2s", code=1)
+    report = trip.complete("--timeout", "2s", code=1)
     assert "open transactions" in str(report["errors"]) and not report["readOnly"]
     assert trip.ends() == [13]
     getattr(client, end)(30)
-    trip.push(*READ_ONLY)
+    trip.wait_stable(standby)
+    trip.complete()
     trip.assert_equal()
-    trip.assert_standby_again()
+    trip.assert_mirroring()
 
 
 @pytest.mark.long
@@ -203,7 +215,7 @@ def test_transaction_that_was_open_at_the_stop_is_awaited_on_kafka(trip, standby
     trip.stop()
     trip.write(standby, 5)
     trip.place_groups([16])
-    run = trip.spawn(*READ_ONLY, "--export", trip.file)
+    run = trip.spawn("--export", trip.file)
     wait_output(run, "transaction is open")
     assert trip.ends() == [13]
     getattr(client, end)(30)
@@ -212,7 +224,7 @@ def test_transaction_that_was_open_at_the_stop_is_awaited_on_kafka(trip, standby
     assert len(own) == saved
     trip.assert_shifted(own)
     trip.assert_groups_resume()
-    trip.assert_standby_again()
+    trip.assert_mirroring()
 
 
 @pytest.mark.long
@@ -225,8 +237,8 @@ def test_copy_that_ends_with_a_gap_is_backfilled(trip, source, standby):
     trip.must("--resume")
     trip.stop()
     trip.write(standby, 3)
-    (row,) = trip.push(*READ_ONLY)["partitions"]
-    records = trip.read(standby)
+    (row,) = trip.complete()["partitions"]
+    records = trip.remembered
     assert [record.offset for record in records] == [*range(10), 16, 17, 18]
     assert row["offsetsEqual"], row
     assert trip.read(source, **{"auto.offset.reset": "earliest"}) == records[10:]
@@ -247,7 +259,8 @@ def test_gaps_from_compaction_are_filled_unless_they_are_large(trip, standby, ga
     trip.place_groups([12, 14, 100, gap + 13, gap + 14])
     (row,) = trip.push("--dry-run")["partitions"]
     assert row["offsetsEqual"] == is_equal and (is_equal or row["shiftReason"] == "large-gaps")
-    assert trip.push(*READ_ONLY)["partitions"] == [row]
+    trip.remember()
+    assert trip.push()["partitions"] == [row]
     (trip.assert_equal if is_equal else trip.assert_shifted)()
     trip.assert_groups_resume()
     # Compaction may have removed history in favour of backfilled records, so all is copied again.
@@ -265,10 +278,10 @@ def test_group_at_every_offset_is_translated_exactly(trip, own):
     trip.push("--export", trip.file)
     trip.transact(2)
     trip.place_groups(range(10, 28))
-    trip.push("--export", trip.file, *READ_ONLY)
+    trip.complete("--export", trip.file)
     trip.assert_shifted(exported(trip.file, trip.topic) if own else [])
     trip.assert_groups_resume()
-    trip.assert_standby_again()
+    trip.assert_mirroring()
 
 
 @pytest.mark.long
@@ -282,9 +295,9 @@ def test_added_partitions_are_added_on_kafka(trip, standby):
     trip.transact(3)
     assert "added" in str(trip.push("--dry-run")["notes"])
     assert harness.knows_topic(trip.kafka.bootstrap, trip.topic, 1)
-    trip.push(*READ_ONLY)
+    trip.complete()
     trip.assert_equal()
-    trip.assert_standby_again()
+    trip.assert_mirroring()
 
 
 @pytest.mark.long
@@ -292,11 +305,11 @@ def test_log_append_time_gives_new_timestamps_and_the_dry_run_says_so(trip, stan
     trip.fail_over(**{"message.timestamp.type": "LogAppendTime"})
     trip.transact(3)
     assert "LogAppendTime" in str(trip.push("--dry-run")["notes"])
-    trip.push(*READ_ONLY)
-    at_destination, at_source = trip.read(standby), trip.read(trip.kafka)
+    trip.complete()
+    at_destination, at_source = trip.remembered, trip.read(trip.kafka)
     assert [it[:5] for it in at_destination] == [it[:5] for it in at_source]
     assert at_source[10].timestamp > at_destination[-1].timestamp
-    trip.assert_standby_again()
+    trip.assert_mirroring()
 
 
 @pytest.mark.long
@@ -305,9 +318,9 @@ def test_records_deleted_during_the_outage_do_not_prevent_the_way_back(trip, sta
     trip.write(standby, 20)
     delete_records(trip.kafka, trip.topic, 10)
     delete_records(standby, trip.topic, 15)
-    assert "deleted on the standby" in str(trip.push(*READ_ONLY)["notes"])
+    assert "deleted on the standby" in str(trip.complete()["notes"])
     trip.assert_equal()
-    trip.assert_standby_again()
+    trip.assert_mirroring()
 
 
 @pytest.mark.long
@@ -356,11 +369,12 @@ def test_group_with_members_is_not_moved_and_holds_back_the_drain(trip, standby,
             assert codes(report) == ["consumers-at-source"] and trip.ends() == [10]
         assert [it["moved"] for it in report["groups"]] == [False]
         assert group in str(report["notes"]) and trip.position(group).offset < 0
-        run = trip.spawn(*READ_ONLY)
+        run = trip.spawn()
         wait_output(run, group)
         if side == "standby":
             wait_output(run, "session.timeout.ms")
         trip.write(standby, 1)
+        trip.remember()
     assert_ends(run, 0)
     trip.assert_equal()
     trip.assert_groups_resume()
@@ -371,7 +385,7 @@ def test_member_that_joins_on_kafka_during_the_drain_holds_it_back(trip, standby
     trip.fail_over()
     trip.place_groups([4])
     holding = trip.begin(standby)
-    run = trip.spawn(*READ_ONLY)
+    run = trip.spawn()
     wait_output(run, "Stop your applications")
     with contextlib.closing(confluent.consumer(trip.kafka, *trip.groups)) as member:
         member.subscribe([trip.topic])
@@ -379,6 +393,8 @@ def test_member_that_joins_on_kafka_during_the_drain_holds_it_back(trip, standby
         holding.commit_transaction(30)
         wait_output(run, "Waiting for: - groups with members on Kafka")
         assert trip.position(*trip.groups).offset < 0
+        trip.wait_stable(standby)
+        trip.remember()
     assert_ends(run, 0)
     trip.assert_equal()
     trip.assert_groups_resume()
@@ -390,8 +406,8 @@ def test_group_that_was_further_on_kafka_resumes_where_it_is_on_the_standby(trip
     confluent.commit(trip.kafka, f"{trip.topic}-at-4", trip.topic, [9])
     trip.write(standby, 5)
     trip.place_groups([4])
-    assert "--keep-kafka-offsets" in trip.fail_back("--dry-run").stdout
-    assert trip.push(*READ_ONLY, conflicts=trip.groups)["offsetConflicts"]
+    assert codes(trip.complete(code=REFUSED, conflicts=trip.groups)) == ["groups-worked-on-both"]
+    assert trip.complete("--offsets", "standby", conflicts=trip.groups)["offsetConflicts"]
     trip.assert_groups_resume()
 
 
@@ -402,23 +418,8 @@ def test_group_that_is_rewound_between_two_runs_is_rewound_on_kafka(trip, standb
     confluent.commit(standby, f"{trip.topic}-at-12", trip.topic, [16])
     trip.push()
     trip.place_groups([12])
-    trip.push(*READ_ONLY)
+    trip.complete()
     trip.assert_groups_resume()
-
-
-@pytest.mark.long
-def test_repeating_a_finished_run_leaves_applications_on_kafka_alone(trip, standby):
-    trip.fail_over()
-    trip.write(standby, 5)
-    trip.place_groups([12])
-    (group,) = trip.groups
-    trip.push(*READ_ONLY)
-    trip.write(trip.kafka, 4)
-    confluent.commit(trip.kafka, group, trip.topic, [19])
-    repeated = trip.push(*READ_ONLY)
-    assert repeated["readOnly"] and not repeated["partitions"]
-    assert (trip.ends(), trip.position(group).offset) == ([20], 19)
-    trip.assert_standby_again()
 
 
 @pytest.mark.long
@@ -426,25 +427,27 @@ def test_repeating_a_finished_run_leaves_applications_on_kafka_alone(trip, stand
 def test_runs_killed_at_random_points_store_nothing_twice(trip, own):
     trip.fail_over(partitions=3)
     trip.write(trip.kafka, own)
-    options = (*READ_ONLY, "--export", trip.file)
+    options = ("--export", trip.file)
     for _ in range(5):
         trip.transact(20, size=10_000)
         run = trip.spawn_until_written(*options, *SLOWLY)
         time.sleep(random.uniform(0, 0.2))
         run.kill()
     trip.place_groups(random.sample(range(10, 411), 5))
+    # Any of the following runs may get as far as the swap.
+    trip.remember()
     for _ in range(5):
-        run = trip.spawn(*options)
+        run = trip.spawn_failback(*promptly(options))
         time.sleep(random.expovariate(1))
         run.kill()
-    trip.push(*options)
+    trip.report(*options)
     if own:
         assert len(exported(trip.file, trip.topic)) == 3 * own
         trip.assert_shifted(exported(trip.file, trip.topic))
     else:
         trip.assert_equal()
     trip.assert_groups_resume()
-    trip.assert_standby_again()
+    trip.assert_mirroring()
 
 
 @pytest.mark.long
@@ -452,10 +455,10 @@ def test_runs_killed_at_random_points_store_nothing_twice(trip, own):
 def test_more_partitions_than_read_slots_survive_a_killed_run(trip, size):
     trip.fail_over(partitions=50)
     trip.transact(7, size)
-    trip.spawn_until_written(*READ_ONLY, *SLOWLY).kill()
-    trip.push(*READ_ONLY)
+    trip.spawn_until_written(*SLOWLY).kill()
+    trip.complete()
     trip.assert_equal()
-    trip.assert_standby_again()
+    trip.assert_mirroring()
     trip.must("--verify", "--complete", "--mirror-config", trip.config)
 
 
@@ -464,16 +467,16 @@ def test_more_partitions_than_read_slots_survive_a_killed_run(trip, size):
 def test_frozen_run_is_fenced_by_a_new_one(trip, wakes):
     trip.fail_over(partitions=2)
     trip.transact(100, size=10_000)
-    old = trip.spawn_until_written(*SLOWLY, "--until", "read-only", "--quiet-period", "5m")
+    old = trip.spawn_until_written(*SLOWLY, "--quiet-period", "5m")
     old.child.send_signal(signal.SIGSTOP)
-    new = (trip.spawn if wakes == "before" else trip.spawn_until_written)(*SLOWLY, *READ_ONLY)
+    new = (trip.spawn if wakes == "before" else trip.spawn_until_written)(*SLOWLY)
     if wakes == "after":
         assert_ends(new, 0)
     old.child.send_signal(signal.SIGCONT)
     assert_ends(new, 0)
     assert_ends(old, 1, "another run")
     # A marker that was frozen on its way can precede the new run's first, which would fence it.
-    if wakes == "during" and "offsets shift" in new.tail():
+    if wakes == "during" and "offsets shift" in output(new):
         trip.assert_shifted()
     else:
         trip.assert_equal()
@@ -484,13 +487,13 @@ def test_frozen_run_is_fenced_by_a_new_one(trip, wakes):
 def test_another_writer_on_kafka_ends_the_run(trip, is_idle):
     trip.fail_over()
     trip.transact(1 if is_idle else 100, size=20_000)
-    run = trip.spawn_until_written(*SLOWLY, "--until", "read-only", "--quiet-period", "5m")
+    run = trip.spawn_until_written(*SLOWLY, "--quiet-period", "5m")
     trip.write(trip.kafka, 1, key="intruder")
     assert_ends(run, 1, "another writer")
     trip.transact(3)
     trip.place_groups([trip.read(trip.standby)[-2].offset])
     assert trip.push("--dry-run")["recordsOnlyOnKafka"] == 1
-    trip.push(*READ_ONLY, "--export", trip.file)
+    trip.complete("--export", trip.file)
     own = exported(trip.file, trip.topic)
     assert [it.key for it in own] == [b"intruder"]
     trip.assert_shifted(own)
@@ -502,7 +505,7 @@ def test_another_writer_on_kafka_ends_the_run(trip, is_idle):
 def test_drain_loses_no_write_of_a_producer_that_never_stops(trip, standby):
     trip.fail_over(partitions=2, history=0)
     with load.Load(standby.bootstrap, trip.topic, 200, **{"enable.idempotence": False}) as writer:
-        run = trip.spawn_until_written(*READ_ONLY)
+        run = trip.spawn_until_written()
         harness.eventually(lambda: sum(trip.ends()) > 300 or not run.alive())
         # Ever longer pauses, so that a write comes just as the topics become read-only.
         while run.alive():
@@ -511,18 +514,19 @@ def test_drain_loses_no_write_of_a_producer_that_never_stops(trip, standby):
         acknowledged = writer.abandon()
     assert_ends(run, 0)
     load.assert_kept(acknowledged, load.read_all(trip.kafka.bootstrap, trip.topic, 2), "Kafka")
-    trip.assert_equal()
+    trip.assert_mirroring()
 
 
 @pytest.mark.long
 def test_one_uncopied_record_prevents_becoming_the_standby(trip, standby):
     trip.fail_over()
     trip.write(standby, 5)
-    trip.push(*READ_ONLY)
+    trip.push()
     trip.must("--stop", "--wait")
     trip.write(standby, 1)
     assert_cannot_become_standby(trip)
-    assert total(trip.push(*READ_ONLY), "records") == 1
+    trip.remember()
+    assert total(trip.push(), "records") == 1
     trip.assert_equal()
     trip.assert_standby_again()
 
@@ -535,28 +539,30 @@ def test_three_rounds_keep_the_history_and_equal_offsets(trip, standby, settings
         trip.stop()
         trip.transact(4)
         trip.place_groups([trip.read(standby)[-2].offset])
-        assert total(trip.push(*READ_ONLY), "records") == 18
+        assert total(trip.complete(), "records") == 18
         trip.assert_equal()
         trip.assert_groups_resume()
-        trip.assert_standby_again()
+        trip.assert_mirroring()
         wait_equal(trip.kafka, standby, trip.topic, 2)
 
 
 @pytest.mark.long
-def test_progress_and_read_only_state_survive_a_crash_of_the_standby(trip, standby):
+def test_progress_and_read_only_state_survive_a_crash_of_the_standby(rough, relay, standby):
     def crash():
         standby.kill()
         standby.restart()
-        trip.cli.wait_state(trip.topic, trip.topic, "STOPPED")
-    trip.fail_over()
-    trip.transact(50, size=20_000)
-    trip.spawn_until_written(*SLOWLY).kill()
+        rough.cli.wait_state(rough.topic, rough.topic, "STOPPED")
+    rough.fail_over()
+    rough.transact(50, size=20_000)
+    rough.spawn_until_written(*COPIED, *SLOWLY).kill()
     crash()
-    trip.push(*READ_ONLY)
+    rough.place_groups([12])
+    kill_while_moving_groups(rough, relay)
     crash()
-    assert_refuses_writes(standby, trip.topic)
-    trip.assert_equal()
-    trip.assert_standby_again()
+    assert_refuses_writes(standby, rough.topic)
+    rough.complete()
+    rough.assert_equal()
+    rough.assert_mirroring()
 
 
 @pytest.mark.long
@@ -589,14 +595,14 @@ def test_offsets_shift_without_the_permission_to_write_markers(rough, issuer):
     rough.fail_over()
     rough.transact(4)
     rough.place_groups([4, 10, 12, 14, 17, 20, 27])
-    refused = rough.push(*READ_ONLY, code=REFUSED)
+    refused = rough.complete(code=REFUSED)
     (row,) = refused["partitions"]
     assert row["shiftReason"] == "missing-permission" and "ClusterAction" in refused["message"]
-    report = rough.push(*READ_ONLY, "--shift-offsets")
+    report = rough.complete("--shift-offsets")
     assert report["partitions"] == [row | {"shiftReason": "requested"}] and rough.ends() == [19]
     rough.assert_shifted()
     rough.assert_groups_resume()
-    rough.assert_standby_again()
+    rough.assert_mirroring()
 
 
 @pytest.mark.long
@@ -608,9 +614,9 @@ def test_markers_need_no_permission_if_offsets_shift_anyway(rough, issuer):
     # Kafka's first record only takes the offset of the stop's control record, so fillers could
     # still keep the offsets equal. The second takes the offset of a record.
     rough.write(rough.kafka, 1)
-    assert codes(rough.push(*READ_ONLY, code=REFUSED)) == ["missing-permission"]
+    assert codes(rough.complete(code=REFUSED)) == ["missing-permission"]
     rough.write(rough.kafka, 1)
-    (row,) = rough.push(*READ_ONLY, "--export", rough.file)["partitions"]
+    (row,) = rough.complete("--export", rough.file)["partitions"]
     assert row["fillers"] == 0 and not row["offsetsEqual"] and rough.ends() == [21]
 
 
@@ -639,15 +645,11 @@ def test_topics_of_a_drain_that_died_in_its_last_step_can_be_made_writable(rough
     rough.fail_over()
     rough.write(standby, 5)
     rough.place_groups([12])
-    rough.connect(relay.address)
-    relay.hold(OFFSET_COMMIT, 1)
-    run = rough.spawn(*READ_ONLY)
-    relay.held.get(timeout=60)
-    run.kill()
+    kill_while_moving_groups(rough, relay)
     assert_refuses_writes(standby, rough.topic)
     rough.must("--stop", "--wait")
     rough.write(standby, 1)
-    assert total(rough.push(*READ_ONLY), "records") == 1
+    assert total(rough.complete(), "records") == 1
     rough.assert_equal()
     rough.assert_groups_resume()
 
@@ -664,7 +666,7 @@ def test_request_without_a_response_is_stored_once(rough, relay, key, is_killed,
     # The plan and the copy each test the permission to write markers first. The fourth request has
     # several markers, so it differs in size from those tests.
     relay.hold(key, 4 if key == WRITE_TXN_MARKERS else 3)
-    run = rough.spawn(*READ_ONLY)
+    run = rough.spawn()
     request, hang_up = relay.held.get(timeout=60), relay.hang_up
     if arrives == "at-once":
         relay.deliver(request)
@@ -672,7 +674,7 @@ def test_request_without_a_response_is_stored_once(rough, relay, key, is_killed,
         relay.precede(key, request)
     if is_killed:
         run.kill()
-        run = rough.spawn(*READ_ONLY)
+        run = rough.spawn()
     hang_up.set()
     assert_ends(run, 0)
     assert not relay.late
@@ -680,7 +682,7 @@ def test_request_without_a_response_is_stored_once(rough, relay, key, is_killed,
         relay.deliver(request)
     if (key, arrives) == (WRITE_TXN_MARKERS, "before-the-retry"):
         # Only a marker can fence a marker, so this one gets in. The tool has to notice.
-        assert "offsets shift" in run.tail()
+        assert "offsets shift" in output(run)
         rough.assert_shifted()
     else:
         rough.assert_equal()
@@ -695,8 +697,8 @@ def test_another_writer_at_the_offset_of_a_filler_is_noticed(rough, relay, numbe
     rough.connect(relay.address)
     # The first two requests test the permission. The others fill the offsets 10 and 14.
     relay.run_before(WRITE_TXN_MARKERS, number, lambda: rough.write(rough.kafka, 1, key="other"))
-    assert_ends(rough.spawn(), 1, "another writer")
-    rough.push(*READ_ONLY, "--export", rough.file)
+    assert_ends(rough.spawn(*COPIED), 1, "another writer")
+    rough.complete("--export", rough.file)
     own = exported(rough.file, rough.topic)
     assert [record.key for record in own] == [b"other"]
     rough.assert_shifted(own)
@@ -706,13 +708,13 @@ def test_another_writer_at_the_offset_of_a_filler_is_noticed(rough, relay, numbe
 def test_crash_of_kafka_during_a_run_stores_nothing_twice(rough):
     rough.fail_over(partitions=2)
     rough.transact(60, size=10_000)
-    run = rough.spawn_until_written(*SLOWLY)
+    run = rough.spawn_until_written(*COPIED, *SLOWLY)
     rough.kafka.kill()
     rough.kafka.restart()
     run.child.wait(120)
-    rough.push(*READ_ONLY)
+    rough.complete()
     rough.assert_equal()
-    rough.assert_standby_again()
+    rough.assert_mirroring()
 
 
 @pytest.mark.long
@@ -723,9 +725,9 @@ def test_mirrored_records_that_kafka_lost_in_a_power_cut_are_backfilled_too(roug
         rough.stop()
     rough.write(standby, 5)
     rough.kafka.restart()
-    assert total(rough.push(*READ_ONLY), "records") == 10
+    assert total(rough.complete(), "records") == 10
     rough.assert_equal()
-    rough.assert_standby_again()
+    rough.assert_mirroring()
 
 
 @pytest.mark.long
@@ -739,10 +741,10 @@ def test_backfilled_records_that_kafka_lost_and_overwrote_are_not_discarded_loca
     rough.write(rough.kafka, 20)
     assert_cannot_become_standby(rough)
     own = rough.read(rough.kafka)[10:]
-    rough.push(*READ_ONLY, "--export", rough.file)
+    rough.complete("--export", rough.file)
     assert exported(rough.file, rough.topic) == own
     rough.assert_shifted(own)
-    rough.assert_standby_again()
+    rough.assert_mirroring()
 
 
 @pytest.mark.long
@@ -769,7 +771,7 @@ def test_tombstone_outlives_its_retention_or_the_tool_warns(trip, standby, keeps
 def test_drain_waits_while_a_consumer_that_is_no_member_commits(trip, standby):
     trip.fail_over()
     trip.place_groups([0])
-    run = trip.spawn("--until", "read-only", "--quiet-period", "4s", "--timeout", "8s")
+    run = trip.spawn("--quiet-period", "4s", "--timeout", "8s")
     with contextlib.closing(confluent.consumer(standby, *trip.groups)) as client:
         while run.alive():
             position = TopicPartition(trip.topic, 0, random.randrange(10))
@@ -788,7 +790,7 @@ def test_no_filler_takes_the_offset_of_a_batch_that_is_too_large_for_kafka(trip)
     assert "MessageTooLarge" in str(trip.push(code=1)["errors"])
     alter(trip.kafka, trip.topic, max_message_bytes=None)
     harness.eventually(lambda: "max.message.bytes" not in str(trip.push("--dry-run")["notes"]))
-    trip.push(*READ_ONLY)
+    trip.complete()
     trip.assert_equal()
 
 
@@ -798,7 +800,7 @@ def test_offsets_stay_equal_if_the_source_is_heliograph(standby, unique, tmp_pat
           contextlib.closing(RoundTrip(source, standby, unique("back"), tmp_path)) as trip):
         trip.fail_over()
         trip.transact(30)
-        trip.push(*READ_ONLY)
+        trip.complete()
         trip.assert_equal()
 
 
@@ -807,11 +809,11 @@ def test_offsets_shift_on_request_without_any_filler(trip):
     trip.fail_over()
     trip.transact(6)
     trip.place_groups(range(9, 35, 5))
-    report = trip.push("--shift-offsets", *READ_ONLY)
+    report = trip.complete("--shift-offsets")
     assert (total(report, "fillers"), trip.ends()) == (0, [22])
     trip.assert_shifted()
     trip.assert_groups_resume()
-    trip.assert_standby_again()
+    trip.assert_mirroring()
 
 
 @pytest.mark.long
@@ -821,10 +823,10 @@ def test_kafka_of_three_brokers_can_lose_one_during_the_run(standby, unique, tmp
         trip.fail_over(partitions=3)
         trip.transact(90, size=10_000)
         trip.place_groups([5, 100, 200])
-        run = trip.spawn_until_written(*SLOWLY, *READ_ONLY)
+        run = trip.spawn_until_written(*SLOWLY)
         kafka.kill(1)
         assert_ends(run, 0)
         kafka.restart()
         trip.assert_equal()
         trip.assert_groups_resume()
-        trip.assert_standby_again()
+        trip.assert_mirroring()

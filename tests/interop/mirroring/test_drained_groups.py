@@ -1,10 +1,8 @@
 """A drain waits for what a real Kafka's groups have yet to do: pending offsets, and Connect."""
 
-import contextlib
 
 import harness
 import pytest
-from confluent_kafka import TopicPartition
 from harness.clients import confluent, transactions
 from harness.clients.connect import Connect
 from harness.mirroring import backfill
@@ -25,9 +23,7 @@ def test_drain_waits_for_offsets_in_a_transaction(source, destination, unique, t
         confluent.commit(source, group, trip.topic, [earlier])
     client = transactions.producer(source, trip.topic)
     client.begin_transaction()
-    with contextlib.closing(confluent.consumer(source, group)) as consumer:
-        client.send_offsets_to_transaction([TopicPartition(trip.topic, 0, 7)],
-                                           consumer.consumer_group_metadata(), 30)
+    transactions.send_offset(client, source, group, trip.topic, 7)
     assert_drain_waits(trip.cli, f"the end of a transaction: {group}", *trip.selection(), *DRAIN)
     client.commit_transaction(30)
     trip.must("--stop", *DRAIN)

@@ -271,7 +271,7 @@ def test_records_in_a_leader_epoch_that_kafka_has_used_again_are_told_apart(trip
 
 @pytest.mark.long
 @pytest.mark.parametrize(("lost_records", "options", "expected"), [
-    (50, [], 100), (0, [], 100), (0, ["--keep-kafka-offsets"], 50)],
+    (50, [], 100), (0, [], 100), (0, ["--offsets", "kafka"], 50)],
     ids=["records-too", "only-the-commit", "unless-declined"])
 def test_idle_group_keeps_the_offset_that_kafka_has_lost(trip, lost_records, options, expected):
     group = f"{trip.topic}-idle"
@@ -286,7 +286,7 @@ def test_idle_group_keeps_the_offset_that_kafka_has_lost(trip, lost_records, opt
     announced = plan(trip)
     fail_back(trip, *options)
     assert [trip.position(group, it).offset for it in (trip.kafka, trip.standby)] == [expected] * 2
-    assert group in announced and "--keep-kafka-offsets" in announced
+    assert group in announced and "--offsets kafka" in announced
 
 
 @pytest.mark.long
@@ -427,9 +427,7 @@ def test_group_whose_transactional_commit_hangs_on_kafka_is_moved(trip):
     trip.place_groups([13])
     producer = transactions.producer(trip.kafka, trip.topic)
     producer.begin_transaction()
-    with contextlib.closing(confluent.consumer(trip.kafka, *trip.groups)) as consumer:
-        producer.send_offsets_to_transaction([TopicPartition(trip.topic, 0, 7)],
-                                             consumer.consumer_group_metadata(), 30)
+    transactions.send_offset(producer, trip.kafka, *trip.groups, trip.topic, 7)
     with lost_in_a_power_cut(trip, "__consumer_offsets"):
         producer.commit_transaction(30)
         transactions.wait_until_complete(trip.kafka, trip.topic)
@@ -459,29 +457,9 @@ def test_many_partitions_with_large_batches_fail_back_over_a_slow_link(standby, 
         trip.write(kafka, 1, size=900_000)
         trip.stop()
         trip.write(standby, 2)
+        trip.remember()
         # Each connection carries 2 MB/s, so one would take 45 s for the partitions' last batches.
         kafka.relay.window = 160_000
         assert fail_back(trip)["recordsCopied"] == 200
         assert trip.ends() == [4] * 100
         trip.assert_equal()
-
-
-@pytest.mark.long
-def test_offset_topic_is_not_ahead_of_its_records_after_applications_have_run_on_kafka(trip):
-    offsets = f"{trip.topic}-offsets"
-    harness.create_topic(trip.kafka, offsets, 1)
-    trip.mirror(settings={"mirror.offset.topics": offsets,
-                          "mirror.groups.sync.after.records": "true", **OFTEN})
-    for action in "--start", "--stop":
-        trip.cli.must("--mirror", trip.topic, "--topics", offsets, action, "--wait")
-    trip.must("--stop", "--wait")
-    alter(trip.standby, trip.topic, mirror_replication_throttled_replicas="*")
-    fail_back(trip, "--until", "read-only")
-    trip.write(trip.kafka, 800, size=10_000)
-    connector = confluent.producer(trip.kafka)
-    connector.produce(offsets, b"800")
-    assert connector.flush(30) == 0
-    fail_back_until(trip, "resuming")
-    cut_link(trip)
-    fail_over_again(trip)
-    assert len(trip.read(trip.standby)) == 810

@@ -2,14 +2,13 @@
 Kafka's. Each topic begins with ten records."""
 
 import contextlib
-import json
 
 import harness
 import pytest
 from harness.protocol.group_offsets import stored_offsets
-from harness.clients import confluent
+from harness.clients import confluent, transactions
 from harness.clusters.topics import delete_records
-from harness.mirroring.backfill import READ_ONLY, RoundTrip, notes
+from harness.mirroring.backfill import REFUSED, RoundTrip, codes, notes
 from harness.protocol.share_offsets import QUICK, ShareGroup
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(300)]
@@ -101,11 +100,8 @@ def test_consumer_that_returns_right_after_a_backfill_repeats_no_record(trip, st
     trip.stop()
     trip.write(standby, 5)
     group.commit(standby, 14)
-    trip.push("--shift-offsets", *READ_ONLY)
-    unread = [it.key.decode() for it in trip.read(standby) if it.offset >= 14]
-    preview = trip.must("--start", "--dry-run", "--json")
-    assert json.loads(preview)["topics"][0]["rewoundGroups"] == []
-    trip.fail_back()
+    trip.complete("--shift-offsets")
+    unread = [it.key.decode() for it in trip.remembered if it.offset >= 14]
     settings = {"group.protocol": protocol}
     with contextlib.closing(confluent.consumer(standby, group.name, **settings)) as member:
         member.subscribe([trip.topic])
@@ -122,20 +118,63 @@ def test_backfill_leaves_copies_alone_and_asks_if_both_clusters_have_commits(tri
         group.commit(trip.kafka, 9)
     for group in moved, both:
         group.commit(trip.standby, 6)
-    preview = trip.push("--dry-run", conflicts=[both.name])
-    assert [it["group"] for it in preview["offsetConflicts"]] == [both.name]
-    assert f"on both clusters: {both.name}. " in trip.fail_back("--dry-run").stdout
-    assert trip.ends() == [10]
-    trip.push("--keep-kafka-offsets", conflicts=[both.name])
+    refused = trip.push(code=REFUSED, conflicts=[both.name])
+    assert codes(refused) == ["groups-worked-on-both"] and trip.ends() == [10]
+    (conflict,) = refused["offsetConflicts"]
+    assert [conflict[it]["repeated"] for it in ("kafka", "standby")] == [0, 3]
+    trip.push("--offsets", "kafka", conflicts=[both.name])
     assert [it.offset(trip.kafka) for it in groups] == [9, 6, 9]
-    trip.push(conflicts=[both.name])
+    trip.push("--offsets", "standby", conflicts=[both.name])
     assert [it.offset(trip.kafka) for it in groups] == [9, 6, 6]
 
     # Neither the tool's own commits nor a group that reads the backfilled records are a conflict.
     stayed.commit(trip.kafka, 14)
     moved.commit(trip.standby, 13)
-    trip.push(*READ_ONLY)
+    trip.complete()
     assert [it.offset(trip.kafka) for it in groups] == [14, 13, 6]
+
+
+@pytest.mark.long
+def test_choice_of_kafkas_offset_holds_in_a_second_run_without_the_commits_time(trip, standby):
+    trip.mirror(settings=OFTEN)
+    group = Group(trip, "both", is_share=True)
+    trip.stop()
+    trip.write(trip.kafka, 8)
+    trip.write(standby, 5)
+    group.commit(trip.kafka, 12)
+    group.commit(standby, 16)
+    for run in trip.push, trip.complete:
+        run("--offsets", "kafka", "--export", trip.file, conflicts=[group.name])
+        assert group.offset(trip.kafka) == 12
+
+
+def process(trip, cluster, group, offset):
+    """Commits the group's offset in a transaction, as an exactly-once application does."""
+    client = transactions.producer(cluster, group)
+    client.begin_transaction()
+    transactions.send_offset(client, cluster, group, trip.topic, offset)
+    client.commit_transaction(30)
+    harness.eventually(lambda: trip.position(group, cluster).offset == offset)
+
+
+@pytest.mark.parametrize(("stray_records", "processed"), [
+    (0, 13), pytest.param(1, 13, marks=pytest.mark.long),
+    pytest.param(1, 10, marks=pytest.mark.long)])
+def test_transactional_group_that_went_on_with_kafka_keeps_its_offset_there(
+        trip, standby, stray_records, processed):
+    trip.mirror(settings=FORWARD)
+    group = f"{trip.topic}-processor"
+    process(trip, standby, group, 10)
+    trip.stop()
+    trip.write(standby, stray_records)
+    trip.write(trip.kafka, 5)
+    process(trip, trip.kafka, group, processed)
+    done = trip.fail_back("--quiet-period", "200ms", "--export", trip.file)
+    assert trip.position(group).offset == processed
+    assert trip.ends() == [15 + stray_records]
+    assert ("Nobody has used the standby" in done.stdout) == (stray_records == 0)
+    assert trip.file.exists() == (stray_records > 0)
+    trip.assert_mirroring()
 
 
 @pytest.mark.long
@@ -147,7 +186,7 @@ def test_copied_offset_replaces_one_that_kafka_has_lost_or_cannot_serve(trip):
     admin = harness.admin(trip.kafka.bootstrap)
     admin.delete_consumer_groups([deleted.name])[deleted.name].result(30)
     beyond.commit(trip.kafka, 13)
-    trip.push(*READ_ONLY)
+    trip.complete()
     assert [it.offset(trip.kafka) for it in (deleted, beyond)] == [2, 2]
 
 
@@ -160,20 +199,8 @@ def test_forgotten_offset_is_restored_also_at_the_start_of_the_standbys_log(trip
     harness.eventually(lambda: trip.read(trip.standby)[0].offset == 2)
     trip.stop()
     group.commit(trip.kafka, 0)
-    assert group.name in notes(trip.push(*READ_ONLY))["groups-restored"]
+    assert group.name in notes(trip.complete())["groups-restored"]
     assert group.offset(trip.kafka) == 2
-
-
-@pytest.mark.parametrize("is_share", KINDS)
-def test_idle_group_that_kafka_forgets_after_a_finished_backfill_is_restored(trip, is_share):
-    trip.mirror(settings=OFTEN)
-    fallen, ahead = groups = [Group(trip, it, is_share) for it in ("fallen", "ahead")]
-    trip.stop()
-    trip.push(*READ_ONLY)
-    fallen.commit(trip.kafka, 0)
-    ahead.commit(trip.kafka, 5)
-    assert fallen.name in notes(trip.push(*READ_ONLY))["groups-restored"]
-    assert [it.offset(trip.kafka) for it in groups] == [2, 5]
 
 
 @pytest.mark.long
@@ -186,5 +213,5 @@ def test_group_that_runs_on_kafka_and_never_moved_holds_back_no_backfill(trip):
         member.subscribe([trip.topic])
         confluent.consume(member, 8)
         member.commit(asynchronous=False)
-        assert group.name in str(trip.push(*READ_ONLY, "--timeout", "30s")["notes"])
+        assert group.name in str(trip.complete("--timeout", "30s")["notes"])
     assert group.offset(trip.kafka) == 10

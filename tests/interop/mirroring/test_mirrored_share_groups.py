@@ -6,7 +6,7 @@ from harness.clients import confluent
 from harness.clients.queues import configure
 from harness.clusters import servers
 from harness.mirroring.mirrors import assert_drain_waits
-from harness.mirroring.backfill import DRAIN, READ_ONLY, RoundTrip
+from harness.mirroring.backfill import DRAIN, RoundTrip
 from harness.protocol.share_offsets import NON_EMPTY_GROUP, QUICK, ShareGroup
 
 pytestmark = pytest.mark.mirroring
@@ -114,7 +114,7 @@ def test_queue_moves_to_the_standby_and_back_without_a_second_delivery(trip):
     trip.write(trip.standby, 5)
     offsets = [it.offset for it in trip.read(trip.standby)[10:]]
     assert on_standby.work(offsets[3])[:3] == offsets[:3]
-    trip.push(*READ_ONLY)
+    trip.complete()
     rest = [it.offset for it in trip.read(trip.kafka)[13:]]
     assert on_kafka.work(rest[-1] + 1) == rest
 

@@ -14,7 +14,7 @@ import pytest
 from harness.clients import confluent
 from harness.clusters.topics import alter, create_topic, delete_records, produce
 from harness.mirroring.mirror_sync import committed
-from harness.mirroring.backfill import READ_ONLY, REFUSED, RoundTrip, codes, ends
+from harness.mirroring.backfill import COPIED, REFUSED, RoundTrip, codes, ends
 from harness.protocol import wire
 from harness.protocol.share_offsets import QUICK, ShareGroup
 from harness.protocol.wire import TAGS, compact_array, compact_string
@@ -98,9 +98,9 @@ def test_offset_that_kafka_has_deleted_becomes_its_start_and_the_loss_is_counted
     if not is_copied:
         readers.move(standby, 50)
     trip.write(standby, 20)
-    preview, report = trip.push("--dry-run"), trip.push(*READ_ONLY)
+    preview, report = trip.push("--dry-run"), trip.complete()
     assert readers.offsets(trip.kafka) == {100}
-    readers.assert_unread_on_kafka(trip.read(standby)[100:])
+    readers.assert_unread_on_kafka(trip.remembered[100:])
     for found in (preview, report):
         readers.assert_noted(found, "will miss as many as 50 records")
 
@@ -115,7 +115,7 @@ def test_backfilled_records_that_kafka_has_deleted_are_counted(trip, standby, ow
     trip.push("--export", trip.file)
     start = delete_records(trip.kafka, trip.topic, trip.ends()[0] - 8)
     readers.move(standby, 14)
-    report = trip.push(*READ_ONLY)
+    report = trip.complete()
     assert readers.offsets(trip.kafka) == {start}
     readers.assert_noted(report, "will miss as many as 9 records")
 
@@ -128,7 +128,7 @@ def test_offset_above_the_end_becomes_kafkas_end(trip, standby, own):
     trip.write(trip.kafka, own)
     trip.transact(1)
     readers.move(standby, 40)
-    report = trip.push(*READ_ONLY, "--export", trip.file)
+    report = trip.complete("--export", trip.file)
     assert readers.offsets(trip.kafka) == set(trip.ends())
     if own:
         readers.assert_noted(report, "resume after the exported records")
@@ -142,9 +142,9 @@ def test_records_that_kafka_has_written_and_deleted_since_the_stop_are_passed(tr
     delete_records(trip.kafka, trip.topic, 30)
     trip.write(standby, 5)
     readers.move(standby, 4)
-    readers.assert_noted(trip.push(*READ_ONLY), "will miss as many as")
+    readers.assert_noted(trip.complete(), "will miss as many as")
     assert readers.offsets(trip.kafka) == {30}
-    readers.assert_unread_on_kafka(trip.read(standby)[10:])
+    readers.assert_unread_on_kafka(trip.remembered[10:])
 
 
 @pytest.mark.long
@@ -168,9 +168,9 @@ def test_group_behind_a_late_copy_is_named_and_keeps_its_place_on_kafka(trip, st
 
     trip.write(standby, 5)
     readers.move(standby, 56)
-    for options in ([], READ_ONLY):
+    for run in (trip.push, trip.complete):
         # The copies were raised to 50, so the tool cannot tell that Kafka's 20 is unchanged.
-        report = trip.push(*options, conflicts=readers.names)
+        report = run(conflicts=readers.names)
         assert readers.offsets(trip.kafka) == {20}
         readers.assert_noted(report, "is not moved forward")
 
@@ -185,8 +185,8 @@ def test_records_that_were_read_and_then_deleted_locally_are_not_read_again(trip
     trip.write(standby, 5)
     readers.move(standby, 14)
     delete_records(standby, trip.topic, 14)
-    trip.push(*READ_ONLY)
-    readers.assert_unread_on_kafka(trip.read(standby))
+    trip.complete()
+    readers.assert_unread_on_kafka(trip.remembered)
 
 
 @pytest.mark.long
@@ -200,7 +200,7 @@ def test_group_gets_backfilled_records_that_were_deleted_locally_since(trip, sta
     trip.push("--export", trip.file)
     trip.place_groups([14])
     delete_records(standby, trip.topic, deleted_below)
-    trip.push(*READ_ONLY)
+    trip.complete()
     offset = trip.position(*trip.groups).offset
     assert [record.key for record in trip.read(trip.kafka)[offset:]] == [
         record.key for record in unread]
@@ -222,15 +222,15 @@ def test_group_gets_backfilled_records_that_were_compacted_locally_since(trip, s
         return sum(record.key == b"overwritten" for record in trip.read(standby)) == 1
     harness.eventually(is_compacted, 60, "a compaction")
     readers.move(standby, 15)
-    trip.push(*READ_ONLY)
-    readers.assert_unread_on_kafka(unread + trip.read(standby)[14:])
+    trip.complete()
+    readers.assert_unread_on_kafka(unread + trip.remembered[14:])
 
 
 def test_kafka_ends_at_the_same_offset_if_the_last_thing_locally_is_a_commit_marker(trip, standby):
     trip.fail_over()
     trip.transact(1)
     trip.place_groups([14, 15])
-    preview, report = trip.push("--dry-run"), trip.push(*READ_ONLY)
+    preview, report = trip.push("--dry-run"), trip.push()
     assert trip.ends() == ends(standby, trip.topic, 1) == [15]
     assert report["partitions"] == preview["partitions"]
     assert report["partitions"][0]["offsetsEqual"] and not report["offsetMapping"]
@@ -257,17 +257,18 @@ def test_mapping_lets_no_stored_position_skip_a_record_where_offsets_differ(
         trip.write(standby, 12_000)
         delete_records(standby, trip.topic, 12_011)
     options = ["--shift-offsets"] if difference == "no-fillers" else ["--export", trip.file]
-    report = trip.push(*READ_ONLY, *options)
+    first = trip.push(*options)
+    assert "OFFSET-ON-STANDBY" in (standby.directory / first["reportFile"]).read_text()
+    report = trip.complete(*options)
+    assert report["offsetMapping"] == first["offsetMapping"]
     assert not report["partitions"][0]["offsetsEqual"]
-    (end,) = ends(standby, trip.topic, 1)
+    (end,) = trip.remembered_ends
     assert [mapped(report, end)] == trip.ends()
-    at_destination, at_source = trip.read(standby), trip.read(trip.kafka)
+    at_destination, at_source = trip.remembered, trip.read(trip.kafka)
     for position in range(min(end, 30)):
         unread = {record.key for record in at_destination if record.offset >= position}
         assert unread <= {record.key for record in at_source
                           if record.offset >= mapped(report, position)}, position
-    assert trip.push(*READ_ONLY)["offsetMapping"] == report["offsetMapping"]
-    assert "POSITION-ON-KAFKA" in trip.fail_back(*READ_ONLY).stdout
 
 
 def assert_offers_to_leave_behind(report, topic):
@@ -291,13 +292,13 @@ def test_topic_that_would_stay_behind_prevents_the_backfill_until_it_is_named(
     write_with_old_timestamp(standby, written)
     trip.write(standby, 5)
     trip.place_groups([16])
-    for options in (["--dry-run"], READ_ONLY):
-        refused = trip.push(*options, code=REFUSED)
+    for options in (["--dry-run", *COPIED], []):
+        refused = trip.report(*options, code=REFUSED)
         assert_offers_to_leave_behind(refused, written)
         assert trip.ends() == [10] and not refused["readOnly"]
     assert trip.position(*trip.groups).offset < 0
     assert codes(trip.push("--leave-behind", trip.topic, code=REFUSED)) == ["no-topic-selected"]
-    assert written in str(trip.push(*READ_ONLY, "--leave-behind", written)["notes"])
+    assert written in str(trip.complete("--leave-behind", written)["notes"])
     trip.assert_groups_resume()
 
 
@@ -315,9 +316,9 @@ def test_written_topic_of_the_mirror_must_be_selected_or_named(trip, standby):
     assert codes(trip.push(*both, code=REFUSED)) == ["also-left-behind"]
     produce(standby, output, 1)
     trip.place_groups([16])
-    assert_offers_to_leave_behind(trip.push(*only, *READ_ONLY, code=REFUSED), output)
+    assert_offers_to_leave_behind(trip.complete(*only, code=REFUSED), output)
     assert trip.position(*trip.groups).offset < 0
-    trip.push(*only, *READ_ONLY, "--leave-behind", output)
+    trip.complete(*only, "--leave-behind", output)
     trip.assert_groups_resume()
 
 
@@ -335,7 +336,7 @@ def test_changelog_that_was_deleted_and_created_again_prevents_the_backfill(
     create_topic(standby, changelog, 1)
     produce(standby, changelog, records)
     trip.place_groups([5])
-    assert_offers_to_leave_behind(trip.push(*READ_ONLY, code=REFUSED), changelog)
+    assert_offers_to_leave_behind(trip.complete(code=REFUSED), changelog)
     assert trip.position(*trip.groups).offset < 0
 
 
@@ -353,7 +354,7 @@ def test_written_topic_is_still_found_after_a_restart_and_a_second_stop(trip, st
     standby.kill()
     standby.restart()
     trip.cli.wait_state(trip.topic, trip.topic, "STOPPED")
-    assert_offers_to_leave_behind(trip.push(*READ_ONLY, code=REFUSED), table)
+    assert_offers_to_leave_behind(trip.complete(code=REFUSED), table)
 
 
 @pytest.mark.long
@@ -366,7 +367,7 @@ def test_topic_that_appears_during_a_drain_keeps_positions_locally(
     with contextlib.closing(confluent.consumer(standby, *trip.groups)) as member:
         member.subscribe([trip.topic])
         harness.eventually(lambda: (member.poll(0.1), member.assignment())[1])
-        run = trip.spawn(*READ_ONLY, "--json")
+        run = trip.spawn("--json")
         harness.eventually(lambda: "Stop your applications" in run.tail(), 60, "the drain")
         table = create_topic(standby, unique("table"), 1)
         produce(standby, table, 90)
@@ -378,6 +379,6 @@ def test_topic_that_appears_during_a_drain_keeps_positions_locally(
     assert_offers_to_leave_behind(report, table)
     assert report["readOnly"] != stores_position
     assert trip.ends() == [16] and trip.position(*trip.groups).offset < 0
-    trip.push(*READ_ONLY, "--leave-behind", table)
+    trip.complete("--leave-behind", table)
     trip.assert_equal()
     trip.assert_groups_resume()

@@ -6,7 +6,7 @@ import harness
 import pytest
 from harness.clusters import segments
 from harness.clusters.topics import create_topic, produce
-from harness.mirroring.backfill import READ_ONLY, RoundTrip
+from harness.mirroring.backfill import RoundTrip
 from harness.protocol import batches, wire
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(600)]
@@ -44,7 +44,7 @@ def test_stop_while_preparing_does_not_count_backfilled_records_as_lost(single, 
         trip = RoundTrip(origin, single, unique("preparing"), tmp_path)
         trip.fail_over()
         trip.write(single, 100)
-        trip.push(*READ_ONLY)
+        trip.push()
         trip.write(origin, 10)
         origin.chaos("inject", api="OffsetForLeaderEpoch", count=100_000,
                      effect={"error": "UNKNOWN_LEADER_EPOCH"})

@@ -11,10 +11,10 @@ import time
 
 import harness
 import pytest
-from confluent_kafka import TopicPartition
+from confluent_kafka import KafkaException, TopicPartition
 from confluent_kafka.admin import ConfigResource, ConfigSource, ResourceType
 from harness.protocol.group_offsets import stored_offsets
-from harness.clients import confluent, load
+from harness.clients import confluent, load, transactions
 from harness.clusters.topics import alter, delete_records
 from harness.commands.guides import Shell, blocks, page
 from harness.mirroring.backfill import (
@@ -281,7 +281,7 @@ def test_applications_of_nine_busy_topics_see_no_error_while_a_tenth_is_restored
         harness.eventually(lambda: readers.keys == written, 60, "each record, once")
         assert not readers.errors
     trip.wait_status("(?<!NOT )READY")
-    trip.assert_equal()
+    trip.assert_copy_equal()
 
 
 @pytest.mark.long
@@ -458,6 +458,30 @@ def lose_kafka_and_fail_over(trip, *options):
 
 
 @pytest.mark.long
+def test_commit_in_flight_at_the_loss_needs_a_failover_instead_of_a_restore(trip):
+    trip.create()
+    trip.write(trip.kafka, 10)
+    trip.protect("--forward")
+    group = f"{trip.topic}-processor"
+    client = trip.begin(trip.standby)
+    transactions.send_offset(client, trip.standby, group, trip.topic, 7)
+    trip.standby.chaos("cut", from_=f"mirror:{trip.topic}", to="source")
+    with pytest.raises(KafkaException):
+        client.commit_transaction(3)
+    trip.kafka.rebuild(keeps_id=True)
+    trip.standby.chaos("undo-all")
+    trip.wait_status("has lost")
+    status = trip.run("status", code=None)["text"]
+    assert "standby failover" in status and "standby restore" not in status
+    assert codes(trip.restore(code=REFUSED)) == ["commit-in-flight"]
+    assert trip.topic not in topics(trip.kafka)
+
+    trip.run("failover", "--yes")
+    trip.run("failback", *PROMPTLY)
+    assert len(trip.read(trip.kafka)) == 13 and trip.position(group).offset == 7
+
+
+@pytest.mark.long
 def test_failback_fills_the_empty_topics_of_a_kafka_with_the_old_cluster_id(trip):
     expected = lose_kafka_and_fail_over(trip)
     trip.kafka.rebuild(keeps_id=True)
@@ -492,7 +516,7 @@ def test_failback_to_a_new_cluster_at_a_new_address_needs_its_id_and_forwards_ag
         assert ShareGroup(trip.kafka, trip.topic, trip.topic).start() == 25
         trip.write(trip.standby, 3, **{"enable.idempotence": True})
         trip.wait_status("(?<!NOT )READY")
-        trip.assert_equal()
+        trip.assert_copy_equal()
         assert len(trip.read(trip.kafka)) == len(expected["records"]) + 6
 
 

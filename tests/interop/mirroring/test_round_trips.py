@@ -23,7 +23,7 @@ pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(900)]
 
 # With room for polls and for the mirror's own periodic requests.
 ROUND_TRIPS_MAX = {"first start": 45, "sync": 20, "status": 20, "--verify": 25, "drain": 60,
-                   "plan of the failback": 120, "failback": 160, "start after it": 65}
+                   "plan of the failback": 120, "failback": 245}
 
 
 def are_children_busy():

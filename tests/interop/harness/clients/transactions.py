@@ -1,9 +1,11 @@
 """Transactional producers of librdkafka."""
 
-from confluent_kafka import Producer
+import contextlib
+
+from confluent_kafka import Producer, TopicPartition
 
 import harness
-from harness.clients import load
+from harness.clients import confluent, load
 from harness.protocol import wire
 from harness.security.attacks import LIST_TRANSACTIONS
 
@@ -16,6 +18,13 @@ def producer(cluster, name, timeout_ms=600_000):
     client.list_topics(timeout=20)
     client.init_transactions(20)
     return client
+
+
+def send_offset(client, cluster, group, topic, offset):
+    """Adds a group's offset in partition 0 to the client's open transaction."""
+    with contextlib.closing(confluent.consumer(cluster, group)) as consumer:
+        client.send_offsets_to_transaction([TopicPartition(topic, 0, offset)],
+                                           consumer.consumer_group_metadata(), 30)
 
 
 def begin(client, key, *topics):

@@ -17,7 +17,7 @@ from harness.protocol import wire
 
 Record = namedtuple("Record", "partition offset key value headers timestamp")
 DRAIN = ("--drain", "--quiet-period", "200ms")
-READ_ONLY = ("--until", "read-only", "--quiet-period", "200ms")
+COPIED = ("--until", "copied")
 REFUSED = 3
 
 
@@ -65,9 +65,9 @@ def write_properties(file, settings):
     file.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
 
 
-def ending_early(options):
-    """The options of a failback that only copies, unless they name a later end."""
-    return options if "--until" in options else ("--until", "copied", *options)
+def promptly(options):
+    """Adds a short quiet period to the options of a failback, unless they name one."""
+    return options if "--quiet-period" in options else ("--quiet-period", "200ms", *options)
 
 
 def codes(report):
@@ -110,7 +110,11 @@ def lost_in_a_power_cut(trip, topic=None):
 
 
 class RoundTrip:
-    """One topic, and a mirror of the same name."""
+    """One topic, and a mirror of the same name.
+
+    A complete failback swaps the standby's log for a copy of Kafka's, so that the two are equal
+    whatever it has lost. The checks of a failback therefore use what `remember` has read before.
+    """
 
     def __init__(self, kafka, standby, topic, directory):
         self.kafka, self.standby, self.topic, self.directory = kafka, standby, topic, directory
@@ -119,6 +123,7 @@ class RoundTrip:
         self.numbers, self.runs, self.groups = itertools.count(), [], {}
         # For each partition, where its log ended before and after the stop's control records.
         self.stop_ends = {}
+        self.remembered, self.remembered_ends = None, None
         self.connect(kafka.bootstrap)
 
     def connect(self, address, **settings):
@@ -203,17 +208,35 @@ class RoundTrip:
     def fail_back(self, *options, **expected):
         return self.cli.fail_back(self.topic, self.config, *options, **expected)
 
-    def push(self, *options, code=0, conflicts=()):
-        """Runs a failback that ends before the standby mirrors again, and returns its JSON. Only
-        the groups in `conflicts` may seem to have committed on both clusters."""
-        report = json.loads(self.fail_back("--json", *ending_early(options), code=code).stdout)
+    def remember(self):
+        """Reads the standby's own records and ends. A test that writes during a run calls this
+        again, while something still holds back the drain."""
+        self.remembered = self.read(self.standby)
+        self.remembered_ends = ends(self.standby, self.topic, self.partitions)
+        states = {row["state"] for row in self.cli.rows(self.topic, self.topic)}
+        assert states == {"STOPPED"}, f"the standby may have swapped its log already: {states}"
+
+    def report(self, *options, code=0, conflicts=()):
+        """Runs a failback, and returns its JSON. Only the groups in `conflicts` may seem to have
+        committed on both clusters."""
+        report = json.loads(self.fail_back("--json", *promptly(options), code=code).stdout)
         assert {it["group"] for it in report.get("offsetConflicts", [])} <= set(conflicts), report
         assert "--export" in options or not report.get("recordsExported"), report
         return report
 
+    def push(self, *options, **expected):
+        """Runs a failback that only copies, and returns its JSON."""
+        return self.report(*COPIED, *options, **expected)
+
+    def complete(self, *options, **expected):
+        """Remembers the standby's log, runs a complete failback, and returns its JSON."""
+        self.remember()
+        return self.report(*options, **expected)
+
     def spawn(self, *options):
-        """Starts a failback that ends before the standby mirrors again."""
-        return self.spawn_failback(*ending_early(options))
+        """Remembers the standby's log, and starts a failback."""
+        self.remember()
+        return self.spawn_failback(*promptly(options))
 
     def spawn_failback(self, *options):
         """Starts the tool with nothing of an earlier run, as on another machine."""
@@ -232,20 +255,27 @@ class RoundTrip:
         return run
 
     def assert_equal(self):
-        """Kafka has the same records at the same offsets, and the same ends. Only the control
-        records of a stop get no filler there."""
-        assert self.read(self.kafka) == self.read(self.standby)
-        ours = ends(self.standby, self.topic, self.partitions)
-        for index, (at_source, at_destination) in enumerate(zip(self.ends(), ours)):
+        """Kafka has the remembered records at the same offsets, and the remembered ends."""
+        self.assert_on_kafka(self.remembered, self.remembered_ends)
+
+    def assert_copy_equal(self):
+        """The standby's present log equals Kafka's. This checks the mirror, not a failback."""
+        self.assert_on_kafka(self.read(self.standby),
+                             ends(self.standby, self.topic, self.partitions))
+
+    def assert_on_kafka(self, records, end_offsets):
+        """Only the control records of a stop get no filler on Kafka."""
+        assert self.read(self.kafka) == records
+        for index, (at_source, at_destination) in enumerate(zip(self.ends(), end_offsets)):
             assert (at_source == at_destination
                     or (at_source, at_destination) == self.stop_ends.get(index)), index
 
     def assert_shifted(self, own=()):
-        """Besides its `own`, Kafka has the same records in the same order."""
+        """Besides its `own`, Kafka has the remembered records in the same order."""
         records = self.read(self.kafka)
         assert [it for it in records if it in own] == list(own)
         assert [it._replace(offset=0) for it in records if it not in own] == [
-            it._replace(offset=0) for it in self.read(self.standby)]
+            it._replace(offset=0) for it in self.remembered]
 
     def place_groups(self, offsets):
         """Commits a group at each of these offsets of partition 0, on the standby."""
@@ -264,10 +294,10 @@ class RoundTrip:
             return harness.eventually(lambda: client.committed(partitions, 30))[0]
 
     def assert_groups_resume(self):
-        """Each group has the same records left to read on Kafka as on the standby."""
+        """Each group has the same records left to read on Kafka as in the remembered log."""
         def left(records, offset):
             return [it[2:5] for it in records if it.partition == 0 and it.offset >= offset]
-        at_destination, at_source = self.read(self.standby), self.read(self.kafka)
+        at_destination, at_source = self.remembered, self.read(self.kafka)
         for group, offset in self.groups.items():
             moved = self.position(group)
             assert 0 <= moved.offset <= self.ends()[0], group
@@ -281,7 +311,7 @@ class RoundTrip:
     def assert_mirroring(self):
         self.write(self.kafka, 2)
         self.wait_copied()
-        harness.eventually(lambda: self.assert_equal() is None, what="equal records")
+        harness.eventually(lambda: self.assert_copy_equal() is None, what="equal records")
 
     def close(self):
         for run in self.runs:

@@ -8,7 +8,7 @@ from confluent_kafka.admin import NewTopic
 
 import harness
 from harness.hosts.relay import OFFSET_COMMIT
-from harness.mirroring.backfill import DRAIN, READ_ONLY, write_properties
+from harness.mirroring.backfill import DRAIN, promptly, write_properties
 from harness.protocol import group_offsets, wire
 
 TIMEOUT = 900
@@ -106,14 +106,14 @@ def there_and_back(kafka, standby, count, measured):
     write(kafka, topics[::2])
     write(standby, topics)
     commit(standby, topics, 1)
+    ends_before_swap = ends(standby, topics[1::2])
     with measured("plan of the failback"):
         cli.fail_back("far", config, "--dry-run", timeout=TIMEOUT)
     with measured("failback"):
-        cli.fail_back("far", config, *READ_ONLY, "--export", saved, timeout=TIMEOUT)
+        cli.fail_back("far", config, *promptly(("--export", saved)), timeout=TIMEOUT)
     exported = [json.loads(line)["topic"] for line in saved.read_text().splitlines()]
     assert exported == sorted(topics[::2] * RECORDS)
     assert set(ends(kafka, topics[::2])) == {3 * RECORDS}
-    assert ends(kafka, topics[1::2]) == ends(standby, topics[1::2])
+    assert ends(kafka, topics[1::2]) == ends_before_swap
     assert lags(kafka, topics) == {1}
-    run("start after it", "--start", "--wait", *every)
     harness.eventually(lambda: ends(standby, topics) == ends(kafka, topics), what="equal ends")
