@@ -24,7 +24,6 @@ pub struct Route {
     target: OnceLock<(Running, Duration)>,
     proxy: OnceLock<Proxy>,
     link: OnceLock<DistantLink>,
-    added_latency: OnceLock<Duration>,
     listener: OnceLock<&'static str>,
     /// Cancelled while the route is cut.
     closed: Mutex<CancellationToken>,
@@ -42,11 +41,6 @@ impl Route {
     /// Sends the requests of all later connections through a proxy.
     pub fn pass_through(&self, proxy: Proxy) {
         self.proxy.get_or_init(|| proxy);
-    }
-
-    /// Delays the responses on all later connections further.
-    pub fn slow_down(&self, latency: Duration) {
-        self.added_latency.get_or_init(|| latency);
     }
 
     /// Sends all later connections over a distant link.
@@ -92,7 +86,6 @@ impl Route {
     fn open(&self, address: &str) -> Option<BoxedStream> {
         let closed = self.token(address);
         let (nodes, latency) = self.target.get()?;
-        let latency = *latency + self.added_latency.get().copied().unwrap_or_default();
         let nodes = nodes.lock().unwrap();
         let (_, broker) = nodes.iter().find(|(id, _)| address_of(id.0) == address)?;
         if closed.is_cancelled() || !is_open(broker) || *self.refuses_new.lock().unwrap() {
@@ -110,10 +103,10 @@ impl Route {
         tokio::spawn(Box::pin(connection.run()));
         if let Some(proxy) = self.proxy.get() {
             let (proxied, relay) = duplex(BUFFER_BYTES);
-            tokio::spawn(proxy.clone().relay(relay, client, latency));
+            tokio::spawn(proxy.clone().relay(relay, client, *latency));
             return Some(Box::new(proxied));
         }
-        Some(Box::new(if latency.is_zero() { client } else { delayed(client, latency) }))
+        Some(Box::new(if latency.is_zero() { client } else { delayed(client, *latency) }))
     }
 }
 

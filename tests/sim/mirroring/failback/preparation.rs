@@ -13,6 +13,7 @@ use super::incidents::STOP_APPLICATIONS;
 use super::plan::{Incident, Setup, Trigger};
 use super::story::{self, Story};
 use super::{after_outage, complete};
+use crate::harness::distant_link::DistantLink;
 use crate::harness::faults::holds::Message;
 use crate::harness::faults::kill_plan::Moment;
 use crate::harness::mirroring::laptop::{Laptop, STANDBY};
@@ -211,10 +212,10 @@ fn estimate_for_many_transactions_follows_the_round_trip_to_kafka() {
     story::run(1, Setup::default(), async |story| {
         story.wait_for_copy().await;
         story.fail_over("--force").await;
-        for _ in 0..200 {
+        for _ in 0..600 {
             story.applications.write_transaction(TransactionEnd::Commit, || {}).await;
         }
-        story.tool.to_source.slow_down(Duration::from_millis(250));
+        story.tool.to_source.cross(DistantLink::default());
         let mut run = story.command("failback --until copied");
         let laptop = Arc::clone(story.laptops.last().unwrap());
         let id = TopicPartition::new(TOPIC, 0);
