@@ -320,13 +320,10 @@ impl<'a> Backfill<'a> {
         // Check only after reading the offsets, so that the check covers every write that was made
         // before these offsets were committed.
         Box::pin(self.check_nothing_stays_behind()).await?;
-        // Saving fails if another run has fenced this one. A fenced run must not move groups.
-        self.save_intent_to_move().await?;
         let moved = Box::pin(self.move_groups(&mut groups)).await;
         // Keep the groups even after a failure, so that the report names those that were moved.
         self.groups = groups;
         moved?;
-        self.save_moved_offsets().await?;
         if is_drained {
             self.check_still_drained().await?;
         }

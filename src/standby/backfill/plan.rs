@@ -257,6 +257,7 @@ async fn scan_partition(
     totals.only_at_source = totals.only_at_source.max(scan.foreign_records);
     totals.is_source_in_use |=
         partition.failover.time_ms.is_some_and(|time_ms| scan.newest_foreign_ms > Some(time_ms));
+    checkpoint.was_source_in_use |= totals.is_source_in_use;
     partition.stranded = Rc::new(stranded);
     partition.totals.in_open_transactions =
         Box::pin(exports::save_open_transactions(partition, &mut Discard)).await?;

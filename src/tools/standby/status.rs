@@ -297,7 +297,8 @@ impl Status<'_> {
         let is_kafka_in_use = self.readiness.protection.cause == Some(Cause::SourceInUse);
         let report = format!("To see what was lost, run:\n{}", command("status --report"));
         let failback = command("failback");
-        let only_follows = "Unless Kafka has lost data, a failback only follows Kafka again";
+        let only_follows =
+            "Unless Kafka has lost or deleted records, a failback only follows Kafka again";
         match (self.is_unused, is_kafka_in_use) {
             (true, true) => format!(
                 "{UNUSED} Applications have written to Kafka, and can keep running there. \

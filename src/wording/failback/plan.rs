@@ -2,7 +2,7 @@
 
 use client::text::plural;
 use mirror::problem::Clusters;
-use standby::backfill::{Cluster, OffsetConflict, Report, Warning};
+use standby::backfill::{Cluster, Obstacle, OffsetConflict, Report, Warning};
 use standby::codes::{FailbackDetail, FailbackNote};
 use standby::failback::Plan;
 use standby::failback::creation::Creation;
@@ -93,6 +93,20 @@ pub fn discard_line(plan: &Plan) -> Option<String> {
             "- Kafka has deleted records that the standby still has, in {}. After the copy, this \
              command asks whether to save them to a file and discard them.",
             some_of(&plan.shortened_topics)
+        )
+    })
+}
+
+/// Names the groups whose consumers wait on a standby that is about to follow Kafka again.
+pub fn idle_consumers(preview: &Report) -> Option<String> {
+    let idle =
+        preview.groups.iter().filter(|it| it.obstacle == Some(Obstacle::MembersAtDestination));
+    let idle = Vec::from_iter(idle.map(|group| group.id.clone()));
+    (!idle.is_empty()).then(|| {
+        format!(
+            "Warning: these groups have consumers on the standby: {}. If they also run on Kafka, \
+             stop those on the standby, or both will process the same records.",
+            some_of(&idle)
         )
     })
 }

@@ -15,10 +15,8 @@ pub struct KnownOffsets {
     lost: Option<LostOffsets>,
     /// How often the source has lost backfilled records.
     losses: u32,
-    /// Hashes of the groups and offsets that runs have committed there.
+    /// Hashes of the groups and offsets that runs have committed there, or were about to.
     moved: BTreeSet<u32>,
-    /// Whether a run may have committed offsets that `moved` lacks.
-    is_moving: bool,
 }
 
 /// Committed offsets that follow records which the source has lost.
@@ -88,26 +86,10 @@ impl KnownOffsets {
         self.moved.contains(&hash(group, offset))
     }
 
-    /// Notes that a run is about to commit offsets at the source.
-    pub fn begin_move(&mut self) {
-        self.is_moving = true;
-    }
-
-    /// Notes the groups and offsets that the run has committed.
-    pub fn end_move<'a>(&mut self, moved: impl Iterator<Item = (&'a str, i64)>) {
-        self.note_moved(moved);
-        self.is_moving = false;
-    }
-
     /// Notes groups and offsets whose commits come from a run, and not from a client.
     pub fn note_moved<'a>(&mut self, moved: impl Iterator<Item = (&'a str, i64)>) {
         let moved = moved.map(|(group, offset)| hash(group, offset));
         // A group that could not be moved this time still has the offset of an earlier run.
         self.moved = moved.chain(self.moved.iter().copied()).take(MOVED_MAX).collect();
-    }
-
-    /// Whether an interrupted run may have committed offsets that it could no longer note.
-    pub fn is_moving(&self) -> bool {
-        self.is_moving
     }
 }

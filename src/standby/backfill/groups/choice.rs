@@ -74,12 +74,7 @@ impl Finding {
 
 /// Whether a client has committed the offset only on the standby, and not just repeated a copy.
 pub fn is_progress(origin: OffsetOrigin, offset: i64) -> bool {
-    !is_from_source(origin) && offset != origin.copied_offset
-}
-
-/// Whether the offset was copied from the source, or was committed through a forwarding standby.
-fn is_from_source(origin: OffsetOrigin) -> bool {
-    origin.is_copy() || is_forwarded_transaction(origin)
+    !origin.is_copy() && !is_forwarded_transaction(origin) && offset != origin.copied_offset
 }
 
 /// Any commit after the failover clears the transaction's offset.
@@ -99,7 +94,7 @@ pub fn compare(position: &Position<'_>, known: &KnownOffsets) -> Finding {
     if is_forwarded_transaction(origin) && at_source < origin.transaction_offset.min(on_standby) {
         return Finding::CommittedOnlyOnStandby;
     }
-    if is_from_source(origin) {
+    if !is_progress(origin, on_standby) {
         // Even an idle group must move past the second copies of the records that it has read.
         // One that has gone on at the source may have skipped them there as aborted.
         let is_idle = (at_source..=position.read_at_source).contains(&on_standby);
@@ -112,10 +107,8 @@ pub fn compare(position: &Position<'_>, known: &KnownOffsets) -> Finding {
         at_source == origin.copied_offset || (is_share && at_source < origin.copied_offset);
     if is_unchanged || (at_source == on_standby && at_source <= divergence) {
         Finding::OutdatedAtSource
-    } else if is_progress(origin, on_standby) {
-        Finding::MovedOnBoth
     } else {
-        Finding::IdleOnStandby
+        Finding::MovedOnBoth
     }
 }
 

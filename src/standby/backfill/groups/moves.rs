@@ -45,19 +45,46 @@ impl Backfill<'_> {
     }
 
     /// Places the groups that have no obstacle, and commits their offsets at the source.
-    pub(crate) async fn move_groups(&self, groups: &mut [Group]) -> Result<()> {
+    pub(crate) async fn move_groups(&mut self, groups: &mut [Group]) -> Result<()> {
         let _stage = self.events.begin(Stage::MovingGroups);
-        let groups = Vec::from_iter(groups.iter_mut().filter(|group| group.obstacle.is_none()));
+        let mut groups = Vec::from_iter(groups.iter_mut().filter(|it| it.obstacle.is_none()));
         let translations = self.translate_commits(&groups, ShiftedOffsets::LookUp).await?;
-        concurrently(groups.into_iter().map(|group| self.move_group(group, &translations)))
-            .await?;
+        let has_lost_records = translations.values().any(|partition| partition.has_lost_records);
+        let placing = groups.iter_mut().map(async |group| {
+            let theirs = self.group_at_source(group).committed(true).await;
+            let theirs = theirs.map_err(Error::MoveGroup)?;
+            place_group(group, &theirs, &translations);
+            Ok(theirs)
+        });
+        let at_source = concurrently(placing).await?;
+        self.save_placements(&groups).await?;
+        let moves = groups.into_iter().zip(&at_source);
+        concurrently(
+            moves.map(|(group, theirs)| self.move_group(group, theirs, has_lost_records)),
+        )
+        .await?;
         Ok(())
     }
 
-    async fn move_group(&self, group: &mut Group, translations: &Translations<'_>) -> Result<()> {
-        let at_source = self.group_at_source(group);
-        let theirs = at_source.committed(true).await.map_err(Error::MoveGroup)?;
-        place_group(group, &theirs, translations);
+    /// Stores what this run is about to commit, so that the next run does not mistake it for the
+    /// commits of clients. Fails if another run has fenced this one, which must then move nothing.
+    async fn save_placements(&mut self, groups: &[&mut Group]) -> Result<()> {
+        for partition in &mut self.partitions {
+            let placed = groups.iter().filter_map(|group| {
+                Some((group.id.as_str(), group.placements.get(&partition.id)?.offset))
+            });
+            partition.checkpoint.known_offsets.note_moved(placed);
+        }
+        self.store.save(&mut self.partitions).await
+    }
+
+    /// Commits the placements of a group that has the offsets `theirs` at the source.
+    async fn move_group(
+        &self,
+        group: &mut Group,
+        theirs: &Commits,
+        has_lost_records: bool,
+    ) -> Result<()> {
         let mut commits = Commits::new();
         for (id, &Placement { offset, .. }) in &group.placements {
             if let Some(later) = theirs.get(id).filter(|commit| commit.offset > offset) {
@@ -69,15 +96,15 @@ impl Backfill<'_> {
         // A source that has gone back in time can have the right offset with the leader epoch of
         // records that were backfilled since. A consumer would go back to that epoch's end.
         let mut requested = commits.clone();
-        if translations.values().any(|partition| partition.has_lost_records) {
-            for (id, &Commit { offset, leader_epoch }) in &theirs {
+        if has_lost_records {
+            for (id, &Commit { offset, leader_epoch }) in theirs {
                 let is_same = group.commits.get(id).is_some_and(|ours| ours.offset == offset);
                 if is_same && leader_epoch >= 0 {
                     requested.entry(id.clone()).or_insert(Commit { offset, leader_epoch: -1 });
                 }
             }
         }
-        at_source
+        self.group_at_source(group)
             .commit_with_metadata(&Committer::OUTSIDER, &requested, &group.metadata)
             .await
             .map_err(Error::MoveGroup)?;

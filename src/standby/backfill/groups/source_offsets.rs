@@ -48,7 +48,7 @@ impl Compared<'_> {
 impl Comparison {
     /// Returns `None` unless the source has an offset that refers to the partition's records.
     fn compare<'a>(&self, group: &'a Group, partition: &'a Partition) -> Option<Compared<'a>> {
-        let Partition { id, topic, checkpoint, failover, totals, .. } = partition;
+        let Partition { id, topic, checkpoint, failover, .. } = partition;
         let known = &checkpoint.known_offsets;
         let at_source = self.at_source.get(id)?.offset;
         let position = Position {
@@ -61,7 +61,7 @@ impl Comparison {
             copy_start: failover.log_start_offset.unwrap_or(-1),
             divergence: checkpoint.start,
             has_source_lost_records: partition.source_lost_mirrored_records(),
-            is_source_in_use: totals.is_source_in_use,
+            is_source_in_use: checkpoint.was_source_in_use,
             first_stranded: checkpoint.first_stranded,
         };
         let finding = choice::compare(&position, known);
@@ -120,9 +120,7 @@ impl Backfill<'_> {
         }
 
         let on_both = Vec::from_iter(all.iter().flatten().filter(|it| it.has_worked_on_both));
-        // The commits of an interrupted run look like those of clients.
-        let needs_choice = preferred.is_none()
-            && on_both.iter().any(|it| !it.partition.checkpoint.known_offsets.is_moving());
+        let needs_choice = preferred.is_none() && !on_both.is_empty();
         let counts = on_both.iter().map(|it| conflicts::describe(it.partition, &it.position));
         self.offset_conflicts = Box::pin(concurrently(counts)).await?;
         Ok(needs_choice.then(|| OffsetConflict::blocker(&self.offset_conflicts)))
@@ -245,26 +243,6 @@ impl Backfill<'_> {
                 }
             }
         }
-    }
-
-    /// Stores in the checkpoints that the source's offsets are about to be replaced.
-    pub(crate) async fn save_intent_to_move(&mut self) -> Result<()> {
-        for partition in &mut self.partitions {
-            partition.checkpoint.known_offsets.begin_move();
-        }
-        self.store.save(&mut self.partitions).await
-    }
-
-    /// Stores what this run has committed at the source, so that the next run does not mistake it
-    /// for the commits of clients.
-    pub(crate) async fn save_moved_offsets(&mut self) -> Result<()> {
-        for partition in &mut self.partitions {
-            let moved = self.groups.iter().filter_map(|group| {
-                Some((group.id.as_str(), group.moved.get(&partition.id)?.offset))
-            });
-            partition.checkpoint.known_offsets.end_move(moved);
-        }
-        self.store.save(&mut self.partitions).await
     }
 }
 

@@ -260,7 +260,7 @@ mod tests {
         let mut checkpoint = Checkpoint::new(START, START);
         assert_eq!(compare(RetrySearch::default(), &mut checkpoint, &both, &both), 72);
         checkpoint.plan((0..=128).map(|gap| START + 2 * gap));
-        checkpoint.known_offsets.end_move((0..1_000).map(|offset| ("group", offset)));
+        checkpoint.known_offsets.note_moved((0..1_000).map(|offset| ("group", offset)));
         assert!(serde_json::to_string(&checkpoint).unwrap().len() < 15 << 10);
     }
 }

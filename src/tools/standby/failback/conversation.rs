@@ -321,6 +321,7 @@ impl<'a> Conversation<'a> {
             "{UNUSED} It only has to mirror Kafka again, so nothing is exported or written to \
              Kafka. Applications on Kafka can keep running."
         ));
+        dialog.say_all(wording::failback::plan::idle_consumers(&plan.preview));
         Box::pin(changes::show(dialog, self.connection, kafka, scope, plan)).await;
         dialog.confirm(&format!("Follow Kafka at {} again?", kafka.servers)).await
     }

@@ -265,24 +265,46 @@ fn commit_that_kafkas_coordinator_has_forgotten_does_not_keep_its_group_from_mov
     });
 }
 
+const IN_RUNNING_TRANSACTION: u64 = 999;
+
+/// The failover aborts the transaction on the standby, while it stays open on Kafka.
+async fn fail_over_during_a_transaction(story: &mut Story) -> Producer {
+    story.wait_for_copy().await;
+    let mut connection = story.kafka.connection.clone();
+    connection.transaction_timeout = Duration::from_secs(60);
+    let mut producer = Box::pin(Producer::start(connection)).await;
+    producer.send(&[Output::without_key(input(), IN_RUNNING_TRANSACTION)]).await.unwrap();
+    story.applications.ledger.only_on_kafka.insert(IN_RUNNING_TRANSACTION);
+    let end = story.kafka.end(&input()).await;
+    retry("the open transaction", async || {
+        let copied = story.standby.end(&input()).await;
+        if copied == end { Ok(()) } else { Err(format!("the copy ends at {copied}")) }
+    })
+    .await;
+    story.fail_over("--force").await;
+    producer
+}
+
+#[test]
+fn unused_standby_follows_the_commit_of_a_transaction_that_its_failover_has_aborted() {
+    story::run(1, Setup::default(), async |story| {
+        let mut producer = Box::pin(fail_over_during_a_transaction(story)).await;
+        story.succeed("failback").await;
+        producer.end(TransactionEnd::Commit).await.unwrap();
+        story.wait_for_copy().await;
+        let records = story.standby.records(&input()).await;
+        assert_eq!(records.values().last(), Some(&IN_RUNNING_TRANSACTION));
+        assert_eq!(records, story.kafka.records(&input()).await);
+    });
+}
+
 #[test]
 #[ignore = "slow: seconds of processor time"]
 fn running_transaction_is_awaited_and_named_if_only_kafka_commits_it() {
-    const VALUE: u64 = 999;
     story::run(1, Setup::default(), async |story| {
-        story.wait_for_copy().await;
-        let mut connection = story.kafka.connection.clone();
-        connection.transaction_timeout = Duration::from_secs(60);
-        let mut producer = Box::pin(Producer::start(connection)).await;
-        producer.send(&[Output::without_key(input(), VALUE)]).await.unwrap();
-        story.applications.ledger.only_on_kafka.insert(VALUE);
+        let mut producer = Box::pin(fail_over_during_a_transaction(story)).await;
         let end = story.kafka.end(&input()).await;
-        retry("the open transaction", async || {
-            let copied = story.standby.end(&input()).await;
-            if copied == end { Ok(()) } else { Err(format!("the copy ends at {copied}")) }
-        })
-        .await;
-        story.fail_over("--force").await;
+        story.applications.write(&input()).await;
         let run = story.command("failback --quiet-period 500ms");
         let laptop = story.laptops.last().unwrap();
         let commit = async {

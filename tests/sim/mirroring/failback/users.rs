@@ -229,6 +229,28 @@ fn group_that_has_worked_on_both_clusters_needs_a_choice_whose_cost_the_plan_nam
     }
 }
 
+#[test]
+fn run_that_is_killed_while_it_moves_groups_leaves_the_choice_open() {
+    story::run(1, Setup::default(), async |story| {
+        Box::pin(fail_over_in_vain(story)).await;
+        story.write_only_to_kafka(&input()).await;
+        story.applications.restart_on(&story.standby);
+        story.applications.write(&input()).await;
+        Box::pin(story.applications.consume(&input(), ACTIVE)).await;
+        let on_kafka = story.kafka.end(&input()).await;
+        story.kafka.commit(&input(), SPLIT, on_kafka).await;
+        story.standby.commit(&input(), SPLIT, 1).await;
+        story.is_paused = true;
+        let killed = Incident::ToolIsKilled(Trigger::at(Moment::After, ApiKey::OffsetCommit));
+        assert!(Box::pin(story.attempt(killed, "--offsets kafka")).await);
+        let refused = story.command("failback").await;
+        assert_eq!(refused["errors"][0]["code"], "groups-worked-on-both", "{refused}");
+        assert_eq!(refused["offsetConflicts"].as_array().map(Vec::len), Some(1), "{refused}");
+        Box::pin(story.fail_back("--offsets kafka")).await;
+        assert_eq!(story.kafka.position(&input(), SPLIT).await, on_kafka);
+    });
+}
+
 /// Kills one run at a random request, which may leave the standby read-only.
 async fn interrupt_a_run(story: &mut Story) -> Option<Value> {
     let kills = Kills::AfterPoints(story.pair.below(12).try_into().unwrap());
