@@ -92,7 +92,7 @@ pub async fn latest_check(
 
 impl From<Protection> for MirrorProtection {
     fn from(protection: Protection) -> MirrorProtection {
-        let headline = wording::check::headline(&protection);
+        let headline = wording::check::headline(&protection, crate::now_ms());
         let recovery_point = wording::check::recovery_point(&protection, Clusters::MIRROR);
         let zero_recovery_point =
             protection.forwarding.as_ref().map(|forwarding| forwarding.zero_recovery_point);

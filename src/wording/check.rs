@@ -10,14 +10,16 @@ use operations::notice::Notice;
 use crate::timestamp::utc;
 
 /// What must come before all else, if anything: what has happened to Kafka and how complete the
-/// copy is, that the standby has lost its quorum, or when the mirror failed over.
+/// copy is, that the standby has lost its quorum, or when the mirror failed over. `now_ms` is the
+/// standby's wall time at the check.
 #[expect(clippy::wildcard_enum_match_arm, reason = "few problems have a headline")]
-pub fn headline(protection: &Protection) -> Option<String> {
+pub fn headline(protection: &Protection, now_ms: i64) -> Option<String> {
     if protection.state.is_stopped() {
         return Some(format!("The standby took over from Kafka{}.", time("at", protection)));
     }
     let copy = match protection.behind_ms {
-        Some(ms) => format!("the standby has every record that is older than {}", span(ms)),
+        // The age of the copy grows during an outage, although no further record is lost.
+        Some(ms) => format!("the standby has every record from before {}", utc(now_ms - ms)),
         None => "the standby did not have a complete copy yet".to_owned(),
     };
     let ended =

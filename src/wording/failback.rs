@@ -7,16 +7,34 @@ pub mod plan;
 
 use client::text::plural;
 use standby::backfill::{Activity, Discards, Obstacle, Report};
+use standby::codes::FailbackNote;
 use standby::failback::phase::Route;
 
 use crate::text::some_of;
 
 /// Explains the table of changed offsets.
-pub const MAPPING_ADVICE: &str = "This command converts consumer groups' offsets to the matching \
-    offsets on Kafka. It does not convert offsets that are stored elsewhere. If an application \
-    stores its own offsets (positions), as Spark and Flink do, change them as the table shows \
-    before the application reads from Kafka. Otherwise the application may skip records. If an \
-    offset is lower than the first one listed for its partition, leave it unchanged.";
+pub const MAPPING_ADVICE: &str = "The failback has converted the offsets of consumer groups. If \
+    an application stores its own offsets, as Spark and Flink do, convert them before it reads from \
+    Kafka, or it may skip records. Find each stored offset in the second column, and do what the \
+    third says. Leave an offset unchanged if it is lower than the first one of its partition.";
+
+/// Whether a note belongs only in the report, because it asks nothing of the operator, or the plan
+/// has its gist.
+pub fn is_detail(note: &FailbackNote) -> bool {
+    matches!(
+        note,
+        FailbackNote::OffsetsShift { .. }
+            | FailbackNote::SourceRecordsStay { .. }
+            | FailbackNote::RetriedRecordsLeftOut { .. }
+            | FailbackNote::TransactionsCommittedOnlyOnStandby { .. }
+            | FailbackNote::SourceSettingsApply { .. }
+            | FailbackNote::SourceGetsPartitions { .. }
+            | FailbackNote::SourceHasMorePartitions { .. }
+            | FailbackNote::UnmirroredTopicsStay { .. }
+            | FailbackNote::GroupsSkipExported { .. }
+            | FailbackNote::GroupsKeepSourceOffsets { .. }
+    )
+}
 
 /// What the status and the plan say about a standby that has nothing which Kafka lacks.
 pub const UNUSED: &str = "Nobody has used the standby since the failover.";
@@ -81,18 +99,14 @@ pub fn discard_lines(discards: &Discards) -> Vec<String> {
     lines
 }
 
-/// What to do with the `files` that hold the records which only Kafka has.
-pub fn export_reminder(files: &str, route: Route) -> String {
-    let advice = if matches!(route, Route::Forwarded { .. }) {
-        "The saved records reached Kafka but not the standby. Producers that were connected to \
-         the standby with acks=all have already resent their records, or have reported an error. \
-         To avoid duplicates, resend a record only if its producer wrote directly to Kafka or \
-         did not use acks=all."
+/// What to do with the saved records that only Kafka has.
+pub fn export_advice(route: Route) -> &'static str {
+    if matches!(route, Route::Forwarded { .. }) {
+        "Resend a saved record only if its producer wrote directly to Kafka, or did not use \
+         acks=all. The other producers have already resent theirs, or reported an error."
     } else {
-        "The saved records reached Kafka but not the standby, so your consumers may never have \
-         processed them. Resend to Kafka any that you still need."
-    };
-    format!("Look through {files}. {advice} The records' keys and values are in base64.")
+        "Your consumers may never have seen the saved records. Resend any that you need."
+    }
 }
 
 /// The first few names, quoted where necessary, and the number of the others.

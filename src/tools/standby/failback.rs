@@ -8,6 +8,7 @@ mod conversation;
 mod halt;
 mod json;
 mod progress;
+mod report;
 mod tables;
 
 use std::process::ExitCode;
@@ -19,7 +20,7 @@ use standby::failback;
 use standby::failback::options::Options;
 use standby::failback::phase::{Goal, Phase};
 
-pub(super) use self::arguments::CommonArguments;
+pub(super) use self::arguments::{CommonArguments, TOPICS};
 use self::conversation::Conversation;
 use super::dialog::Dialog;
 use super::machine::Machine;
@@ -43,6 +44,7 @@ again on any machine: no record is copied twice. Topics that were created on the
 standby since the failover are created on Kafka too. If you changed users, ACLs
 or settings on the standby, the command lists them, but does not copy them.
 
+If nobody has used the standby, it only follows Kafka again, and stops nothing.
 If Kafka has lost its data, the command also restores its topics at the same
 offsets, with its ACLs and quotas. Kafka may have a new address and cluster id.
 
@@ -56,18 +58,18 @@ Exit codes:
 #[command(after_help = HELP)]
 pub struct Arguments {
     /// Fail back only these topics now; names or regular expressions, comma-separated
-    #[arg(long, value_name = "LIST")]
+    #[arg(long, value_name = "LIST", help_heading = TOPICS)]
     topics: Option<String>,
     /// Topics that stay on the standby; names, comma-separated. They are no longer mirrored,
     /// unless --topics leaves topics for a later failback
-    #[arg(long, value_name = "LIST")]
+    #[arg(long, value_name = "LIST", help_heading = TOPICS)]
     leave_behind: Option<String>,
     /// Also copy these new topics to Kafka, although they do not match the --topics option of
     /// `create`
-    #[arg(long, value_name = "LIST")]
+    #[arg(long, value_name = "LIST", help_heading = TOPICS)]
     take_along: Option<String>,
     /// End early, when the records so far are copied. Applications keep running on the standby
-    #[arg(long, value_name = "STATE")]
+    #[arg(long, value_name = "STATE", help_heading = arguments::COPY)]
     until: Option<Until>,
     #[command(flatten)]
     common: CommonArguments,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use operations::request::TopicSelector;
 use standby::failback::options::Options;
 
-use super::failback::{CommonArguments, converse};
+use super::failback::{CommonArguments, TOPICS, converse};
 use super::machine::Machine;
 
 const HELP: &str = "\
@@ -33,12 +33,23 @@ Exit codes:
   1  it failed, or was refused after its plan; it is safe to run it again
   3  its plan was refused or not confirmed";
 
+const OFFSETS_HELP: &str = "If a group's offset on Kafka is lower than the standby's copy, keep \
+    Kafka's or restore the standby's [default: standby]";
+const FORCE_HELP: &str = "Continue even though lost records would follow newer ones, or only the \
+    standby checks ACLs";
+const TIMEOUT_HELP: &str = "Give up if the consumers of these topics take longer than this to \
+    stop [default: no limit]";
+
 /// Put back topics or records that Kafka has lost, without a failover
 #[derive(clap::Args)]
 #[command(after_help = HELP)]
+#[command(mut_arg("offsets", |arg| arg.help(OFFSETS_HELP)))]
+#[command(mut_arg("force", |arg| arg.help(FORCE_HELP)))]
+#[command(mut_arg("timeout", |arg| arg.help(TIMEOUT_HELP)))]
+#[command(mut_arg("json_phases", |arg| arg.help("Print a line of JSON when a phase begins")))]
 pub struct Arguments {
     /// Topic names or regular expressions, comma-separated [default: all that Kafka has lost]
-    #[arg(long, value_name = "LIST")]
+    #[arg(long, value_name = "LIST", help_heading = TOPICS)]
     topics: Option<String>,
     #[command(flatten)]
     common: CommonArguments,

@@ -167,7 +167,10 @@ impl Status<'_> {
         dialog.set("verdict", self.verdict().name());
         dialog.set("check", serde_json::to_value(&self.readiness)?);
         let mut summary = vec![self.heading()];
-        summary.extend(wording::check::headline(&self.readiness.protection));
+        let Readiness { checked_ms, age_ms, protection, .. } = &self.readiness;
+        let now_ms = checked_ms.zip(*age_ms).map(|(checked_ms, age_ms)| checked_ms + age_ms);
+        let now_ms = now_ms.unwrap_or_else(|| self.paste.connection.machine.now().0);
+        summary.extend(wording::check::headline(protection, now_ms));
         // As a warning, it could be left out for lack of space.
         if self.readiness.lacks_source_controllers() {
             summary.push("Kafka's controllers do not respond.".to_owned());

@@ -83,14 +83,15 @@ pub fn topic_lines(plan: &Plan) -> Vec<String> {
     if preview.shifted_topics().is_empty() {
         lines.push("- The records keep their offsets.".to_owned());
     }
-    let filled = preview.partitions.iter().filter(|partition| partition.totals.fillers > 0);
+    // One request only stands in for the control record of the failover.
+    let filled = preview.partitions.iter().filter(|it| it.totals.filler_requests > 1);
     let mut filled = Vec::from_iter(filled.map(|partition| partition.id.topic.to_string()));
     filled.dedup();
     if !filled.is_empty() {
         lines.push(format!(
-            "- Kafka gives the fillers in these topics the current time: {}. A consumer that \
-             seeks by time in their history may therefore start too early. If that matters more \
-             than equal offsets, add --shift-offsets.",
+            "- Transactions or compaction have left unused offsets in {}, which get markers with \
+             the current time. A consumer that seeks by time may therefore start too early. If \
+             that matters more than equal offsets, add --shift-offsets.",
             some_of(&filled)
         ));
     }

@@ -23,18 +23,16 @@ pub fn lines(scope: &Scope, plan: &Plan, options: &Options, kafka: &str) -> Vec<
     lines.extend(plan.access.iter().flat_map(|access| losses::access_lines(access, options)));
     if preview.records_only_at_source() > 0 && !options.is_restore {
         lines.push(format!(
-            "- Kafka has {} that the standby never got. Those records will be saved to a file, \
-             and groups will resume after them.",
+            "- Kafka has {} that the standby never got. They will be saved to a file, and \
+             groups that have caught up on the standby will skip them.",
             plural(preview.records_only_at_source(), "record")
         ));
     }
     let shifted = preview.partitions.iter().filter(|partition| partition.shift.is_some());
-    if let Some(shift) = preview.partitions.iter().find_map(|partition| partition.shift) {
+    if shifted.clone().next().is_some() {
         lines.push(format!(
-            "- Records will get other offsets in {}, because {}. The offsets of groups are \
-             translated for you.",
-            short_list(shifted.map(|partition| &partition.id)),
-            FailbackDetail::from(shift)
+            "- Records will get other offsets in {}. Groups are moved accordingly.",
+            short_list(shifted.map(|partition| &partition.id))
         ));
     }
     lines.extend(state_advice(preview));
@@ -55,35 +53,23 @@ fn headline(scope: &Scope, plan: &Plan, options: &Options, kafka: &str) -> Strin
              can keep running.",
             some_of(&scope.mirrored_topics)
         ),
-        false => {
-            "Applications on the standby can keep running until this command tells you to stop \
-             them."
-        }
+        false => "Applications can keep running until you are told to stop them.",
     };
     format!("The standby has {about}{records} to copy to Kafka at {kafka}. {applications}")
 }
 
-/// The notes of a preview, apart from those that the plan has in other words. The operator gets
-/// them while there is still time to act.
-pub fn early_notes(preview: &Report) -> Vec<FailbackNote> {
-    let mut notes = preview.notes();
-    notes.retain(|note| {
-        !matches!(
-            note,
-            FailbackNote::StrandedRecords { .. }
-                | FailbackNote::OutcomeUnknown { .. }
-                | FailbackNote::OffsetsShift { .. }
-                | FailbackNote::SourceRecordsStay { .. }
-                | FailbackNote::TransactionStillOpen { .. }
-                | FailbackNote::UnmirroredTopicsStay { .. }
-                | FailbackNote::GroupsSkipExported { .. }
-                | FailbackNote::GroupsRepeatStranded { .. }
-                | FailbackNote::GroupsNotMoved {
-                    reason: FailbackDetail::GroupsActiveOnStandby { .. }
-                }
-        )
-    });
-    notes
+/// Whether [`lines`] says what this note of a preview says, or the note will not apply to the run.
+pub fn covers(note: &FailbackNote) -> bool {
+    matches!(
+        note,
+        FailbackNote::StrandedRecords { .. }
+            | FailbackNote::OutcomeUnknown { .. }
+            | FailbackNote::TransactionStillOpen { .. }
+            | FailbackNote::GroupsRepeatStranded { .. }
+            | FailbackNote::GroupsNotMoved {
+                reason: FailbackDetail::GroupsActiveOnStandby { .. }
+            }
+    )
 }
 
 /// Announces the question about records that Kafka has deleted.
@@ -126,10 +112,9 @@ fn warnings(plan: &Plan) -> Vec<String> {
     }
     if !plan.groups_at_source.is_empty() {
         lines.push(format!(
-            "Warning: these groups still have consumers on Kafka: {}. Stop those consumers. \
-             Otherwise they would reprocess the records that this command copies from the \
-             standby. Nothing is copied until those consumers have left their groups. To let a \
-             group stay on Kafka, add it to the mirror's setting mirror.groups.exclude.",
+            "Warning: these groups still have consumers on Kafka: {}. Stop them, or they would \
+             process the copied records again. The copy waits for that. To let a group stay on \
+             Kafka, add it to mirror.groups.exclude.",
             some_of(&plan.groups_at_source)
         ));
     }

@@ -16,52 +16,70 @@ use crate::standby::{connection, dialog};
 const ALL_TOPICS: &str = ".*";
 const QUIET_PERIOD: &str = "5s";
 
+/// The headings in the help.
+pub const TOPICS: &str = "Topics";
+const KAFKA: &str = "Kafka";
+pub const COPY: &str = "The copy";
+const CONFLICTS: &str = "If the clusters disagree";
+const WAITING: &str = "Waiting for applications";
+
 #[derive(clap::Args)]
 pub struct CommonArguments {
     /// Kafka: HOST:PORT, or the client properties file of its administrator, whose login is never
     /// stored [default: as given to `create`]
     #[arg(long, value_name = "KAFKA", value_parser = Endpoint::parse)]
+    #[arg(help_heading = KAFKA)]
     pub(super) from: Option<Endpoint>,
     /// Accept a rebuilt Kafka that has this new cluster id; --yes alone does not
     #[arg(long, value_name = "ID", allow_hyphen_values = true)]
+    #[arg(help_heading = KAFKA)]
     cluster_id: Option<String>,
     /// If a Kafka that has lost data has other ACLs than the standby: merge them, or keep only
     /// Kafka's [default: ask]
     #[arg(long, value_name = "CHOICE")]
+    #[arg(help_heading = CONFLICTS)]
     acls: Option<Acls>,
     /// Allow records to get different offsets on Kafka than on the standby, in all topics or in
     /// the named ones. This needs fewer permissions, and is much faster with many small
     /// transactions or very high offsets
     #[arg(long, value_name = "LIST", num_args = 0..=1, default_missing_value = ALL_TOPICS)]
+    #[arg(help_heading = COPY)]
     shift_offsets: Option<String>,
     /// Whose offsets count for a group that has worked on both clusters, or that you have rewound
     /// on Kafka; --yes alone does not choose
     #[arg(long, value_name = "CLUSTER")]
+    #[arg(help_heading = CONFLICTS)]
     offsets: Option<Offsets>,
-    /// Continue even though both clusters have new schemas, records that Kafka has lost would
-    /// follow newer ones, or only the standby checks ACLs
+    /// Continue even though both clusters have new schemas, or only the standby checks ACLs
     #[arg(long)]
+    #[arg(help_heading = CONFLICTS)]
     force: bool,
     /// MB per second to write to Kafka [default: no limit]
     #[arg(long, value_name = "MB", value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(help_heading = COPY)]
     rate: Option<u32>,
     /// The file for the records that only Kafka has [default: only-on-kafka-TIME.jsonl]
     #[arg(long, value_name = "FILE")]
+    #[arg(help_heading = COPY)]
     pub(super) export: Option<PathBuf>,
     /// Change nothing, and save the records that a refusal asks you to give up to a file in this
     /// directory
     #[arg(long, conflicts_with = "dry_run")]
+    #[arg(help_heading = CONFLICTS)]
     pub(super) save_conflicts: bool,
     /// How long the standby must see no new record or commit before the groups are moved
     #[arg(long, value_name = "DURATION", default_value = QUIET_PERIOD)]
     #[arg(value_parser = humantime::parse_duration)]
+    #[arg(help_heading = WAITING)]
     quiet_period: Duration,
     /// Give up if applications take longer than this to stop [default: no limit]
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
+    #[arg(help_heading = WAITING)]
     timeout: Option<Duration>,
-    /// Print a line of JSON when a phase begins. In a failback, a script can then stop the
-    /// applications when the phase is `draining`
+    /// Print a line of JSON when a phase begins. A script can then stop the applications when the
+    /// phase is `draining`
     #[arg(long)]
+    #[arg(help_heading = WAITING)]
     pub(super) json_phases: bool,
     #[command(flatten)]
     pub(super) connection: connection::Options,

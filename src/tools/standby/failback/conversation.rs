@@ -25,13 +25,14 @@ use standby::failback::phase::{Goal, Phase, Route};
 use standby::failback::scope::Scope;
 use standby::failback::{Ending, Plan};
 use wording::failback::errors::blocker_text;
-use wording::failback::{UNUSED, export_reminder, losses, start_applications, state_advice};
+use wording::failback::{UNUSED, export_advice, losses, start_applications};
 use wording::notes::Mode;
 use wording::text::some_of;
 use wording::timestamp::utc;
 
 use super::backlog::BacklogDialog;
 use super::halt::EndedRun;
+use super::report::Notes;
 use super::{CommonArguments, PhaseLine, changes, json, progress, tables};
 use crate::export;
 use crate::progress::with_spinner;
@@ -62,6 +63,7 @@ pub struct Conversation<'a> {
     /// The complete files with records that only the standby has.
     discard_files: RefCell<Vec<String>>,
     backlog: BacklogDialog<'a>,
+    notes: Notes<'a>,
     progress: RefCell<progress::View>,
     phase: Cell<Phase>,
     route: Cell<Route>,
@@ -178,6 +180,7 @@ impl<'a> Conversation<'a> {
         repetition: &'a str,
     ) -> Conversation<'a> {
         let time = utc(connection.machine.now().0).replace(':', "");
+        let run = if options.is_restore { "restore" } else { "failback" };
         let dated = || connection.machine.working_file(&format!("only-on-kafka-{time}.jsonl"));
         Conversation {
             dialog,
@@ -189,6 +192,10 @@ impl<'a> Conversation<'a> {
             new_address: OnceCell::new(),
             users_reminder: RefCell::default(),
             export_path: arguments.export.clone().unwrap_or_else(dated),
+            notes: Notes::new(
+                dialog,
+                connection.machine.working_file(&format!("{run}-{time}.txt")),
+            ),
             time,
             discard_files: RefCell::default(),
             backlog: BacklogDialog::new(dialog),
@@ -292,11 +299,8 @@ impl<'a> Conversation<'a> {
         dialog.say_all(plan.rebinding.iter().flat_map(losses::rebinding_lines));
         if self.options.is_dry_run {
             dialog.say(&tables::topics(&plan.preview));
-            dialog.say_all(plan.preview.notes());
-            dialog.say("");
-        } else {
-            dialog.say_all(wording::failback::plan::early_notes(&plan.preview));
         }
+        self.notes.show_planned(&plan.preview, self.options.is_dry_run);
         dialog.say_all(wording::failback::plan::lines(scope, plan, self.options, &kafka.servers));
         dialog.set("newTopics", scope.new_topics.names());
         self.users_reminder.replace(plan.access.as_ref().and_then(losses::users_reminder));
@@ -421,7 +425,7 @@ impl<'a> Conversation<'a> {
         let path = self.export_path.display();
         if records > 0 {
             self.dialog.set("exportFile", path.to_string());
-            self.dialog.say(&format!("1/4  Saved the records that only Kafka has to {path}."));
+            self.dialog.say(&format!("1/4  Saved Kafka's own records to {path}."));
         } else if self.continues_earlier_run.get() {
             self.dialog.say("1/4  An earlier run has saved any records that only Kafka has.");
         } else {
@@ -436,19 +440,13 @@ impl<'a> Conversation<'a> {
             backfill::Ending::Complete => "3/4",
             backfill::Ending::Refused(_) | backfill::Ending::Failed(_) => return,
         };
-        self.dialog.say_all(report.notes());
-        let mapping = report.mapping();
-        if !mapping.is_empty() {
-            self.dialog.say(&tables::mapping(&mapping));
-            self.dialog.say_all(state_advice(report));
-            self.dialog.say("");
-        }
         let noun = if self.continues_earlier_run.get() { "more record" } else { "record" };
         self.dialog.say(&format!(
             "{step}  Copied {} to Kafka, and moved {}.",
             plural(report.records(), noun),
             plural(report.groups_moved(), "group")
         ));
+        self.notes.show_result(report);
     }
 
     fn show_discards(&self, records: u64) {
@@ -512,15 +510,14 @@ impl<'a> Conversation<'a> {
 
     /// The saved records are the one thing that is left for the operator to do.
     fn remind_of_exports(&self) {
-        let path = self.export_path.display();
-        let earlier = "any only-on-kafka-*.jsonl that an earlier run has left in its directory \
-                       (or the file that you gave it with --export)";
-        let files = match (self.export_path.exists(), self.continues_earlier_run.get()) {
-            (true, true) => format!("{path}, and {earlier}"),
-            (true, false) => path.to_string(),
-            (false, true) => earlier.to_owned(),
-            (false, false) => return,
-        };
-        self.dialog.say(&format!("\n{}", export_reminder(&files, self.route.get())));
+        let advice = export_advice(self.route.get());
+        if self.continues_earlier_run.get() {
+            self.dialog.say(&format!(
+                "An earlier run may have saved records to only-on-kafka-*.jsonl in its directory, \
+                 or to the file of its --export. {advice}"
+            ));
+        } else if self.export_path.exists() {
+            self.dialog.say(advice);
+        }
     }
 }

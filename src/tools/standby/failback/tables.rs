@@ -7,8 +7,10 @@ use wording::failback::MAPPING_ADVICE;
 use crate::layout::{columns, fit};
 use crate::terminal_width;
 
-const HEADER: [&str; 6] = ["TOPIC", "RECORDS", "BYTES", "FILLERS", "ONLY-ON-KAFKA", "OFFSETS"];
-const MAPPING_HEADER: [&str; 3] = ["PARTITION", "POSITION-ON-STANDBY", "POSITION-ON-KAFKA"];
+const HEADER: [&str; 5] = ["TOPIC", "RECORDS", "BYTES", "ONLY-ON-KAFKA", "OFFSETS"];
+const MAPPING_HEADER: [&str; 3] = ["PARTITION", "OFFSET-ON-STANDBY", "ON-KAFKA"];
+/// The width of the report, which is a file.
+pub const REPORT_COLUMNS: usize = 80;
 
 /// A row for each topic.
 pub fn topics(report: &Report) -> String {
@@ -16,7 +18,7 @@ pub fn topics(report: &Report) -> String {
     columns(HEADER, &Vec::from_iter(topics.map(topic_row)), &[0], terminal_width())
 }
 
-fn topic_row(partitions: &[PartitionReport]) -> [String; 6] {
+fn topic_row(partitions: &[PartitionReport]) -> [String; 5] {
     let totals = || partitions.iter().map(|partition| partition.totals);
     let offsets = if partitions.iter().any(|partition| partition.shift.is_some()) {
         "shifted"
@@ -29,7 +31,6 @@ fn topic_row(partitions: &[PartitionReport]) -> [String; 6] {
         partitions[0].id.topic.to_string(),
         totals().map(|totals| totals.records).sum::<usize>().to_string(),
         totals().map(|totals| totals.bytes).sum::<usize>().to_string(),
-        totals().map(|totals| totals.fillers).sum::<i64>().to_string(),
         totals().map(|totals| totals.only_at_source).sum::<u64>().to_string(),
         offsets.to_owned(),
     ]
@@ -37,16 +38,50 @@ fn topic_row(partitions: &[PartitionReport]) -> [String; 6] {
 
 /// A row for each range of offsets that change, below an explanation.
 pub fn mapping(mapping: &[(&TopicPartition, MappedRange)]) -> String {
-    let span = |first: i64, last: i64| {
-        if first == last { first.to_string() } else { format!("{first} to {last}") }
-    };
-    let rows = mapping.iter().map(|(id, range)| {
-        [
-            id.to_string(),
-            span(range.first, range.last),
-            span(range.source_first, range.source_last),
-        ]
+    let alike = mapping.chunk_by(|(id, low), (other, high)| {
+        id == other && low.last + 1 == high.first && conversion(low) == conversion(high)
     });
-    let table = columns(MAPPING_HEADER, &Vec::from_iter(rows), &[0], terminal_width());
-    format!("\n{}{table}", fit(MAPPING_ADVICE, terminal_width()))
+    let rows = alike.map(|ranges| {
+        let ((id, low), (_, high)) = (&ranges[0], &ranges[ranges.len() - 1]);
+        let offsets = match (low.first, high.last) {
+            (first, last) if first == last => first.to_string(),
+            (first, last) => format!("{first} to {last}"),
+        };
+        [id.to_string(), offsets, conversion(low)]
+    });
+    let table = columns(MAPPING_HEADER, &Vec::from_iter(rows), &[0], None);
+    format!("{}\n{table}", fit(MAPPING_ADVICE, Some(REPORT_COLUMNS)))
+}
+
+fn conversion(range: &MappedRange) -> String {
+    match range.source_first - range.first {
+        _ if range.first < range.last && range.source_first == range.source_last => {
+            format!("replace it with {}", range.source_first)
+        }
+        0 => "keep it".to_owned(),
+        difference @ 1.. => format!("add {difference}"),
+        difference => format!("subtract {}", -difference),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_row_says_how_to_convert_its_offsets_and_equal_rows_are_merged() {
+        let id = TopicPartition::new("t", 0);
+        let ranges =
+            [[48, 272, 50, 50], [273, 280, 50, 57], [281, 281, 58, 58], [282, 282, 290, 290]];
+        let ranges = ranges.map(|[first, last, source_first, source_last]| {
+            (&id, MappedRange { first, last, source_first, source_last })
+        });
+        let text = mapping(&ranges);
+        let rows = text.lines().filter(|line| line.starts_with("t-0"));
+        let rows =
+            Vec::from_iter(rows.map(|row| Vec::from_iter(row.split_whitespace()).join(" ")));
+        let expected =
+            ["t-0 48 to 272 replace it with 50", "t-0 273 to 281 subtract 223", "t-0 282 add 8"];
+        assert_eq!(rows, expected);
+    }
 }

@@ -1,5 +1,6 @@
 //! What a failback checks and asks before the pause, and how long it waits.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -8,6 +9,7 @@ use protocol::api::{ApiKey, Request};
 use protocol::control::TransactionEnd;
 use protocol::ids::{NodeId, TopicPartition};
 use tokio::time::{Instant, sleep};
+use tools::standby::machine::Machine;
 
 use super::incidents::STOP_APPLICATIONS;
 use super::plan::{Incident, Setup, Trigger};
@@ -204,6 +206,38 @@ fn swap_without_any_response_is_reported_as_unconfirmed() {
         drop(hold);
         complete(story, "").await;
     });
+}
+
+#[test]
+fn ordinary_failback_fits_20_lines_and_keeps_its_details_in_a_report() {
+    after_outage(Setup::default(), async |story| {
+        story.applications.write(&TopicPartition::new(TOPIC, 0)).await;
+        let result = story.succeed("failback").await;
+        assert!(result["recordsExported"].as_u64() > Some(0), "{result}");
+        let report = std::fs::read_to_string(result["reportFile"].as_str().unwrap()).unwrap();
+        assert!(report.contains("offsets shift") && report.contains("OFFSET-ON-STANDBY"));
+        // On a real machine, the files are named without their directory.
+        let laptop = story.laptops.last().unwrap();
+        let text = laptop.take_text().replace(laptop.working_file("").to_str().unwrap(), "");
+        let lines: usize = text.lines().map(lines_of_80_columns).sum();
+        // One more line has the question.
+        assert!(lines < 20, "{lines} lines:\n{text}");
+        let paragraphs = text.lines().filter(|line| !line.is_empty());
+        let sentences = Vec::from_iter(paragraphs.flat_map(|line| line.split(". ")));
+        let distinct = BTreeSet::from_iter(&sentences);
+        assert_eq!(distinct.len(), sentences.len(), "{text}");
+    });
+}
+
+fn lines_of_80_columns(paragraph: &str) -> usize {
+    let (mut lines, mut used) = (1, 0);
+    for word in paragraph.split(' ') {
+        if used + word.len() > 80 {
+            (lines, used) = (lines + 1, 0);
+        }
+        used += word.len() + 1;
+    }
+    lines
 }
 
 #[test]
