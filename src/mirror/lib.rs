@@ -7,7 +7,8 @@
 //! # Decisions
 //!
 //! How this cluster mirrors, and why. The rules are in this crate; the controller
-//! (`raft/metadata/mirrors`) and the actors around it apply them.
+//! (`raft/metadata/mirrors`) and the actors around it apply them. The records in
+//! `src/guides/reference/decisions/` name the alternatives that were rejected.
 //!
 //! **Desired and actual state.** The controller's log holds what the operator wants of a topic:
 //! active, paused or stopped. The actual state is decided by each partition's
@@ -80,7 +81,7 @@
 //! **Periodic sync.** One broker per mirror, its coordinator, scans the whole source every 30 s.
 //! New topics that match the patterns are started, unless the name is taken here. Partitions are
 //! added, and topic settings are set and unset to match the source, except those that the mirror
-//! excludes; defaults of the source that decide what a topic keeps count as set. Every 5 s, the
+//! excludes; defaults of the source that decide what a topic keeps count as set. Each second, the
 //! offsets of the source's groups are committed here as far as the log goes, for groups without
 //! members here. They move backwards only after a start, or when they change at the source.
 //!

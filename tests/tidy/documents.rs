@@ -5,6 +5,7 @@ use super::*;
 
 const GUIDES: &str = "src/guides/";
 const SUMMARY: &str = "src/guides/SUMMARY.md";
+const DECISIONS: &str = "src/guides/reference/decisions/";
 const EMERGENCY_PAGE: &str = "src/guides/kafka-is-down.md";
 const README_COMMANDS: [&str; 2] = ["cargo run -- demo", "cargo test"];
 const README_LINES_MAX: usize = 149;
@@ -205,6 +206,19 @@ fn check_mentions(path: &str, text: &str, names: &BTreeSet<&str>) -> Vec<Fault> 
         .collect()
 }
 
+/// Checks the items of the form "- `test` in `file`" in a decision record.
+fn check_named_tests(path: &str, text: &str, texts: &Texts) -> Vec<Fault> {
+    let mut faults = Vec::new();
+    for hit in regex(r"(?m)^- `(\w+)`\s+in\s+`([^`]+)`").captures_iter(text) {
+        let (name, file) = (&hit[1], &hit[2]);
+        if !texts.get(file).is_some_and(|code| code.contains(&format!(" {name}("))) {
+            let line = line_at(text, hit.get(0).map_or(0, |item| item.start()));
+            faults.push(fault(path, line, format!("{file} has no `{name}`: name another test")));
+        }
+    }
+    faults
+}
+
 // ---- the checks on the real tree ----
 
 #[test]
@@ -226,11 +240,25 @@ fn links_lead_to_files_and_headings() {
 
 #[test]
 fn paths_in_readmes_exist() {
-    let documents = ["README.md", "TRACES.md", "CONTRIBUTING.md", "SECURITY.md", "kip-1279.md"];
-    assert_tidy(&each(&documents, |path, text| {
+    let names = ["README.md", "CONTRIBUTING.md", "SECURITY.md", "kip-1279.md"];
+    assert_tidy(&each(&[".md"], |path, text| {
+        let is_about_code = path.starts_with("actors/") || path.starts_with(DECISIONS);
+        if !is_about_code && !names.iter().any(|name| path.ends_with(name)) {
+            return Vec::new();
+        }
         check_paths(path, text, |target| {
             root().join(target).exists() || root().join(path).with_file_name(target).exists()
         })
+    }));
+}
+
+#[test]
+fn tests_in_decision_records_exist() {
+    let files = tree();
+    let texts = texts(&files);
+    assert_tidy(&each(&[".md"], |path, text| match path.starts_with(DECISIONS) {
+        true => check_named_tests(path, text, &texts),
+        false => Vec::new(),
     }));
 }
 
