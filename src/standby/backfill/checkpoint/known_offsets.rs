@@ -17,6 +17,9 @@ pub struct KnownOffsets {
     losses: u32,
     /// Hashes of the groups and offsets that runs have committed there, or were about to.
     moved: BTreeSet<u32>,
+    /// In a lost topic, whether a run has finished committing offsets.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_restored: bool,
 }
 
 /// Committed offsets that follow records which the source has lost.
@@ -76,9 +79,14 @@ impl KnownOffsets {
         self.lost.is_some()
     }
 
-    /// Whether a run has committed any offset at the source.
-    pub fn has_moved_any(&self) -> bool {
-        !self.moved.is_empty()
+    /// Whether the source's offsets in a lost topic count again, because a run has replaced them.
+    pub fn is_restored(&self) -> bool {
+        self.is_restored
+    }
+
+    /// Notes that a run has committed all of its offsets in a lost topic, if it had any.
+    pub fn note_restored(&mut self) {
+        self.is_restored = !self.moved.is_empty();
     }
 
     /// Whether a run has committed this offset for the group.

@@ -59,10 +59,14 @@ impl Backfill<'_> {
         let at_source = concurrently(placing).await?;
         self.save_placements(&groups).await?;
         let moves = groups.into_iter().zip(&at_source);
-        concurrently(
-            moves.map(|(group, theirs)| self.move_group(group, theirs, has_lost_records)),
-        )
-        .await?;
+        let moves = moves.map(|(group, theirs)| self.move_group(group, theirs, has_lost_records));
+        concurrently(moves).await?;
+        if self.partitions.iter().any(|partition| partition.topic.is_lost) {
+            for partition in self.partitions.iter_mut().filter(|it| it.topic.is_lost) {
+                partition.checkpoint.known_offsets.note_restored();
+            }
+            self.store.save(&mut self.partitions).await?;
+        }
         Ok(())
     }
 

@@ -66,7 +66,7 @@ impl Comparison {
         };
         let finding = choice::compare(&position, known);
         let compared = Compared { partition, position, finding, has_worked_on_both: false };
-        (!topic.is_lost || known.has_moved_any()).then_some(compared)
+        (!topic.is_lost || known.is_restored()).then_some(compared)
     }
 
     /// Notes the offsets that the source lacks. They are always committed there, or a consumer
@@ -78,7 +78,7 @@ impl Comparison {
             group.is_ahead_of_source |= is_missing;
             if is_missing
                 && self.origins.get(id).is_some_and(|origin| origin.is_copy())
-                && (!topic.is_lost || checkpoint.known_offsets.has_moved_any())
+                && (!topic.is_lost || checkpoint.known_offsets.is_restored())
             {
                 group.forgotten.insert(id.clone(), ours.offset);
             }

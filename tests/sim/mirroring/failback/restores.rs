@@ -150,6 +150,23 @@ fn write_behind_a_restored_log_neither_rewinds_a_group_nor_is_skipped() {
 
 #[test]
 #[ignore = "slow: seconds of processor time"]
+fn commit_in_a_half_restored_topic_does_not_count_after_a_kill() {
+    after_loss(VARIED, without_failover(Extent::DeletedTopic), async |story| {
+        let id = TopicPartition::new(TOPIC, 0);
+        let position = story.standby.position(&id, IDLE).await;
+        let at = Trigger::at(Moment::Before, ApiKey::OffsetCommit);
+        assert!(story.attempt(Incident::ToolIsKilled(at), "").await);
+        // A consumer without an offset has jumped to the end.
+        let end = story.kafka.end(&id).await;
+        assert!(position < end);
+        story.kafka.commit(&id, IDLE, end).await;
+        story.succeed("restore").await;
+        assert_eq!(story.kafka.position(&id, IDLE).await, position);
+    });
+}
+
+#[test]
+#[ignore = "slow: seconds of processor time"]
 fn lost_value_does_not_replace_one_that_was_written_after_the_plan() {
     story::run(1, VARIED, async |story| {
         let id = TopicPartition::new(COMPACTED, 0);
