@@ -31,6 +31,7 @@ mod resuming;
 mod swapping;
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use client::admin::Admin;
@@ -104,13 +105,14 @@ struct Failback<'a, O> {
     lease: &'a Cell<Option<i64>>,
     /// The topics that this run has made follow the source again.
     swapped: Vec<String>,
+    postponed_swaps: usize,
 }
 
 /// Fails back, or continues the failback of an earlier run.
 ///
 /// # Errors
 /// A safety check refuses to go on, the operator declines, or a request fails. It is always safe
-/// to repeat the run. Nothing was changed if the run was still in [`Phase::Planning`].
+/// to repeat the run. No data was changed if the run was still in [`Phase::Planning`].
 pub async fn run<O: Operator>(
     admin: &MirrorAdmin,
     options: &Options,
@@ -156,6 +158,7 @@ async fn run_once<O: Operator>(
         backfill: None,
         lease,
         swapped: Vec::new(),
+        postponed_swaps: 0,
     };
     tokio::select! {
         biased;
@@ -180,8 +183,11 @@ impl<O: Operator> Failback<'_, O> {
         let mut ending = Ending::Reached(goal);
         let mut phase = Phase::Planning;
         let mut are_applications_released = false;
+        let mut entered = BTreeSet::new();
         loop {
-            operator.show(Event::Entered(phase));
+            if entered.insert(phase) {
+                operator.show(Event::Entered(phase));
+            }
             let outcome = match phase {
                 Phase::Planning => Box::pin(self.plan()).await?,
                 Phase::Following => Box::pin(self.follow()).await?,
@@ -200,8 +206,9 @@ impl<O: Operator> Failback<'_, O> {
                 return Ok(None);
             }
             ending = outcome.ending(ending);
-            let may_start = outcome != PhaseOutcome::NotAwaited
-                && phase.releases_applications(self.scope.route);
+            let may_start =
+                !matches!(outcome, PhaseOutcome::NotAwaited | PhaseOutcome::SwapPostponed)
+                    && phase.releases_applications(self.scope.route);
             if may_start && !std::mem::replace(&mut are_applications_released, true) {
                 operator.show(Event::ApplicationsMayStart);
             }

@@ -61,6 +61,7 @@ pub enum Question<'a> {
 pub enum Event<'a> {
     /// The run has read the state of the standby. This is the first event.
     Found(&'a Scope),
+    /// The run enters a phase for the first time.
     Entered(Phase),
     /// There is nothing to fail back or restore, perhaps because an earlier run has done it.
     NothingFailedOver,

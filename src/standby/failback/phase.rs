@@ -18,6 +18,7 @@
 //! | MovingGroups | Completed         | Copied    | Done         |
 //! | MovingGroups | Completed         | Mirroring | Swapping     |
 //! | Swapping     | Completed         | any       | Resuming     |
+//! | Swapping     | SwapPostponed     | any       | Draining     |
 //! | Resuming     | Completed         | any       | CatchingUp   |
 //! | CatchingUp   | Completed         | any       | Done         |
 //! | CatchingUp   | NotAwaited        | any       | Done         |
@@ -30,11 +31,12 @@ use serde::{Deserialize, Serialize};
 
 use super::Ending;
 
-/// What a run is doing. Phases are ordered as a run takes them.
+/// What a run is doing. Phases are ordered as a run first enters them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Phase {
-    /// Compares the clusters, makes the safety checks, and asks the operator. Changes nothing.
+    /// Compares the clusters, makes the safety checks, and asks the operator. It changes
+    /// nothing, except that it lifts a seal which a killed run has left on the standby.
     Planning,
     /// Starts mirroring again, if nobody has used the standby and the source has lost nothing.
     Following,
@@ -71,6 +73,8 @@ pub(super) enum PhaseOutcome {
     StandbyInUse,
     /// An earlier run has swapped the logs, so only the mirror's settings are left to change.
     NothingToCopy,
+    /// A log or a group's offset has changed since the drain.
+    SwapPostponed,
     /// The selected topics are mirrored already.
     NothingFailedOver,
     /// The operator has not waited for the standby to catch up.
@@ -81,9 +85,10 @@ impl PhaseOutcome {
     /// How a run ends after this outcome, if it was `expected` to end so before.
     pub(super) fn ending(self, expected: Ending) -> Ending {
         match self {
-            PhaseOutcome::Completed | PhaseOutcome::StandbyUnused | PhaseOutcome::StandbyInUse => {
-                expected
-            }
+            PhaseOutcome::Completed
+            | PhaseOutcome::StandbyUnused
+            | PhaseOutcome::StandbyInUse
+            | PhaseOutcome::SwapPostponed => expected,
             PhaseOutcome::NothingToCopy | PhaseOutcome::NothingFailedOver => {
                 Ending::Reached(Goal::Mirroring)
             }
@@ -136,6 +141,7 @@ impl Phase {
             PhaseOutcome::StandbyUnused => (self == Phase::Planning).then_some(Phase::Following),
             PhaseOutcome::StandbyInUse => (self == Phase::Following).then_some(Phase::Done),
             PhaseOutcome::NothingToCopy => (self == Phase::Planning).then_some(Phase::Resuming),
+            PhaseOutcome::SwapPostponed => (self == Phase::Swapping).then_some(Phase::Draining),
             PhaseOutcome::NotAwaited => (self == Phase::CatchingUp).then_some(Phase::Done),
             PhaseOutcome::NothingFailedOver => {
                 (self == Phase::Planning).then_some(Phase::CatchingUp)
@@ -166,7 +172,8 @@ mod tests {
     use super::*;
 
     const GOALS: [Goal; 2] = [Goal::Copied, Goal::Mirroring];
-    const OUTCOMES: [PhaseOutcome; 6] = [
+    const OUTCOMES: [PhaseOutcome; 7] = [
+        PhaseOutcome::SwapPostponed,
         PhaseOutcome::StandbyUnused,
         PhaseOutcome::StandbyInUse,
         PhaseOutcome::Completed,
@@ -181,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn transitions_are_those_of_the_documented_table_and_never_lead_back() {
+    fn transitions_are_those_of_the_documented_table_and_only_a_postponed_swap_leads_back() {
         let mut documented = BTreeSet::new();
         let rows = include_str!("phase.rs").lines().filter_map(|line| line.strip_prefix("//! |"));
         for row in rows.skip(2) {
@@ -196,7 +203,7 @@ mod tests {
             for outcome in OUTCOMES {
                 for goal in GOALS {
                     let Some(to) = from.next(outcome, goal) else { continue };
-                    assert!(from < to, "{from:?} leads back to {to:?}");
+                    assert_eq!(to <= from, outcome == PhaseOutcome::SwapPostponed, "{from:?}");
                     actual.insert(format!("{from:?} {outcome:?} {goal:?} {to:?}"));
                 }
             }

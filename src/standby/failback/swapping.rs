@@ -46,13 +46,14 @@ impl<'a, O: Operator> Failback<'a, O> {
     }
 
     pub(super) async fn swap(&mut self) -> PhaseResult<O> {
-        let mut retries = 0..SWAP_RETRIES;
-        while !Box::pin(self.try_swap()).await? {
-            retries.next().ok_or_else(|| self.backfill().swap_error())?;
+        if !Box::pin(self.try_swap()).await? {
+            self.postponed_swaps += 1;
+            if self.postponed_swaps > SWAP_RETRIES {
+                return Err(self.backfill().swap_error().into());
+            }
             self.operator.show(Event::SwapPostponed);
             Box::pin(self.relax_settings()).await?;
-            Box::pin(self.drain()).await?;
-            Box::pin(self.move_groups()).await?;
+            return Ok(PhaseOutcome::SwapPostponed);
         }
         self.lease.set(None);
         self.swapped = self.scope.returning_topics();
