@@ -17,6 +17,7 @@ pub(crate) mod same_epochs;
 pub(crate) mod staging;
 pub(crate) mod waiters;
 
+mod append;
 mod damage;
 mod follower;
 mod forwarding;

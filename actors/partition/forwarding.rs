@@ -92,15 +92,15 @@ impl PartitionState {
         }
     }
 
-    /// Forwards a write, or appends it to the log.
-    pub(super) fn on_append(&mut self, mut append: AppendRequest, reply: AppendReply) {
-        let Some(facts) = self.forwarding_facts() else { return self.append_here(append, reply) };
-        let (Some(batch), Some(original)) =
-            (self.batch_to_forward(&append, &facts), &append.original)
-        else {
-            return self.append_here(append, reply);
-        };
-        let caller = Arc::clone(&original.caller);
+    /// Hands a client's write to the state machine. `batch` comes from `batch_to_forward`.
+    pub(super) fn forward(
+        &mut self,
+        mut append: AppendRequest,
+        reply: AppendReply,
+        batch: RecordBatch,
+        caller: Arc<Caller>,
+        facts: LeaderFacts,
+    ) {
         // The source would store a batch that cannot be copied back, and so not be acknowledged.
         if let Err(error) = self.check_space() {
             self.on_refused_for_space(&batch.header);
@@ -166,7 +166,7 @@ impl PartitionState {
     }
 
     /// Returns `None` unless this replica leads, and its mirror is set to forward writes.
-    fn forwarding_facts(&self) -> Option<LeaderFacts> {
+    pub(super) fn forwarding_facts(&self) -> Option<LeaderFacts> {
         self.forwarding.as_ref()?;
         let Role::Leader(leader) = &self.role else { return None };
         let topic = self.shared.topic_id;
@@ -187,7 +187,7 @@ impl PartitionState {
     }
 
     /// The client's batch as it was sent; `None` if the write goes straight to the local log.
-    fn batch_to_forward(
+    pub(super) fn batch_to_forward(
         &self,
         append: &AppendRequest,
         facts: &LeaderFacts,

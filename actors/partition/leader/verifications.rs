@@ -10,8 +10,8 @@ use protocol::batch::BatchHeader;
 use protocol::ids::{ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use storage::producers::{self, ProducerEntry};
 
-use super::keep_order;
 use crate::error::{ActorRefusal, Error};
+use crate::partition::append::keep_order;
 use crate::partition::{PartitionState, Role};
 
 /// How many producers are remembered. Only those whose verification failed stay for long.

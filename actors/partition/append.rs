@@ -1,0 +1,145 @@
+//! Where every write by a client or a coordinator begins. It is appended to the local log, refused
+//! (for example, because the partition is mirrored), or forwarded to the mirror's source.
+
+use std::sync::Arc;
+
+use mirror::forwarding::effects::RetryReason;
+use mirror::producer_order::ProducerOrder;
+use protocol::batch::BatchHeader;
+use protocol::ids::{LeaderEpoch, TimestampMs};
+use storage::{DeferredReset, Origin};
+
+use super::leader::{AppendReply, send};
+use super::{Acks, AppendRequest, AppendResult, PartitionMsg, PartitionState, Role};
+use crate::error::{ActorRefusal, Error};
+use crate::runtime::mailbox::respond;
+
+impl PartitionState {
+    /// Forwards a write if the mirror's source has to store it, and otherwise handles it here.
+    pub(super) fn on_append(&mut self, append: AppendRequest, reply: AppendReply) {
+        if let Some(facts) = self.forwarding_facts()
+            && let Some(batch) = self.batch_to_forward(&append, &facts)
+            && let Some(original) = &append.original
+        {
+            let caller = Arc::clone(&original.caller);
+            return self.forward(append, reply, batch, caller, facts);
+        }
+        self.append_here(append, reply);
+    }
+
+    /// Passes a write to the local log, or refuses it.
+    pub(super) fn append_here(&mut self, append: AppendRequest, reply: AppendReply) {
+        let mut admitted = self.admit(&append);
+        // An ordinary partition remembers only what it has refused for lack of space.
+        if (self.mirror.is_some() || admitted.as_ref().err().is_none_or(Error::is_disk_full))
+            && let Ok(batch) = BatchHeader::parse(&append.batches)
+        {
+            admitted =
+                keep_order(&mut self.producer_order, &batch, admitted, self.host.clock.now());
+        }
+        let leader_epoch = match admitted {
+            Ok(leader_epoch) => leader_epoch,
+            Err(error) => {
+                self.note_refusal();
+                return respond(reply, Err(error));
+            }
+        };
+        if let Role::Leader(leader) = &mut self.role {
+            leader.note_append(&append.batches);
+        }
+        self.submit(append, leader_epoch, reply);
+    }
+
+    /// Checks whether this write may go to the log, and returns the epoch to append it in.
+    fn admit(&self, append: &AppendRequest) -> Result<LeaderEpoch, Error> {
+        let Role::Leader(leader) = &self.role else {
+            return Err(ActorRefusal::NotLeader.into());
+        };
+        if append.expected_epoch.is_some_and(|expected| expected != leader.epoch()) {
+            return Err(ActorRefusal::NotLeader.into());
+        }
+        // Markers are refused too: only the source ends its transactions. The aborts of a stop get
+        // through, because the runner that appends them is not in its place meanwhile.
+        match &self.mirror {
+            Some(mirror) if append.origin == Origin::Client => mirror.check_takes_records()?,
+            Some(mirror) => mirror.check_writable()?,
+            None => {}
+        }
+        // Its retry gets the final error, from this topic's rules or from its coordinator.
+        if append.original.as_ref().is_some_and(|original| original.is_only_for_source) {
+            let reason = RetryReason::NoLongerForwarded;
+            return Err(ActorRefusal::ForwardingFailed { reason, is_in_doubt: false }.into());
+        }
+        if append.origin == Origin::Client {
+            self.check_space()?;
+        }
+        self.check_acks(append.acks).map(|()| leader.epoch())
+    }
+
+    /// The reset that a stop may have left to the first write. The log decides whether it is due:
+    /// only it knows which write is the first to be accepted.
+    fn deferred_reset(&self) -> Option<DeferredReset> {
+        let stop = self.stop_at_log_end()?;
+        let source_cluster_id = stop.source_cluster_id.clone().unwrap_or_default();
+        Some(DeferredReset { log_end: stop.log_end, source_cluster_id })
+    }
+
+    fn submit(&self, append: AppendRequest, leader_epoch: LeaderEpoch, reply: AppendReply) {
+        let log_dir = match self.host.log_dir() {
+            Ok(log_dir) => log_dir,
+            Err(error) => return respond(reply, Err(error)),
+        };
+        let AppendRequest { batches, origin, acks, guard, permit, taken, .. } = append;
+        let header = BatchHeader::parse(&batches).ok().filter(|_| origin == Origin::Client);
+        let now = self.host.clock.wall_time();
+        let myself = self.myself.clone();
+        let command = storage::Append {
+            batches,
+            leader_epoch,
+            origin,
+            log_end: None,
+            now,
+            compacted: Vec::new(),
+            crc_verified: true,
+            reset: self.deferred_reset(),
+            guard,
+        };
+        log_dir.append(
+            &self.lease,
+            command,
+            Box::new(move |result| {
+                if let (Err(storage::Error::DiskFull), Some(header)) = (&result, header) {
+                    send(&myself, PartitionMsg::RefusedForSpace(header));
+                }
+                let result = result.map(AppendResult::from).map_err(Error::from);
+                // Writes that need no followers are completed here, on the writer's thread.
+                let reply = match acks {
+                    Acks::Leader => {
+                        respond(reply, result.clone());
+                        None
+                    }
+                    Acks::All | Acks::AllFailFast => Some(reply),
+                };
+                let appended =
+                    PartitionMsg::Appended { leader_epoch, acks, result, permit, reply, taken };
+                send(&myself, appended);
+            }),
+        );
+    }
+}
+
+/// Passes a batch through the guard of its producer's order. `checked` is the
+/// result of the leader's other checks, whose refusals the guard has to remember.
+pub(super) fn keep_order<T>(
+    order: &mut ProducerOrder,
+    batch: &BatchHeader,
+    checked: Result<T, Error>,
+    now: TimestampMs,
+) -> Result<T, Error> {
+    if checked.is_err() {
+        order.on_refused(batch, now);
+    } else if !order.admit_local(batch, now) {
+        return Err(ActorRefusal::EarlierBatchRefused.into());
+    }
+    checked
+}
