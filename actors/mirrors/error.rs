@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use mirror::SourceError;
 use mirror::problem::Problem;
+use protocol::api::Response;
 
 use super::source::CallError;
 use super::source::allowance::AllowanceExceeded;
@@ -76,3 +77,43 @@ from_lower_layers!(
     mirror::patterns::Error,
     AllowanceExceeded
 );
+
+/// The response that a request of type `R` must have.
+pub(super) fn expect<R: TryFrom<Response, Error = protocol::Error>>(
+    response: Result<Response, impl Into<Error>>,
+) -> Result<R, Error> {
+    match response {
+        Ok(response) => Ok(R::try_from(response)?),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Combines the errors of single items into the result of their step.
+pub(super) fn join_errors(errors: Vec<Error>) -> Result<(), Error> {
+    Problem::several(errors.iter().map(Error::problem)).map_or(Ok(()), |all| Err(all.into()))
+}
+
+/// The error of one item of a response; `None` if it succeeded.
+pub(super) fn refusal(name: &str, code: i16, message: Option<&String>) -> Option<Error> {
+    (code != 0).then(|| {
+        Problem::ItemRefused {
+            item: name.to_owned(),
+            message: message.cloned().unwrap_or_else(|| format!("error {code}")),
+        }
+        .into()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_error_list_is_abbreviated_with_a_count() {
+        let message = "no".to_owned();
+        let errors = (0..7).filter_map(|index| refusal(&format!("t{index}"), 1, Some(&message)));
+        let joined = join_errors(errors.collect()).unwrap_err();
+        assert!(joined.to_string().ends_with("t4: no; and 2 more"));
+        assert!(join_errors(Vec::new()).is_ok());
+    }
+}

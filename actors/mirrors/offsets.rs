@@ -1,6 +1,8 @@
 //! Copies the offsets of the source's groups. `copy.rs` runs one copy: `groups.rs` reads the
 //! source, `rounds.rs` holds offsets back until their records have arrived, and `commit.rs`
 //! decides what to commit. `stored.rs` calls this cluster's coordinators.
+//!
+//! The periodic sync is only one of the callers, and nothing here depends on it.
 
 pub(crate) mod behind_start;
 pub(super) mod changes;
@@ -9,11 +11,12 @@ pub(super) mod copy;
 pub(super) mod expiry;
 pub(super) mod expiry_state;
 pub(super) mod group_parts;
+pub(super) mod group_settings;
 pub(super) mod groups;
-pub(super) mod locate;
 mod origins;
 pub(crate) mod rewinds;
-pub(super) mod rounds;
+pub(super) mod round_state;
+mod rounds;
 pub(super) mod share_groups;
 pub(super) mod stored;
 mod versions;

@@ -44,6 +44,9 @@ use crate::limits::sizes;
 use crate::partition::mirror::services::SourcePartition;
 use crate::runtime::runtimes::run_slow;
 
+/// Timeout for one request to the source.
+pub(super) const SOURCE_TIMEOUT: Duration = Duration::from_secs(20);
+
 /// Size of a sample of a log; a larger first batch is sent whole.
 const SAMPLE_BYTES: i32 = 16 * 1024;
 

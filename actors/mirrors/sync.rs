@@ -6,43 +6,32 @@
 //! take part: paused ones stay as they are, and stopped ones belong to this cluster.
 
 pub(super) mod acls;
-mod context;
-pub(crate) mod delayed_settings;
 mod epochs;
-pub(super) mod group_settings;
-pub(super) mod loss;
 mod partitions;
 pub(super) mod quotas;
-pub(crate) mod settings;
-pub(crate) mod settings_cache;
 mod topic_ids;
 mod topics;
 pub(crate) mod write_permissions;
-pub(crate) mod write_rules;
 
 use config::{MirrorConfig, StartPosition};
 use mirror::SourceError;
 use mirror::patterns::TopicPatterns;
-use mirror::problem::Problem;
 use mirror::sync_step::SyncStep;
-use protocol::api::Response;
 use protocol::messages::MetadataRequest;
 use raft::ResourceKind;
 
-pub use self::context::SyncContext;
-pub(super) use self::context::{CALL_TIMEOUT, SOURCE_TIMEOUT, expect, join_errors};
-use self::group_settings::Report;
-use super::error::Error;
+use super::context::MirrorContext;
+use super::error::{Error, join_errors};
 use super::offsets::copy::copy_offsets;
-use super::offsets::{expiry, locate};
+use super::offsets::expiry;
+use super::offsets::group_settings::{self, Report};
 use super::source::scan::{MetadataScan, metadata_request};
-use super::source::{self, CallError, check_cluster};
+use super::source::{self, CallError, SOURCE_TIMEOUT, check_cluster};
 use super::sync_status::{CopyPurpose, StepResult, UncopiedOffsets};
-use crate::controller::requests::ForController;
-use crate::host::controller_client::{self, Forwarding};
+use super::{locate, loss, settings};
 
 /// Runs all steps once.
-pub async fn run(context: SyncContext) {
+pub async fn run(context: MirrorContext) {
     if context.host.image().is_mirror_held(context.mirror()) {
         return;
     }
@@ -89,7 +78,7 @@ pub async fn run(context: SyncContext) {
 /// # Errors
 /// The source does not respond, or as [`copy_offsets`].
 pub async fn before_stop(
-    context: &SyncContext,
+    context: &MirrorContext,
     purpose: &CopyPurpose,
 ) -> Result<UncopiedOffsets, Error> {
     let permit = context.shared.offset_copies.acquire().await;
@@ -113,7 +102,10 @@ pub async fn before_stop(
 ///
 /// # Errors
 /// Why some of them were not added.
-pub(super) async fn add_scanned(context: &SyncContext, scan: &MetadataScan) -> Result<(), Error> {
+pub(super) async fn add_scanned(
+    context: &MirrorContext,
+    scan: &MetadataScan,
+) -> Result<(), Error> {
     // With a new topic in the mirror, the loss of all others would look like their deletion.
     loss::update(context).await?;
     let image = context.host.image();
@@ -132,7 +124,7 @@ pub(super) async fn add_scanned(context: &SyncContext, scan: &MetadataScan) -> R
 }
 
 /// Lists everything that the source has, and remembers its topics.
-async fn scan_source(context: &SyncContext) -> Result<(MirrorConfig, MetadataScan), Error> {
+async fn scan_source(context: &MirrorContext) -> Result<(MirrorConfig, MetadataScan), Error> {
     let (config, scan) = list_source(context).await?;
     let mut listing = scan.listing();
     // A topic with a temporary error keeps its earlier entry.
@@ -151,7 +143,7 @@ async fn scan_source(context: &SyncContext) -> Result<(MirrorConfig, MetadataSca
 
 /// Lists everything that the source has, and records what it has lost.
 pub(super) async fn list_source(
-    context: &SyncContext,
+    context: &MirrorContext,
 ) -> Result<(MirrorConfig, MetadataScan), Error> {
     let image = context.host.image();
     let config = image.mirror_config(context.mirror())?;
@@ -172,38 +164,4 @@ pub(super) async fn list_source(
     loss::update_from(context, loss::Listing { image_before: &image, scan: &scan }).await?;
     check_cluster(&context.host, context.mirror(), scan.cluster_id.as_deref())?;
     Ok((config, scan))
-}
-
-/// Has the controller change topics of the mirror.
-async fn send_to_controller<R: TryFrom<Response, Error = protocol::Error>>(
-    context: &SyncContext,
-    request: impl ForController,
-) -> Result<R, Error> {
-    let forwarding = Forwarding { for_mirror: true, ..Forwarding::default() };
-    expect(controller_client::forward(&context.host, forwarding, &request.into()).await)
-}
-
-/// The error of one item of a response; `None` if it succeeded.
-fn refusal(name: &str, code: i16, message: Option<&String>) -> Option<Error> {
-    (code != 0).then(|| {
-        Problem::ItemRefused {
-            item: name.to_owned(),
-            message: message.cloned().unwrap_or_else(|| format!("error {code}")),
-        }
-        .into()
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn long_error_list_is_abbreviated_with_a_count() {
-        let message = "no".to_owned();
-        let errors = (0..7).filter_map(|index| refusal(&format!("t{index}"), 1, Some(&message)));
-        let joined = join_errors(errors.collect()).unwrap_err();
-        assert!(joined.to_string().ends_with("t4: no; and 2 more"));
-        assert!(join_errors(Vec::new()).is_ok());
-    }
 }

@@ -208,6 +208,18 @@ fn import_cycles_are_small_in_every_crate() {
     );
 }
 
+#[test]
+fn copying_of_offsets_does_not_depend_on_the_sync() {
+    let (files, directories) = (tree(), crate_directories(&metadata()));
+    let crates = crates(&files, &directories);
+    let edges = edges(&crates["actors/"]);
+    for module in edges.keys().filter(|module| module.starts_with(&["mirrors", "offsets"])) {
+        let used = reachable(&edges, module);
+        let sync = used.iter().find(|file| file.starts_with(&["mirrors", "sync"]));
+        assert!(sync.is_none(), "{module:?} depends on {sync:?}: move what they share below both");
+    }
+}
+
 pub fn example(files: &[(&'static str, &str)]) -> Sources<'static> {
     let module = |path: &'static str| path.split_terminator('/').collect::<Module<'static>>();
     files.iter().map(|&(path, code)| (module(path), code.to_owned())).collect()

@@ -24,9 +24,9 @@ use super::describe::describe;
 use super::source_check::TIMEOUT_MAX;
 use crate::mirrors::check::comparison::{self, security};
 use crate::mirrors::check::watch;
+use crate::mirrors::context::MirrorContext;
+use crate::mirrors::settings::settings_cache::Freshness;
 use crate::mirrors::source;
-use crate::mirrors::sync::SyncContext;
-use crate::mirrors::sync::settings_cache::Freshness;
 use crate::request::access::Access;
 use crate::request::broker::Broker;
 use crate::request::context::RequestContext;
@@ -91,7 +91,8 @@ async fn compare(
     // The check has its own connections, so that a stuck request cannot hold up the mirror.
     let config = host.image().mirror_config(mirror).map_err(Problem::other)?;
     let client = source::client(host, &config, mirror);
-    let sync = SyncContext { host: Arc::clone(host), shared: Arc::clone(handle.shared()), client };
+    let sync =
+        MirrorContext { host: Arc::clone(host), shared: Arc::clone(handle.shared()), client };
     let fresh = comparison::run(&sync, freshness, until).await;
     sync.client.disconnect();
     let fresh = fresh.map_err(|error| error.problem())?;

@@ -11,9 +11,9 @@ use protocol::messages::describe_mirror_details_response::DescribedMirrorTopic;
 use raft::{ExplicitSettings, MetadataImage, ResourceKind, TopicImage};
 
 use crate::host::Host;
+use crate::mirrors::settings::delayed_settings::DelayedSettings;
+use crate::mirrors::settings::{differences, effective};
 use crate::mirrors::shared::MirrorShared;
-use crate::mirrors::sync::delayed_settings::DelayedSettings;
-use crate::mirrors::sync::settings::{differences, effective};
 use crate::mirrors::sync_status::TopicStatus;
 
 /// The recorded time of a fetch can be this old without any interruption.

@@ -24,16 +24,16 @@ use tokio::time::{Instant, timeout_at};
 
 use super::certificates;
 use super::watch::check_interval;
-use crate::mirrors::error::Error;
+use crate::mirrors::context::MirrorContext;
+use crate::mirrors::error::{Error, join_errors};
+use crate::mirrors::offsets::group_settings::{self, SourceGroupSettings};
 use crate::mirrors::offsets::groups;
+use crate::mirrors::settings;
+use crate::mirrors::settings::settings_cache::Freshness;
+use crate::mirrors::settings::write_rules::{OLD_TIMESTAMP_LIMIT, refuses_more};
 use crate::mirrors::source::scan::MetadataScan;
-use crate::mirrors::source::{self, SourceSettings};
-use crate::mirrors::sync::group_settings::SourceGroupSettings;
-use crate::mirrors::sync::settings_cache::Freshness;
-use crate::mirrors::sync::write_rules::{OLD_TIMESTAMP_LIMIT, refuses_more};
-use crate::mirrors::sync::{
-    SOURCE_TIMEOUT, SyncContext, group_settings, join_errors, list_source, settings,
-};
+use crate::mirrors::source::{self, SOURCE_TIMEOUT, SourceSettings};
+use crate::mirrors::sync::list_source;
 
 /// The differences in one subject, or why the source did not show it.
 type Compared = Result<Differences, Error>;
@@ -44,7 +44,7 @@ const DELETE_DELAY: &str = "file.delete.delay.ms";
 
 /// What every part of a comparison works with.
 struct Comparer<'a> {
-    context: &'a SyncContext,
+    context: &'a MirrorContext,
     image: &'a MetadataImage,
     config: MirrorConfig,
     /// The names that the operator has excluded from the check.
@@ -69,7 +69,7 @@ pub fn patterns(image: &MetadataImage, mirror: &str, key: &str) -> PatternSet {
 /// # Errors
 /// The source does not respond, or is another cluster.
 pub async fn run(
-    context: &SyncContext,
+    context: &MirrorContext,
     freshness: Freshness,
     until: Instant,
 ) -> Result<Comparison, Error> {

@@ -27,11 +27,10 @@ use tokio::time::{Instant, timeout_at};
 use super::source_check::min_isr::Shortfall;
 use crate::coordinators::unfinished::check_everywhere;
 use crate::host::Host;
-use crate::mirrors::error::Error;
+use crate::mirrors::error::{Error, expect};
 use crate::mirrors::shared::MirrorShared;
 use crate::mirrors::source::scan::{MetadataScan, TopicListing, metadata_request};
 use crate::mirrors::source::{check_cluster, loops, temporary};
-use crate::mirrors::sync::expect;
 use crate::mirrors::sync_status::UncopiedOffsets;
 use crate::mirrors::unmirrored;
 

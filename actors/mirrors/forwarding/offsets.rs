@@ -23,8 +23,8 @@ use super::coordinators::{self, GROUP};
 use crate::host::Host;
 use crate::limits::log_limit::Shortened;
 use crate::mirrors::RunningMirrors;
+use crate::mirrors::context::MirrorContext;
 use crate::mirrors::source::check_cluster;
-use crate::mirrors::sync::SyncContext;
 use crate::runtime::retries::Retries;
 
 /// How long a step may take. By default, the handler of a commit waits a little longer.
@@ -122,7 +122,7 @@ async fn context_of(
     host: &Arc<Host>,
     mirrors: &RunningMirrors,
     name: &str,
-) -> Option<SyncContext> {
+) -> Option<MirrorContext> {
     // After a rebuild of the quorum, the application may have moved to the source.
     let mirror = mirrors.get(name).filter(|_| !host.image().is_mirror_held(name))?;
     mirror.probe_soon();
@@ -130,12 +130,16 @@ async fn context_of(
     if shared.unreachable_since().is_some() || shared.refusal.load().is_some() {
         return None;
     }
-    Some(SyncContext { host: Arc::clone(host), shared, client: mirror.own_client(TIMEOUT).await? })
+    Some(MirrorContext {
+        host: Arc::clone(host),
+        shared,
+        client: mirror.own_client(TIMEOUT).await?,
+    })
 }
 
 /// One group at the source of one mirror.
 struct SourceGroup<'a> {
-    context: SyncContext,
+    context: MirrorContext,
     image: &'a MetadataImage,
     group_id: &'a str,
     /// The step's topics that belong to this mirror.
@@ -211,7 +215,7 @@ impl SourceGroup<'_> {
         key: &coordinators::Key,
         request: &impl Fn(&Connection) -> Request,
     ) -> Result<(i32, Response), OffsetFailure> {
-        let SyncContext { host, shared, client } = &self.context;
+        let MirrorContext { host, shared, client } = &self.context;
         // It is remembered again only if it responds.
         let known = shared.coordinators.lock().remove(key);
         let broker = match known {

@@ -19,12 +19,13 @@ use protocol::messages::{
 
 use crate::host::Host;
 use crate::mirrors::RunningMirrors;
-use crate::mirrors::error::Error;
+use crate::mirrors::context::MirrorContext;
+use crate::mirrors::error::{Error, expect};
 use crate::mirrors::offsets::{groups, share_groups};
 use crate::mirrors::source::allowance::Allowance;
 use crate::mirrors::source::scan::{MetadataScan, metadata_request};
 use crate::mirrors::source::{self, ScanPlan, check_cluster};
-use crate::mirrors::sync::{self, SyncContext, expect};
+use crate::mirrors::sync;
 use crate::partition::mirror::services::SourcePartition;
 
 /// Kafka handles one request of a connection at a time, and these two kinds can be slow.
@@ -60,7 +61,7 @@ pub(crate) async fn until_failover<T>(
 
 /// Access to a source that is not known to be down.
 pub(crate) struct SourceAdmin {
-    context: SyncContext,
+    context: MirrorContext,
 }
 
 impl SourceAdmin {
@@ -82,7 +83,7 @@ impl SourceAdmin {
             return Err(mirror::SourceError::Other { reason: reason.to_string() }.into());
         }
         let client = handle.source_client(TIMEOUT).await.ok_or(Problem::Restarting)?;
-        Ok(SourceAdmin { context: SyncContext { host: Arc::clone(host), shared, client } })
+        Ok(SourceAdmin { context: MirrorContext { host: Arc::clone(host), shared, client } })
     }
 
     /// Sends CreateTopics or CreatePartitions to the source's controller.
@@ -164,7 +165,7 @@ impl SourceAdmin {
         &self,
         mut names: BTreeSet<TopicName>,
     ) -> Result<BTreeSet<TopicName>, Error> {
-        let SyncContext { host, shared, client } = &self.context;
+        let MirrorContext { host, shared, client } = &self.context;
         let plan = ScanPlan { topics: Some(names.iter().cloned().collect()), mirrors_of: None };
         let scan = source::scan(client.clone(), plan, TIMEOUT).await?;
         check_cluster(host, &shared.name, scan.cluster_id.as_deref())?;
@@ -204,7 +205,7 @@ impl SourceAdmin {
     }
 
     async fn scan(&self, request: MetadataRequest) -> Result<MetadataScan, Error> {
-        let SyncContext { host, shared, client } = &self.context;
+        let MirrorContext { host, shared, client } = &self.context;
         let scan = MetadataScan::new(expect(Box::pin(client.call_any(request, TIMEOUT)).await)?);
         check_cluster(host, &shared.name, scan.cluster_id.as_deref())?;
         Ok(scan.with_local_ids(&host.image()))

@@ -20,11 +20,12 @@ use crate::host::Host;
 use crate::host::controller_client;
 use crate::mirrors::automatic_failover;
 use crate::mirrors::check::availability;
+use crate::mirrors::context::MirrorContext;
 use crate::mirrors::error::Error;
 use crate::mirrors::offsets::copy::copy_offsets;
 use crate::mirrors::source::check_cluster;
 use crate::mirrors::source::scan::MetadataScan;
-use crate::mirrors::sync::{self, SyncContext};
+use crate::mirrors::sync;
 use crate::mirrors::sync_status::{CopyPurpose, UncopiedOffsets};
 use crate::partition::Partitions;
 use crate::partition::mirror::MirrorInput;
@@ -253,7 +254,7 @@ impl MirrorState {
 
     /// Makes the `copy`, if any, and waits until the next one is due. Does nothing if the periodic
     /// sync comes often enough.
-    fn begin_offset_interval(&mut self, copy: Option<SyncContext>) {
+    fn begin_offset_interval(&mut self, copy: Option<MirrorContext>) {
         if let Some(task) = self.offset_copy.take() {
             task.abort();
         }
@@ -300,8 +301,8 @@ impl MirrorState {
             == Some(self.host.node_id())
     }
 
-    fn sync_context(&self) -> SyncContext {
-        SyncContext {
+    fn sync_context(&self) -> MirrorContext {
+        MirrorContext {
             host: Arc::clone(&self.host),
             shared: Arc::clone(&self.shared),
             client: self.client.clone(),

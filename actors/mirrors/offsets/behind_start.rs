@@ -7,9 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use protocol::ids::{Offset, TopicId, TopicIdPartition};
 use raft::MetadataImage;
 
-use super::locate::{START, locate_offsets};
-use super::stored::{self, GroupOffsets};
-use crate::mirrors::sync::SyncContext;
+use super::groups::GroupOffsets;
+use super::stored;
+use crate::mirrors::context::MirrorContext;
+use crate::mirrors::locate::{START, locate_offsets};
 
 /// A group's offset at the source that is below the log start on this cluster.
 struct Shortfall<'a> {
@@ -21,7 +22,7 @@ struct Shortfall<'a> {
 
 /// Records in each topic's status which groups are behind the start of its copy. A complete copy
 /// is not examined, because the source no longer has the older records either.
-pub(super) async fn note(context: &SyncContext, image: &MetadataImage, groups: &GroupOffsets) {
+pub(super) async fn note(context: &MirrorContext, image: &MetadataImage, groups: &GroupOffsets) {
     let mut partial_copies = BTreeMap::new();
     for (id, commit) in groups.values().flatten() {
         let Offset(copy_start) = image.copy_start(*id);

@@ -14,19 +14,18 @@ use protocol::messages::offset_commit_request::{
 use raft::MetadataImage;
 
 use super::expiry;
-use super::locate::{START, locate_offsets};
+use super::groups::{GroupOffsets, SourceOffset};
 use super::origins::Origins;
 use super::rounds::Release;
-use super::stored::{
-    Committed, GroupOffsets, GroupQuery, LocalOffsets, SourceOffset, StoredOffsets, load_stored,
-    send_all,
-};
-use crate::mirrors::sync::{SyncContext, loss};
+use super::stored::{Committed, GroupQuery, LocalOffsets, StoredOffsets, load_stored, send_all};
+use crate::mirrors::context::MirrorContext;
+use crate::mirrors::locate::{START, locate_offsets};
+use crate::mirrors::loss;
 
 /// Commits what has changed. The groups in `shares` are share groups. With a `release`, groups
 /// move forward only as far as that allows.
 pub(super) async fn commit(
-    context: &SyncContext,
+    context: &MirrorContext,
     image_before_read: &MetadataImage,
     groups: &GroupOffsets,
     shares: &BTreeSet<String>,
@@ -97,7 +96,7 @@ fn without_overtaken(
 }
 
 /// Removes the offsets that would move a group back, if the source may have lost data.
-async fn guard_rewinds(context: &SyncContext, ready: &mut GroupOffsets, known: &LocalOffsets) {
+async fn guard_rewinds(context: &MirrorContext, ready: &mut GroupOffsets, known: &LocalOffsets) {
     let rewinds = |group: &String, id: &TopicIdPartition, found: &SourceOffset| {
         known[group].get(id).is_some_and(|at_destination| found.offset < *at_destination)
     };
@@ -118,7 +117,7 @@ fn last_truncation(image: &MetadataImage, id: TopicIdPartition) -> Option<i32> {
 /// Remembers which of the source's offsets are dealt with: those that were not `due`, and those
 /// that were `sent` without an error.
 fn note_results(
-    context: &SyncContext,
+    context: &MirrorContext,
     groups: &GroupOffsets,
     known: &LocalOffsets,
     (due, sent): (&GroupOffsets, &GroupOffsets),
@@ -157,7 +156,7 @@ fn note_results(
 
 /// The source's offsets that replace those here, for each group whose offsets here are known.
 fn due_offsets(
-    context: &SyncContext,
+    context: &MirrorContext,
     groups: &GroupOffsets,
     shares: &BTreeSet<String>,
     known: &LocalOffsets,

@@ -12,14 +12,15 @@ use protocol::ids::{TimestampMs, TopicId, TopicIdPartition};
 use raft::{MetadataImage, MirrorEventKind};
 
 use super::commit::commit;
+use super::group_settings;
 use super::groups::{self, SourceGroups};
 use super::rounds::{self, Release};
 use super::stored::{self, Committed};
 use super::versions::LocalVersions;
-use crate::mirrors::error::Error;
+use crate::mirrors::context::MirrorContext;
+use crate::mirrors::error::{Error, join_errors};
 use crate::mirrors::history;
-use crate::mirrors::source::{CallError, check_cluster};
-use crate::mirrors::sync::{SOURCE_TIMEOUT, SyncContext, group_settings, join_errors};
+use crate::mirrors::source::{CallError, SOURCE_TIMEOUT, check_cluster};
 use crate::mirrors::sync_status::{CopyPurpose, UncopiedOffsets};
 
 /// Partitions that were writable and have had no complete copy since, with the time of their stop.
@@ -42,7 +43,7 @@ struct Copied {
 /// # Errors
 /// Why some offsets could not be read or committed.
 pub async fn copy_offsets(
-    context: &SyncContext,
+    context: &MirrorContext,
     purpose: &CopyPurpose,
 ) -> Result<UncopiedOffsets, Error> {
     let _permit = context.shared.offset_copies.acquire().await;
@@ -74,7 +75,7 @@ pub async fn copy_offsets(
 }
 
 async fn copy(
-    context: &SyncContext,
+    context: &MirrorContext,
     image: &MetadataImage,
     began_at: TimestampMs,
     purpose: &CopyPurpose,
@@ -131,7 +132,7 @@ async fn copy(
 
 /// The partitions that take part, and those of them for which this is the first copy.
 fn begin(
-    context: &SyncContext,
+    context: &MirrorContext,
     image: &MetadataImage,
 ) -> (BTreeSet<TopicIdPartition>, FirstCopies) {
     let mut partitions = BTreeSet::new();
@@ -158,7 +159,7 @@ fn begin(
 
 /// Fails only if the source cannot be used. Offset topics are copied also without any group.
 async fn read(
-    context: &SyncContext,
+    context: &MirrorContext,
     image: &MetadataImage,
     config: &MirrorConfig,
 ) -> Result<SourceGroups, Error> {
@@ -174,7 +175,7 @@ async fn read(
 
 /// Groups that could not be read this time stay on the list, so that a disaster does not clear it.
 fn note_groups_at_log_start(
-    context: &SyncContext,
+    context: &MirrorContext,
     image: &MetadataImage,
     committed: &Committed,
     has_all_groups: bool,
@@ -194,7 +195,7 @@ fn note_groups_at_log_start(
 /// Records the groups that have copied offsets here, but none at the source any more. They are
 /// kept until they expire, see `expiry.rs`.
 async fn note_vanished(
-    context: &SyncContext,
+    context: &MirrorContext,
     source: &SourceGroups,
     partitions: &BTreeSet<TopicIdPartition>,
 ) {
@@ -228,7 +229,7 @@ async fn note_vanished(
 
 /// Topics whose copy was incomplete keep their earlier time. Groups in use are listed beside it.
 fn note_topics(
-    context: &SyncContext,
+    context: &MirrorContext,
     image: &MetadataImage,
     source: &SourceGroups,
     committed: &Committed,

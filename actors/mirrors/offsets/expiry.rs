@@ -22,13 +22,15 @@ use raft::MetadataImage;
 use tokio::time::Instant;
 
 use super::expiry_state::{Expiry, MissingOffsets};
+use super::groups::GroupOffsets;
 use super::origins::Origins;
-use super::stored::{self, Committed, GroupOffsets, GroupQuery};
+use super::stored::{self, Committed, GroupQuery};
 use super::{groups, rewinds};
-use crate::mirrors::error::Error;
+use crate::mirrors::context::MirrorContext;
+use crate::mirrors::error::{Error, join_errors};
+use crate::mirrors::loss;
 use crate::mirrors::source::allowance::Allowance;
 use crate::mirrors::source::scan::MetadataScan;
-use crate::mirrors::sync::{SyncContext, join_errors, loss};
 
 /// Each check writes the missing offsets again, so there are at most this many per retention time.
 const CHECKS_PER_RETENTION: u32 = 100;
@@ -38,7 +40,7 @@ type Copies = BTreeMap<String, BTreeMap<TopicIdPartition, OffsetOrigin>>;
 
 /// Notes that the source is reachable, and checks the copied offsets if that is due.
 pub(in crate::mirrors) async fn sync(
-    context: &SyncContext,
+    context: &MirrorContext,
     config: &MirrorConfig,
     scan: &MetadataScan,
 ) {
@@ -68,7 +70,7 @@ pub(in crate::mirrors) async fn sync(
 /// Resets the count of the offsets that the source has again, so that none of them expires before
 /// the next check. If that fails, the next copy of offsets repeats it.
 pub(super) async fn reset_returned(
-    context: &SyncContext,
+    context: &MirrorContext,
     at_source: &GroupOffsets,
     origins: &Origins,
 ) {
@@ -92,7 +94,7 @@ pub(super) async fn reset_returned(
 /// Adds the time since the `previous` check to the offsets that were missing then and still are.
 /// The count of an offset that has come back starts again at zero.
 async fn check(
-    context: &SyncContext,
+    context: &MirrorContext,
     config: &MirrorConfig,
     scan: &MetadataScan,
     previous: &Expiry,
@@ -150,7 +152,7 @@ async fn check(
 /// The offsets in these topics that no client has committed here. As in Kafka, the start offsets
 /// of share groups never expire.
 async fn load_copies(
-    context: &SyncContext,
+    context: &MirrorContext,
     image: &MetadataImage,
     topics: &BTreeMap<&str, TopicId>,
     errors: &mut Vec<Error>,

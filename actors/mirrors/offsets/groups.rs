@@ -27,11 +27,10 @@ use raft::MetadataImage;
 
 use super::group_parts::{Parts, count_offsets, keep_listed, keep_requested};
 use super::share_groups;
-use super::stored::{GroupOffsets, SourceOffset};
-use crate::mirrors::error::Error;
+use crate::mirrors::error::{Error, expect};
+use crate::mirrors::source::SOURCE_TIMEOUT;
 use crate::mirrors::source::allowance::Allowance;
 use crate::mirrors::source::temporary::raise_partition_error;
-use crate::mirrors::sync::{SOURCE_TIMEOUT, expect};
 
 /// Brokers that are queried at a time.
 const BROKERS_IN_FLIGHT: usize = 64;
@@ -48,6 +47,32 @@ const COMMITTING: [&str; 3] = ["", "consumer", "streams"];
 /// Selects the topics whose offsets are kept.
 pub(in crate::mirrors) type TopicFilter<'a> =
     &'a (dyn Fn(&OffsetFetchResponseTopics) -> bool + Sync);
+
+/// An offset that a group committed at the source.
+#[derive(Debug, Clone, Eq)]
+pub(in crate::mirrors) struct SourceOffset {
+    pub offset: i64,
+    pub metadata: String,
+    /// The version of the group's coordinator here, from before the offset was read.
+    pub local_version: i64,
+}
+
+impl SourceOffset {
+    pub(super) fn new(offset: i64, metadata: String) -> SourceOffset {
+        SourceOffset { offset, metadata, local_version: 0 }
+    }
+}
+
+/// Two reads of one commit are equal.
+impl PartialEq for SourceOffset {
+    fn eq(&self, other: &Self) -> bool {
+        (self.offset, &self.metadata) == (other.offset, &other.metadata)
+    }
+}
+
+/// Offsets by group.
+pub(in crate::mirrors) type GroupOffsets =
+    BTreeMap<String, BTreeMap<TopicIdPartition, SourceOffset>>;
 
 /// The source's groups that match a mirror's patterns.
 #[derive(Default)]

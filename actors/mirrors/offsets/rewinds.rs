@@ -12,11 +12,12 @@ use protocol::messages::{ListGroupsRequest, ListGroupsResponse};
 use raft::{MetadataImage, ResourceKind};
 
 use super::groups;
-use super::stored::{self, GroupOffsets, GroupQuery, StoredOffsets};
+use super::groups::GroupOffsets;
+use super::stored::{self, GroupQuery, StoredOffsets};
 use crate::host::leader_client;
-use crate::mirrors::error::Error;
-use crate::mirrors::source::CallError;
-use crate::mirrors::sync::{CALL_TIMEOUT, SOURCE_TIMEOUT, SyncContext, expect};
+use crate::mirrors::context::{CALL_TIMEOUT, MirrorContext};
+use crate::mirrors::error::{Error, expect};
+use crate::mirrors::source::{CallError, SOURCE_TIMEOUT};
 
 /// The existing topics that a mirror's start would affect, and where it would truncate them.
 #[derive(Default)]
@@ -31,7 +32,7 @@ pub(crate) type Rewinds = BTreeMap<TopicId, BTreeMap<String, i64>>;
 
 /// Predicts the rewinds by comparing this cluster's offsets with the source's. Changes nothing.
 pub(crate) async fn predict(
-    context: &SyncContext,
+    context: &MirrorContext,
     start: &PlannedStart,
 ) -> Result<Rewinds, Error> {
     let image = context.host.image();
@@ -77,7 +78,7 @@ pub(crate) async fn predict(
 
 /// The offsets of all groups of this cluster.
 async fn local_offsets(
-    context: &SyncContext,
+    context: &MirrorContext,
     image: &MetadataImage,
 ) -> Result<StoredOffsets, Error> {
     let listed = local_groups(context, image).await?;
@@ -96,7 +97,7 @@ async fn local_offsets(
 
 /// All groups of this cluster.
 pub(super) async fn local_groups(
-    context: &SyncContext,
+    context: &MirrorContext,
     image: &MetadataImage,
 ) -> Result<Vec<ListedGroup>, Error> {
     let Some(topic) = image.topics.by_name(raft::CONSUMER_OFFSETS) else {
@@ -111,7 +112,7 @@ pub(super) async fn local_groups(
     Ok(listed)
 }
 
-async fn list_groups(context: &SyncContext, node: NodeId) -> Result<Vec<ListedGroup>, Error> {
+async fn list_groups(context: &MirrorContext, node: NodeId) -> Result<Vec<ListedGroup>, Error> {
     let is_coordinator = |image: &MetadataImage| {
         let topic = image.topics.by_name(raft::CONSUMER_OFFSETS);
         topic.is_some_and(|topic| topic.led_by(node).next().is_some())
@@ -126,7 +127,7 @@ async fn list_groups(context: &SyncContext, node: NodeId) -> Result<Vec<ListedGr
 }
 
 async fn source_offsets(
-    context: &SyncContext,
+    context: &MirrorContext,
     image: &MetadataImage,
     start: &PlannedStart,
 ) -> Result<GroupOffsets, Error> {

@@ -16,24 +16,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use config::MirrorConfig;
-use futures_util::future::join_all;
 use mirror::loss::TopicLoss;
 use mirror::patterns::{PatternSet, TopicPatterns};
 use mirror::problem::Problem;
 use mirror::watermarks::{CopyProgress, PartitionName, Watermark, Watermarks};
 use protocol::ids::{Offset, PartitionIndex, TimestampMs, TopicIdPartition, TopicName};
-use raft::{Listing, MetadataImage, MirrorDesired, TopicImage};
+use raft::{Listing, MetadataImage, TopicImage};
 use tokio::time::{Instant, sleep};
 
-use super::groups::SourceGroups;
-use super::locate::{self, Located};
-use super::stored::{GroupOffsets, SourceOffset};
+use super::groups::{SourceGroups, SourceOffset};
+use super::round_state::Round;
+use crate::mirrors::context::MirrorContext;
 use crate::mirrors::error::Error;
+use crate::mirrors::locate::{self, Located, is_stopped, query_ends};
 use crate::mirrors::source::scan::{MetadataScan, TopicListing};
-use crate::mirrors::source::{self, ScanPlan};
-use crate::mirrors::sync::{SOURCE_TIMEOUT, SyncContext};
+use crate::mirrors::source::{self, SOURCE_TIMEOUT, ScanPlan};
 use crate::mirrors::sync_status::CopyPurpose;
-use crate::partition::mirror::services::SourcePartition;
 
 /// If an operator has requested a copy of offsets, it waits this long for its round's release.
 const RELEASE_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -45,26 +43,6 @@ const CHECK_PAUSE: Duration = Duration::from_millis(50);
 /// for, so they are read as often as their number allows.
 const REPEAT_PER_PARTITION: Duration = Duration::from_millis(50);
 const REPEAT_MAX: Duration = Duration::from_secs(300);
-
-/// The offsets of the source's groups, and the watermarks that the mirror's logs must reach first.
-#[derive(Debug, Clone)]
-pub(in crate::mirrors) struct Round {
-    /// The wall time before the offsets were read.
-    began_at: TimestampMs,
-    offsets: GroupOffsets,
-    /// Whether all groups could be read.
-    is_complete: bool,
-    /// The ends of the partitions of `mirror.offset.topics`.
-    offset_topic_ends: Watermarks,
-    watermarks: Watermarks,
-    /// The number of the last truncation of each partition here, before the offsets were read.
-    truncations: BTreeMap<TopicIdPartition, i32>,
-    repeatable_until: Instant,
-    /// Whether its watermarks are those of an earlier round with the same offsets.
-    is_repeat: bool,
-    /// How long it took to read the watermarks.
-    query_time: Duration,
-}
 
 /// What one copy of offsets may commit.
 pub(super) struct Release {
@@ -95,7 +73,7 @@ impl Release {
 /// # Errors
 /// The source does not list its topics, or cannot describe one that may hold output.
 pub(super) async fn advance(
-    context: &SyncContext,
+    context: &MirrorContext,
     image_before_read: &MetadataImage,
     config: &MirrorConfig,
     groups: &SourceGroups,
@@ -155,7 +133,7 @@ struct CopyStatus {
 /// Queries how far the mirror's partitions are copied. If an operator has requested the copy of
 /// offsets, waits up to [`RELEASE_WAIT_MAX`] for the partitions to reach their watermarks.
 async fn await_copies(
-    context: &SyncContext,
+    context: &MirrorContext,
     watermarks: &Watermarks,
     purpose: &CopyPurpose,
 ) -> CopyStatus {
@@ -179,7 +157,7 @@ impl Round {
     /// Reads a round. The order matters: first the offsets of groups and the ends of the offset
     /// topics, then the list of the other topics' partitions, and last their high watermarks.
     async fn read(
-        context: &SyncContext,
+        context: &MirrorContext,
         image_before_read: &MetadataImage,
         config: &MirrorConfig,
         groups: &SourceGroups,
@@ -246,26 +224,6 @@ impl Round {
         })
     }
 
-    /// How long a copy of offsets that `took` this long would have taken with new watermarks. A
-    /// repeat is meant to relieve the source, and not to change how often offsets are copied.
-    pub(in crate::mirrors) fn full_duration(&self, took: Duration) -> Duration {
-        // One slow query must not delay all later copies.
-        if self.is_repeat { took + self.query_time.min(took) } else { took }
-    }
-
-    /// Lowers each offset that is above its `newer` value. A group that was reset at the source
-    /// must not get its old offset here.
-    fn lower_to(&mut self, newer: &GroupOffsets) {
-        for (group, offsets) in &mut self.offsets {
-            for (id, pending) in offsets {
-                let latest = newer.get(group).and_then(|offsets| offsets.get(id));
-                if let Some(latest) = latest.filter(|latest| latest.offset < pending.offset) {
-                    pending.clone_from(latest);
-                }
-            }
-        }
-    }
-
     /// Whether a partition was truncated, stopped or deleted here since the round began. A
     /// partition's history counts a stop or a swap as a truncation.
     fn was_truncated(&self, image: &MetadataImage) -> bool {
@@ -299,57 +257,13 @@ fn is_awaited(image: &MetadataImage, topic: &TopicImage) -> bool {
         }
 }
 
-pub(in crate::mirrors) fn is_stopped(topic: &TopicImage) -> bool {
-    topic.mirror.as_ref().is_none_or(|member| member.desired == MirrorDesired::Stopped)
-}
-
 async fn scan(
-    context: &SyncContext,
+    context: &MirrorContext,
     topics: Option<Vec<TopicName>>,
 ) -> Result<MetadataScan, Error> {
     let plan = ScanPlan { topics, mirrors_of: None };
     let scan = source::scan(context.client.clone(), plan, SOURCE_TIMEOUT).await?;
     Ok(scan.with_local_ids(&context.host.image()))
-}
-
-/// Queries the source's high watermarks for all partitions of these mirror topics.
-pub(in crate::mirrors) async fn query_ends(
-    context: &SyncContext,
-    scan: &MetadataScan,
-    topics: &[&TopicImage],
-) -> Watermarks {
-    let listing = scan.listing();
-    let mut watermarks = Watermarks::default();
-    let mut by_leader: BTreeMap<i32, Vec<SourcePartition>> = BTreeMap::new();
-    for topic in topics {
-        let (count, watermark) = match listing.topics.get(&topic.name) {
-            Some(listed) => (listed.partitions, Watermark::Unknown),
-            None => (topic.partition_count(), Watermark::Unlisted),
-        };
-        for partition in (0..count).map(PartitionIndex) {
-            watermarks.0.insert((topic.name.clone(), partition), watermark);
-            let partition = SourcePartition::new(topic.name.clone(), topic.id, partition);
-            if let Some(leader) = scan.leader(&partition).ok().and_then(|leader| leader.broker) {
-                by_leader.entry(leader).or_default().push(partition);
-            }
-        }
-    }
-    let mut queries = Vec::new();
-    for (leader, led) in &by_leader {
-        queries.push(async move {
-            let led = Vec::from_iter(led);
-            // The ends stay unknown if the leader does not respond, which holds the round back.
-            source::log_ends(&context.client, &led, *leader, SOURCE_TIMEOUT).await.ok()
-        });
-    }
-    let responses = join_all(queries).await;
-    let ends: BTreeMap<_, _> = responses.into_iter().flatten().flatten().collect();
-    for partition in by_leader.into_values().flatten() {
-        if let Some(end) = ends.get(&partition.id()).filter(|end| **end >= Offset::ZERO) {
-            watermarks.0.insert((partition.topic, partition.partition), Watermark::At(*end));
-        }
-    }
-    watermarks
 }
 
 /// The partitions of the source's topics that may hold output, but are not in the mirror yet.
@@ -403,31 +317,5 @@ impl Located {
     fn log_starts(&self) -> BTreeMap<TopicIdPartition, Offset> {
         let starts = self.offsets.iter().filter(|((_, offset), _)| *offset == locate::START);
         starts.map(|((id, _), start)| (*id, Offset(start.offset))).collect()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn repeat_counts_as_no_longer_than_a_full_round() {
-        let duration_ms = |is_repeat, query_ms| {
-            let round = Round {
-                began_at: TimestampMs::NONE,
-                offsets: GroupOffsets::default(),
-                is_complete: true,
-                offset_topic_ends: Watermarks::default(),
-                watermarks: Watermarks::default(),
-                truncations: BTreeMap::new(),
-                repeatable_until: Instant::now(),
-                is_repeat,
-                query_time: Duration::from_millis(query_ms),
-            };
-            round.full_duration(Duration::from_millis(300)).as_millis()
-        };
-        assert_eq!(duration_ms(false, 10), 300);
-        assert_eq!(duration_ms(true, 10), 310);
-        assert_eq!(duration_ms(true, 9_000), 600);
     }
 }

@@ -32,11 +32,11 @@ use raft::MetadataImage;
 use tokio::time::Instant;
 
 use super::group_parts::{Parts, count_offsets, keep_requested};
-use crate::mirrors::error::Error;
+use crate::mirrors::error::{Error, expect};
 use crate::mirrors::source;
+use crate::mirrors::source::SOURCE_TIMEOUT;
 use crate::mirrors::source::allowance::Allowance;
 use crate::mirrors::source::scan::{MetadataScan, metadata_request};
-use crate::mirrors::sync::{SOURCE_TIMEOUT, expect};
 use crate::partition::mirror::services::SourcePartition;
 
 /// Groups per request, unless their response is too large.

@@ -20,8 +20,8 @@ use super::origins::Origins;
 use super::share_groups;
 use crate::coordinators::{ShardId, ShardKind, locate};
 use crate::host::leader_client;
-use crate::mirrors::error::Error;
-use crate::mirrors::sync::{CALL_TIMEOUT, SyncContext, expect};
+use crate::mirrors::context::{CALL_TIMEOUT, MirrorContext};
+use crate::mirrors::error::{Error, expect};
 
 /// How long a coordinator may take to load its state, and how often it is polled.
 const LOADING_TIMEOUT: Duration = Duration::from_secs(5);
@@ -29,32 +29,6 @@ const LOADING_PAUSE: Duration = Duration::from_millis(100);
 
 /// Commits in progress at a time. They leave room for other requests on a link.
 const COMMITS_MAX: usize = net::LINK_REQUESTS_MAX / 2;
-
-/// An offset that a group committed at the source.
-#[derive(Debug, Clone, Eq)]
-pub(in crate::mirrors) struct SourceOffset {
-    pub offset: i64,
-    pub metadata: String,
-    /// The version of the group's coordinator here, from before the offset was read.
-    pub local_version: i64,
-}
-
-impl SourceOffset {
-    pub(super) fn new(offset: i64, metadata: String) -> SourceOffset {
-        SourceOffset { offset, metadata, local_version: 0 }
-    }
-}
-
-/// Two reads of one commit are equal.
-impl PartialEq for SourceOffset {
-    fn eq(&self, other: &Self) -> bool {
-        (self.offset, &self.metadata) == (other.offset, &other.metadata)
-    }
-}
-
-/// Offsets by group.
-pub(in crate::mirrors) type GroupOffsets =
-    BTreeMap<String, BTreeMap<TopicIdPartition, SourceOffset>>;
 
 /// The offsets that groups have committed here.
 pub(in crate::mirrors) type LocalOffsets = BTreeMap<String, BTreeMap<TopicIdPartition, i64>>;
@@ -111,7 +85,7 @@ impl Committed {
 
 /// Sends each group's commit, and returns the groups that got an error.
 pub(super) async fn send_all<'a>(
-    context: &SyncContext,
+    context: &MirrorContext,
     mut commits: Vec<(&'a String, OffsetCommitRequest)>,
     shares: &BTreeSet<String>,
     committed: &mut Committed,
@@ -142,7 +116,7 @@ pub(super) async fn send_all<'a>(
 
 /// Like [`load_stored`], without the origins.
 pub(in crate::mirrors) async fn load_offsets(
-    context: &SyncContext,
+    context: &MirrorContext,
     groups: &[GroupQuery<'_>],
     errors: &mut Vec<Error>,
 ) -> LocalOffsets {
@@ -151,7 +125,7 @@ pub(in crate::mirrors) async fn load_offsets(
 
 /// Like [`known_offsets`], but waits for coordinators that are loading.
 pub(super) async fn load_stored(
-    context: &SyncContext,
+    context: &MirrorContext,
     groups: &[GroupQuery<'_>],
     errors: &mut Vec<Error>,
 ) -> StoredOffsets {
@@ -188,7 +162,7 @@ struct Refused {
 /// Like [`known_offsets`], without the reasons why groups are left out. Their types are
 /// not known, so both are tried.
 pub(super) async fn current_offsets(
-    context: &SyncContext,
+    context: &MirrorContext,
     groups: &BTreeSet<String>,
 ) -> LocalOffsets {
     let groups = groups
@@ -200,7 +174,7 @@ pub(super) async fn current_offsets(
 
 /// What the groups have committed here. A group whose coordinator does not respond is left out.
 async fn known_offsets(
-    context: &SyncContext,
+    context: &MirrorContext,
     groups: Vec<GroupQuery<'_>>,
     refused: &mut Refused,
 ) -> StoredOffsets {
@@ -269,7 +243,7 @@ enum CopyOutcome {
 }
 
 async fn send(
-    context: &SyncContext,
+    context: &MirrorContext,
     group: &str,
     shares: &BTreeSet<String>,
     request: OffsetCommitRequest,

@@ -12,10 +12,12 @@ use protocol::messages::{ListGroupsRequest, ListGroupsResponse};
 use raft::MetadataImage;
 use tokio::time::{Instant, sleep};
 
-use super::stored::{GroupOffsets, coordinator};
+use super::groups::GroupOffsets;
+use super::stored::coordinator;
 use crate::host::leader_client;
 use crate::host::offset_owners::STALLED_STATE;
-use crate::mirrors::sync::{SyncContext, expect};
+use crate::mirrors::context::MirrorContext;
+use crate::mirrors::error::expect;
 
 /// How long a node may take to respond and to load its coordinators, and how often it is polled.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -29,7 +31,7 @@ pub(super) struct LocalVersions(BTreeMap<NodeId, i64>);
 
 impl LocalVersions {
     /// `None` if no commit can have been forwarded yet.
-    pub(super) async fn query(context: &SyncContext, image: &MetadataImage) -> Option<Self> {
+    pub(super) async fn query(context: &MirrorContext, image: &MetadataImage) -> Option<Self> {
         let topic = image.topics.by_name(raft::CONSUMER_OFFSETS);
         let topic = topic.filter(|_| image.is_forwarding(context.mirror()))?;
         let nodes = BTreeSet::from_iter(topic.partitions.values().filter_map(|it| it.leader));
@@ -50,7 +52,7 @@ impl LocalVersions {
 }
 
 /// A coordinator accepts no version from before its load, so this waits a little for all of them.
-async fn query_node(context: &SyncContext, node: NodeId) -> ListGroupsResponse {
+async fn query_node(context: &MirrorContext, node: NodeId) -> ListGroupsResponse {
     let is_live = |image: &MetadataImage| image.cluster.unfenced().any(|it| it.id == node);
     let until = Instant::now() + TIMEOUT;
     loop {
@@ -67,7 +69,7 @@ async fn query_node(context: &SyncContext, node: NodeId) -> ListGroupsResponse {
     }
 }
 
-fn note_refusals(context: &SyncContext, responses: &[ListGroupsResponse]) {
+fn note_refusals(context: &MirrorContext, responses: &[ListGroupsResponse]) {
     let (owners, image) = (&context.host.offset_owners, context.host.image());
     let own = |names: fn(&ListGroupsResponse) -> Vec<String>| {
         let mut groups = BTreeSet::from_iter(responses.iter().flat_map(names));

@@ -15,7 +15,7 @@ use raft::ExplicitSettings;
 use super::allowance::Allowance;
 use super::temporary::source_error;
 use super::{CallError, NEW_TOPIC_PAUSE};
-use crate::mirrors::sync::write_rules::add_implied_limits;
+use crate::mirrors::settings::write_rules::add_implied_limits;
 
 /// The `resource_type` that stands for a topic in DescribeConfigs.
 pub(super) const TOPIC: i8 = 2;

@@ -13,9 +13,11 @@ use protocol::messages::{
 use raft::MetadataImage;
 use raft::acl::{Acl, AclRules, Permission};
 
-use super::{CALL_TIMEOUT, SOURCE_TIMEOUT, SyncContext, expect, loss};
 use crate::host::controller_client;
-use crate::mirrors::error::Error;
+use crate::mirrors::context::{CALL_TIMEOUT, MirrorContext};
+use crate::mirrors::error::{Error, expect};
+use crate::mirrors::loss;
+use crate::mirrors::source::SOURCE_TIMEOUT;
 use crate::mirrors::sync_status::StepResult;
 
 /// In a filter, the number that matches every value.
@@ -34,7 +36,7 @@ pub(in crate::mirrors) struct Selection {
 }
 
 /// Runs the step and records its result. `source` is the outcome of checking the source's id.
-pub(super) async fn sync(context: &SyncContext, source: Result<(), &Error>) {
+pub(super) async fn sync(context: &MirrorContext, source: Result<(), &Error>) {
     let host = &context.host;
     let mirror = context.mirror();
     let status = &context.shared.syncs;
@@ -63,7 +65,7 @@ pub(super) async fn sync(context: &SyncContext, source: Result<(), &Error>) {
 }
 
 /// `before` precedes the query of the source, so the response covers its new topics.
-async fn copy(context: &SyncContext, before: &MetadataImage) -> StepResult {
+async fn copy(context: &MirrorContext, before: &MetadataImage) -> StepResult {
     let host = &context.host;
     let mirror = context.mirror();
     let rules = before.acl_rules(mirror);
@@ -102,7 +104,7 @@ async fn copy(context: &SyncContext, before: &MetadataImage) -> StepResult {
 }
 
 pub(in crate::mirrors) async fn describe(
-    context: &SyncContext,
+    context: &MirrorContext,
 ) -> Result<DescribeAclsResponse, Error> {
     let all = DescribeAclsRequest {
         resource_type_filter: ANY,

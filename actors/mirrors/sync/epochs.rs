@@ -12,16 +12,16 @@ use protocol::ids::LeaderEpoch;
 use protocol::messages::BumpLeaderEpochsRequest;
 use protocol::messages::bump_leader_epochs_request::{BumpPartition, BumpTopic};
 
-use super::{SyncContext, join_errors};
 use crate::host::controller_client;
-use crate::mirrors::error::Error;
+use crate::mirrors::context::MirrorContext;
+use crate::mirrors::error::{Error, join_errors};
 use crate::mirrors::source::scan::MetadataScan;
 use crate::runtime::crash_point::is_skipped;
 
 /// Timeout for the controller.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-pub(super) async fn sync(context: &SyncContext, scan: &MetadataScan) -> Result<(), Error> {
+pub(super) async fn sync(context: &MirrorContext, scan: &MetadataScan) -> Result<(), Error> {
     let image = context.host.image();
     let mut topics = Vec::new();
     for topic in image.active_topics(context.mirror()) {

@@ -8,15 +8,15 @@ use protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
 use raft::NEW_PARTITIONS_MAX;
 
-use super::{SyncContext, join_errors, refusal, send_to_controller};
-use crate::mirrors::error::Error;
+use crate::mirrors::context::{MirrorContext, send_to_controller};
+use crate::mirrors::error::{Error, join_errors, refusal};
 use crate::mirrors::source::scan::MetadataScan;
 
 /// Timeout for adding partitions, in milliseconds.
 const GROWTH_TIMEOUT_MS: i32 = 30_000;
 
 pub(super) async fn sync(
-    context: &SyncContext,
+    context: &MirrorContext,
     scan: &MetadataScan,
     copied: &BTreeSet<TopicId>,
 ) -> Result<(), Error> {
@@ -64,7 +64,7 @@ fn growth_steps(
 
 /// Returns an error for each topic that was refused.
 async fn grow(
-    context: &SyncContext,
+    context: &MirrorContext,
     topics: Vec<CreatePartitionsTopic>,
 ) -> Result<Vec<Error>, Error> {
     let request = CreatePartitionsRequest {

@@ -11,9 +11,11 @@ use protocol::messages::{
     RecordMirrorQuotasResponse,
 };
 
-use super::{CALL_TIMEOUT, SOURCE_TIMEOUT, SyncContext, expect, loss};
 use crate::host::controller_client;
-use crate::mirrors::error::Error;
+use crate::mirrors::context::{CALL_TIMEOUT, MirrorContext};
+use crate::mirrors::error::{Error, expect};
+use crate::mirrors::loss;
+use crate::mirrors::source::SOURCE_TIMEOUT;
 use crate::mirrors::sync_status::StepResult;
 
 /// Bounds the size of all quotas together, because one sync becomes one Raft entry. They can be
@@ -21,7 +23,7 @@ use crate::mirrors::sync_status::StepResult;
 const QUOTAS_BYTES_MAX: usize = 8 << 20;
 
 /// Runs the step and records its result. `source` is the outcome of checking the source's id.
-pub(super) async fn sync(context: &SyncContext, source: Result<(), &Error>) {
+pub(super) async fn sync(context: &MirrorContext, source: Result<(), &Error>) {
     let image = context.host.image();
     let mirror = context.mirror();
     let status = &context.shared.syncs;
@@ -39,7 +41,7 @@ pub(super) async fn sync(context: &SyncContext, source: Result<(), &Error>) {
     status.record(mirror, SyncStep::Quotas, context.host.clock.wall_time(), result);
 }
 
-async fn copy(context: &SyncContext, patterns: Vec<String>) -> StepResult {
+async fn copy(context: &MirrorContext, patterns: Vec<String>) -> StepResult {
     let host = &context.host;
     let mirror = context.mirror();
     let selection = PatternSet::new(&patterns)?;
@@ -73,7 +75,7 @@ pub(in crate::mirrors) fn name(part: &SourceEntity) -> &str {
 
 /// Reads all quotas of the source.
 pub(in crate::mirrors) async fn describe(
-    context: &SyncContext,
+    context: &MirrorContext,
 ) -> Result<Vec<SourceQuota>, Error> {
     let all = DescribeClientQuotasRequest::default();
     let response: DescribeClientQuotasResponse =

@@ -6,8 +6,8 @@ use protocol::ids::TopicId;
 use protocol::messages::RecordMirrorStatusRequest;
 use protocol::messages::record_mirror_status_request::SourceTopicId;
 
-use super::SyncContext;
 use crate::mirrors::check::watch;
+use crate::mirrors::context::MirrorContext;
 use crate::mirrors::source::scan::MetadataScan;
 
 /// The maximum number of ids in one request. The next sync records the rest.
@@ -18,7 +18,7 @@ const IDS_MAX: usize = 5_000;
 /// Only a topic that is still mirroring is known not to have been recreated at the source.
 /// Fetchers compare the logs whenever they reconnect, and a recreated topic fails that comparison.
 pub(super) async fn record_first(
-    context: &SyncContext,
+    context: &MirrorContext,
     scan: &MetadataScan,
     mirroring: &BTreeSet<TopicId>,
 ) {

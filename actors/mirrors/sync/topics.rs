@@ -16,20 +16,18 @@ use protocol::messages::{
 };
 use raft::{ExplicitSettings, Listing, MetadataImage};
 
-use super::settings::{effective, to_copy};
-use super::{
-    CALL_TIMEOUT, SOURCE_TIMEOUT, SyncContext, expect, join_errors, refusal, send_to_controller,
-};
 use crate::host::controller_client::{self, Forwarding};
-use crate::mirrors::error::Error;
+use crate::mirrors::context::{CALL_TIMEOUT, MirrorContext, send_to_controller};
+use crate::mirrors::error::{Error, expect, join_errors, refusal};
+use crate::mirrors::settings::{effective, to_copy};
 use crate::mirrors::source::copy_ranges::{RangeQuery, copy_starts, is_compacted};
 use crate::mirrors::source::scan::{MetadataScan, TopicListing};
-use crate::mirrors::source::{self, TopicSettings};
+use crate::mirrors::source::{self, SOURCE_TIMEOUT, TopicSettings};
 use crate::mirrors::start_parts::parts;
 use crate::mirrors::unmirrored;
 
 pub(super) async fn sync(
-    context: &SyncContext,
+    context: &MirrorContext,
     config: &MirrorConfig,
     scan: &MetadataScan,
 ) -> Result<(), Error> {
@@ -47,7 +45,7 @@ pub(super) async fn sync(
 
 /// The start position is for the topics that a new mirror finds. Those that appear later have no
 /// history to leave out, and must not lose what is written until they are discovered.
-fn position(context: &SyncContext, config: &MirrorConfig) -> StartPosition {
+fn position(context: &MirrorContext, config: &MirrorConfig) -> StartPosition {
     let last_sync =
         context.shared.syncs.steps().get(&SyncStep::Topics).and_then(|step| step.last_success);
     let has_topics = context.host.image().mirror_topics(context.mirror()).next().is_some();
@@ -56,7 +54,7 @@ fn position(context: &SyncContext, config: &MirrorConfig) -> StartPosition {
 
 /// Starts the listed topics that are new, and returns an error for each that was refused.
 pub(super) async fn start(
-    context: &SyncContext,
+    context: &MirrorContext,
     position: StartPosition,
     patterns: &TopicPatterns,
     listing: &TopicListing,
@@ -107,7 +105,7 @@ pub(super) async fn start(
 
 /// Has the controller create topics with the settings that they have at the source.
 async fn create(
-    context: &SyncContext,
+    context: &MirrorContext,
     request: StartMirroringRequest,
     settings: &TopicSettings,
 ) -> Result<Vec<Error>, Error> {
@@ -142,7 +140,7 @@ async fn create(
     errors(response.error_code, response.error_message, refused)
 }
 
-async fn stop(context: &SyncContext, patterns: &TopicPatterns) -> Result<Vec<Error>, Error> {
+async fn stop(context: &MirrorContext, patterns: &TopicPatterns) -> Result<Vec<Error>, Error> {
     let image = context.host.image();
     let excluded = image.active_topics(context.mirror()).filter(|topic| {
         patterns.exclude.matches(&topic.name)

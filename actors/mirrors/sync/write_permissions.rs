@@ -7,10 +7,10 @@ use mirror::problem::Problem;
 use protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use raft::acl::Operation;
 
-use super::{SOURCE_TIMEOUT, SyncContext, expect};
-use crate::mirrors::error::Error;
+use crate::mirrors::context::MirrorContext;
+use crate::mirrors::error::{Error, expect};
 use crate::mirrors::source::scan::MetadataScan;
-use crate::mirrors::source::temporary;
+use crate::mirrors::source::{SOURCE_TIMEOUT, temporary};
 
 /// What the mirror's user may do at the source with each topic that forwards writes.
 #[derive(Default)]
@@ -49,7 +49,7 @@ pub(in crate::mirrors) async fn is_allowed_on_cluster(
 
 /// Takes the permissions from a scan that [`super::list_source`] has made.
 pub(in crate::mirrors) fn of_scan(
-    context: &SyncContext,
+    context: &MirrorContext,
     scan: &MetadataScan,
 ) -> Result<TopicPermissions, Error> {
     let image = context.host.image();
@@ -69,7 +69,7 @@ pub(in crate::mirrors) fn of_scan(
 
 /// Records in each topic's status whether the source denies writes. If the source does not report
 /// that, the status stays as it is.
-pub(super) fn note(context: &SyncContext, scan: &MetadataScan) {
+pub(super) fn note(context: &MirrorContext, scan: &MetadataScan) {
     let Ok(permissions) = of_scan(context, scan) else { return };
     let denied: BTreeSet<&str> = permissions.denied(Operation::Write).collect();
     for topic in context.host.image().mirror_topics(context.mirror()) {

@@ -9,8 +9,8 @@ use protocol::messages::preview_mirror_start_response::{GroupRewind, StartPrevie
 use raft::acl::{Operation, ResourceType};
 use tokio::time::timeout;
 
+use crate::mirrors::context::MirrorContext;
 use crate::mirrors::offsets::rewinds::{self, PlannedStart, Rewinds};
-use crate::mirrors::sync::SyncContext;
 use crate::request::context::RequestContext;
 
 /// Time limit for reading the offsets on both clusters.
@@ -66,7 +66,7 @@ async fn predict(
     let client = handle.source_client(TIMEOUT).await.ok_or(Problem::Restarting)?;
     let host = Arc::clone(&context.broker.host);
     let shared = Arc::clone(handle.shared());
-    rewinds::predict(&SyncContext { host, shared, client }, start)
+    rewinds::predict(&MirrorContext { host, shared, client }, start)
         .await
         .map_err(|error| error.problem())
 }

@@ -14,8 +14,8 @@ use protocol::messages::start_mirror_topics_response::MirrorTopicResult;
 use raft::{ExplicitSettings, ResourceKind};
 
 use super::{OPTIONAL_TIMEOUT, SOURCE_TIMEOUT, StartError, handle, refusal_of};
+use crate::mirrors::settings::{differences, effective, not_copied, to_copy};
 use crate::mirrors::source::copy_ranges::is_compacted;
-use crate::mirrors::sync::settings::{differences, effective, not_copied, to_copy};
 use crate::request::context::RequestContext;
 
 /// What the source's settings mean for a start.

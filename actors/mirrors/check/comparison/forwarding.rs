@@ -14,11 +14,11 @@ use protocol::messages::{
 use raft::acl::Operation;
 
 use super::{Compared, Comparer, patterns};
-use crate::mirrors::error::Error;
+use crate::mirrors::error::{Error, expect};
 use crate::mirrors::offsets::groups::SourceGroups;
 use crate::mirrors::source::scan::{MetadataScan, metadata_request};
-use crate::mirrors::source::temporary;
-use crate::mirrors::sync::{SOURCE_TIMEOUT, acls, expect, write_permissions};
+use crate::mirrors::source::{SOURCE_TIMEOUT, temporary};
+use crate::mirrors::sync::{acls, write_permissions};
 
 /// A transactional id and a group that no application uses.
 const PROBE: &str = "heliograph-check";

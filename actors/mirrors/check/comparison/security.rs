@@ -20,9 +20,9 @@ use raft::{MetadataImage, ResourceKind};
 
 use super::{Compared, Comparer, patterns};
 use crate::host::Host;
-use crate::mirrors::error::Error;
-use crate::mirrors::source::temporary;
-use crate::mirrors::sync::{SOURCE_TIMEOUT, acls, expect, quotas};
+use crate::mirrors::error::{Error, expect};
+use crate::mirrors::source::{SOURCE_TIMEOUT, temporary};
+use crate::mirrors::sync::{acls, quotas};
 
 /// The mirror's user as the source's ACLs name it, if the settings themselves say that.
 pub fn source_principal(image: &MetadataImage, mirror: &str) -> Option<String> {

@@ -12,8 +12,8 @@ use tokio::time::{Instant, timeout_at};
 
 use super::SourceChecker;
 use crate::mirrors::error::Error;
+use crate::mirrors::settings::MIN_ISR;
 use crate::mirrors::source::{TopicSettings, selected_topic_configs};
-use crate::mirrors::sync::settings::MIN_ISR;
 
 /// What is known of a partition that is, or may be, below its minimum ISR.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

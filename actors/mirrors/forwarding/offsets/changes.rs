@@ -19,7 +19,7 @@ use uuid::Uuid;
 
 use super::SourceGroup;
 use crate::limits::log_limit::Shortened;
-use crate::mirrors::offsets::locate;
+use crate::mirrors::locate;
 
 impl SourceGroup<'_> {
     /// The source gets no member, because the group is here, and no leader epochs.

@@ -22,9 +22,10 @@ use tokio::time::{Instant, sleep};
 use super::{SourceGroup, TIMEOUT};
 use crate::host::{Host, leader_offsets};
 use crate::limits::log_limit::Shortened;
-use crate::mirrors::offsets::rounds::query_ends;
+use crate::mirrors::context::MirrorContext;
+use crate::mirrors::locate::query_ends;
+use crate::mirrors::loss;
 use crate::mirrors::source::{self, ScanPlan, check_cluster};
-use crate::mirrors::sync::{SyncContext, loss};
 
 /// How long a read waits for the logs here to reach its offsets. After that, its client retries.
 const LOG_WAIT_MAX: Duration = Duration::from_millis(500);
@@ -176,7 +177,7 @@ pub(super) async fn remove_reached(host: &Host, targets: &mut BTreeMap<TopicIdPa
 
 /// The source's high watermarks, if its cluster id and the topics' ids are unchanged.
 pub(super) async fn source_ends(
-    context: &SyncContext,
+    context: &MirrorContext,
     image: &MetadataImage,
     ids: &BTreeSet<TopicIdPartition>,
 ) -> BTreeMap<TopicIdPartition, i64> {

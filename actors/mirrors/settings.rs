@@ -2,6 +2,10 @@
 //! topic keeps and accepts. Settings that the mirror excludes are left alone, and named where they
 //! differ.
 
+pub(crate) mod delayed_settings;
+pub(crate) mod settings_cache;
+pub(crate) mod write_rules;
+
 use std::collections::BTreeSet;
 
 use config::{DynamicConfig, MirrorConfig};
@@ -14,12 +18,13 @@ use protocol::messages::incremental_alter_configs_request::{
 use protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 use raft::{ExplicitSettings, ResourceKind};
 
-use super::delayed_settings::{Delay, DelayedSettings};
-use super::write_rules::refuses_more;
-use super::{SOURCE_TIMEOUT, SyncContext, join_errors, loss, refusal, send_to_controller};
-use crate::mirrors::error::Error;
-use crate::mirrors::offsets::locate::CopiedTopics;
-use crate::mirrors::source::{self, SourceSettings};
+use self::delayed_settings::{Delay, DelayedSettings};
+use self::write_rules::refuses_more;
+use super::context::{MirrorContext, send_to_controller};
+use super::error::{Error, join_errors, refusal};
+use super::locate::CopiedTopics;
+use super::loss;
+use super::source::{self, SOURCE_TIMEOUT, SourceSettings};
 
 /// `ConfigOperation`: set.
 pub(super) const SET: i8 = 0;
@@ -33,7 +38,7 @@ pub const MIN_ISR: &str = "min.insync.replicas";
 const TOPICS_MAX: usize = 500;
 
 pub(super) async fn sync(
-    context: &SyncContext,
+    context: &MirrorContext,
     config: &MirrorConfig,
     copied: &CopiedTopics,
 ) -> Result<(), Error> {
@@ -127,7 +132,7 @@ fn changes(
 }
 
 /// Notes why the settings are unknown, for the topics whose settings this broker has never read.
-pub(super) fn note_unread(context: &SyncContext, error: &Error) {
+pub(super) fn note_unread(context: &MirrorContext, error: &Error) {
     // The source may return with other settings.
     context.shared.syncs.settings_cache.lock().clear();
     for topic in context.host.image().active_topics(context.mirror()) {
@@ -194,7 +199,7 @@ fn differs(one: &str, other: &str) -> bool {
 
 /// Returns an error for each resource that was refused.
 pub(super) async fn alter(
-    context: &SyncContext,
+    context: &MirrorContext,
     mut resources: Vec<AlterConfigsResource>,
 ) -> Result<Vec<Error>, Error> {
     loss::rule_out(context).await?;

@@ -17,13 +17,12 @@ use protocol::messages::RecordMirrorStatusRequest;
 use protocol::messages::record_mirror_status_request::LossChange;
 use raft::{MetadataImage, TopicImage};
 
-use super::{SOURCE_TIMEOUT, SyncContext};
-use crate::mirrors::check::watch;
-use crate::mirrors::error::Error;
-use crate::mirrors::offsets::locate::{self, Located};
-use crate::mirrors::offsets::rounds::{is_stopped, query_ends};
-use crate::mirrors::source::scan::MetadataScan;
-use crate::mirrors::source::{self, ScanPlan, check_cluster};
+use super::check::watch;
+use super::context::MirrorContext;
+use super::error::Error;
+use super::locate::{self, Located, is_stopped, query_ends};
+use super::source::scan::MetadataScan;
+use super::source::{self, SOURCE_TIMEOUT, ScanPlan, check_cluster};
 
 /// A topic must be gone in two scans this far apart, because a broker's metadata may be outdated.
 const CONFIRMATION_PAUSE: Duration = Duration::from_secs(1);
@@ -61,12 +60,15 @@ impl Listing<'_> {
 ///
 /// # Errors
 /// The source does not respond, or a loss could not be decided or recorded.
-pub(in crate::mirrors) async fn update(context: &SyncContext) -> Result<(), Error> {
+pub(super) async fn update(context: &MirrorContext) -> Result<(), Error> {
     Box::pin(check_and_record(context, None)).await.map(drop)
 }
 
 /// Like [`update`], but sends no request if the `listing` shows that no topic has gone.
-pub(super) async fn update_from(context: &SyncContext, listing: Listing<'_>) -> Result<(), Error> {
+pub(super) async fn update_from(
+    context: &MirrorContext,
+    listing: Listing<'_>,
+) -> Result<(), Error> {
     Box::pin(check_and_record(context, Some(listing))).await.map(drop)
 }
 
@@ -74,7 +76,7 @@ pub(super) async fn update_from(context: &SyncContext, listing: Listing<'_>) -> 
 ///
 /// # Errors
 /// The source has lost data, or may have.
-pub(in crate::mirrors) async fn rule_out(context: &SyncContext) -> Result<(), Error> {
+pub(super) async fn rule_out(context: &MirrorContext) -> Result<(), Error> {
     let has_lost_data = || context.host.image().has_lost_data(context.mirror());
     // If a restore ended during the check, what was read before it would be outdated.
     if has_lost_data() {
@@ -91,7 +93,7 @@ pub(in crate::mirrors) async fn rule_out(context: &SyncContext) -> Result<(), Er
 }
 
 async fn check_and_record(
-    context: &SyncContext,
+    context: &MirrorContext,
     mut listing: Option<Listing<'_>>,
 ) -> Result<LossCheck, Error> {
     for _ in 0..ATTEMPTS_MAX {
@@ -118,7 +120,7 @@ async fn check_and_record(
 }
 
 /// Returns whether this broker's image has the changes.
-async fn record(context: &SyncContext, losses: Vec<LossChange>) -> bool {
+async fn record(context: &MirrorContext, losses: Vec<LossChange>) -> bool {
     if losses.is_empty() {
         return true;
     }
@@ -137,7 +139,7 @@ async fn record(context: &SyncContext, losses: Vec<LossChange>) -> bool {
 
 impl LossCheck {
     async fn read(
-        context: &SyncContext,
+        context: &MirrorContext,
         image: &MetadataImage,
         listing: Option<Listing<'_>>,
     ) -> Result<LossCheck, Error> {
@@ -224,7 +226,7 @@ impl LossCheck {
 
     /// Whether a log of the source ends below its copy. The sync can reach a source that has just
     /// returned before the fetchers do.
-    async fn finds_shorter_log(&self, context: &SyncContext) -> bool {
+    async fn finds_shorter_log(&self, context: &MirrorContext) -> bool {
         let image = context.host.image();
         let topics = self.topics.keys().filter_map(|id| image.topics.by_id(*id));
         let topics: Vec<&TopicImage> = topics.map(AsRef::as_ref).collect();

@@ -17,11 +17,12 @@ use protocol::messages::incremental_alter_configs_request::{
 use protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 use raft::{ExplicitSettings, ResourceKind};
 
-use super::settings::{self, SET};
-use super::{SOURCE_TIMEOUT, SyncContext, expect, join_errors};
-use crate::mirrors::error::Error;
-use crate::mirrors::offsets::groups::SourceGroups;
-use crate::mirrors::offsets::stored::{self, GroupQuery};
+use super::groups::SourceGroups;
+use super::stored::{self, GroupQuery};
+use crate::mirrors::context::MirrorContext;
+use crate::mirrors::error::{Error, expect, join_errors};
+use crate::mirrors::settings::{self, SET};
+use crate::mirrors::source::SOURCE_TIMEOUT;
 use crate::mirrors::sync_status::StepResult;
 
 /// The maximum number of groups in one request.
@@ -35,7 +36,7 @@ const DECISIVE: [&str; 2] = ["share.auto.offset.reset", "share.isolation.level"]
 
 /// What a copy of settings reports as errors.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Report {
+pub(in crate::mirrors) enum Report {
     /// Only the requests that failed.
     Failures,
     /// Also the values that still differ afterwards, so that the summary of a stop names them.
@@ -58,7 +59,7 @@ struct CopyPlan {
 }
 
 impl CopyPlan {
-    fn new(context: &SyncContext, group: String, at_source: ExplicitSettings) -> CopyPlan {
+    fn new(context: &MirrorContext, group: String, at_source: ExplicitSettings) -> CopyPlan {
         let image = context.host.image();
         let local = image.configs.settings(ResourceKind::Group, &group);
         let mut missing = merged(&context.host.config.groups.share, local, &at_source);
@@ -79,7 +80,7 @@ impl CopyPlan {
 
 /// Remembers the share groups that the offset sync has found at the source, and copies the
 /// settings of the groups that are new.
-pub(in crate::mirrors) async fn note_readers(context: &SyncContext, source: &SourceGroups) {
+pub(super) async fn note_readers(context: &MirrorContext, source: &SourceGroups) {
     let mut new_groups = Vec::new();
     {
         let mut known = context.shared.syncs.share_readers.lock();
@@ -99,8 +100,8 @@ pub(in crate::mirrors) async fn note_readers(context: &SyncContext, source: &Sou
 
 /// Copies the settings of all known share groups. The settings of topics belong to the same step,
 /// so the result includes `topics_result`.
-pub(super) async fn sync(
-    context: &SyncContext,
+pub(in crate::mirrors) async fn sync(
+    context: &MirrorContext,
     topics_result: Result<(), Error>,
     report: Report,
 ) -> StepResult {
@@ -113,7 +114,7 @@ pub(super) async fn sync(
     Ok(None)
 }
 
-async fn copy(context: &SyncContext, names: &[String], report: Report) -> Result<(), Error> {
+async fn copy(context: &MirrorContext, names: &[String], report: Report) -> Result<(), Error> {
     let mut plans = Vec::new();
     let mut errors = Vec::new();
     for SourceGroupSettings { group, settings } in read(context, names).await? {
@@ -154,7 +155,7 @@ async fn copy(context: &SyncContext, names: &[String], report: Report) -> Result
 /// Selects the groups whose settings may be changed: on this cluster, they are known to have start
 /// offsets only in the mirror's topics.
 async fn changeable_groups(
-    context: &SyncContext,
+    context: &MirrorContext,
     groups: &[&String],
     errors: &mut Vec<Error>,
 ) -> BTreeSet<String> {
@@ -201,7 +202,7 @@ fn merged(
 
 /// Reads the settings of groups from the source.
 pub(in crate::mirrors) async fn read(
-    context: &SyncContext,
+    context: &MirrorContext,
     names: &[String],
 ) -> Result<Vec<SourceGroupSettings>, Error> {
     let mut found = Vec::new();
@@ -245,7 +246,7 @@ fn share_settings(result: DescribeConfigsResult) -> Result<ExplicitSettings, Err
 /// Describes each [`DECISIVE`] setting that differs from the source's, and each value that this
 /// broker's limits forbid. With `after_copy`, the missing settings count as already copied.
 pub(in crate::mirrors) fn differences(
-    context: &SyncContext,
+    context: &MirrorContext,
     group: &str,
     at_source: &ExplicitSettings,
     after_copy: bool,

@@ -1,6 +1,6 @@
 //! Has the leaders of mirrored partitions locate the source's offsets in their logs. Decides which
 //! topics consist only of copies, so that the source's partitions and settings may be applied to
-//! them.
+//! them. Also queries where the source's logs end.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,11 +12,14 @@ use protocol::ids::{NodeId, Offset, PartitionIndex, TopicId, TopicIdPartition};
 use protocol::messages::locate_offsets_request::{LocatePartition, LocateTopic};
 use protocol::messages::locate_offsets_response::LocatedOffset;
 use protocol::messages::{LocateOffsetsRequest, LocateOffsetsResponse};
-use raft::{MetadataImage, TopicImage};
+use raft::{MetadataImage, MirrorDesired, TopicImage};
 
+use super::context::{CALL_TIMEOUT, MirrorContext};
+use super::error::{Error, expect};
+use super::source::scan::MetadataScan;
+use super::source::{self, SOURCE_TIMEOUT};
 use crate::host::leader_client;
-use crate::mirrors::error::Error;
-use crate::mirrors::sync::{CALL_TIMEOUT, SyncContext, expect};
+use crate::partition::mirror::services::SourcePartition;
 
 /// Offsets that are located at a log's start, and at its high watermark.
 pub(super) const START: i64 = 0;
@@ -31,42 +34,42 @@ pub(super) struct CopyState {
 
 /// The responses of the partitions' leaders.
 #[derive(Default)]
-pub(in crate::mirrors) struct Located {
+pub(super) struct Located {
     /// Where their logs have the source's offsets.
     pub(super) offsets: BTreeMap<(TopicIdPartition, i64), LocatedOffset>,
     /// The partitions that are copies of the source's.
     pub(super) copies: BTreeMap<TopicIdPartition, CopyState>,
     /// Why nodes did not respond.
-    pub(in crate::mirrors) errors: Vec<Error>,
+    pub(super) errors: Vec<Error>,
     /// The topics that have records which the source has lost.
-    pub(in crate::mirrors) with_lost_records: BTreeSet<TopicId>,
+    pub(super) with_lost_records: BTreeSet<TopicId>,
     /// Whether a log has diverged from the source's, and is still being compared with it.
-    pub(in crate::mirrors) may_have_lost_records: bool,
+    pub(super) may_have_lost_records: bool,
 }
 
 impl Located {
     /// Whether all partitions of a topic are MIRRORING.
-    pub(in crate::mirrors) fn is_mirroring(&self, topic: &Arc<TopicImage>) -> bool {
+    pub(super) fn is_mirroring(&self, topic: &Arc<TopicImage>) -> bool {
         ids(topic).iter().all(|id| self.copies.get(id).is_some_and(|copy| copy.is_mirroring))
     }
 
     /// The high watermark of a copy, in the result of [`log_bounds`].
-    pub(in crate::mirrors) fn end(&self, id: TopicIdPartition) -> Option<Offset> {
+    pub(super) fn end(&self, id: TopicIdPartition) -> Option<Offset> {
         self.offsets.get(&(id, END)).map(|end| Offset(end.offset))
     }
 }
 
 /// Active topics, by what is true of all their partitions.
-pub(in crate::mirrors) struct CopiedTopics {
+pub(super) struct CopiedTopics {
     /// They are copies.
-    pub(in crate::mirrors) all: BTreeSet<TopicId>,
+    pub(super) all: BTreeSet<TopicId>,
     /// They are also MIRRORING.
-    pub(in crate::mirrors) mirroring: BTreeSet<TopicId>,
+    pub(super) mirroring: BTreeSet<TopicId>,
 }
 
 /// The active topics all of whose partitions are copies. Others may have records of their own,
 /// which settings from the source could delete.
-pub(in crate::mirrors) async fn copied_topics(context: &SyncContext) -> CopiedTopics {
+pub(super) async fn copied_topics(context: &MirrorContext) -> CopiedTopics {
     let image = context.host.image();
     let topics: BTreeMap<TopicId, Vec<TopicIdPartition>> =
         image.active_topics(context.mirror()).map(|topic| (topic.id, ids(topic))).collect();
@@ -83,17 +86,14 @@ pub(in crate::mirrors) async fn copied_topics(context: &SyncContext) -> CopiedTo
 }
 
 /// Whether the logs of these partitions have been compared with the source's, and are copies.
-pub(in crate::mirrors) async fn are_copies(
-    context: &SyncContext,
-    ids: &[TopicIdPartition],
-) -> bool {
+pub(super) async fn are_copies(context: &MirrorContext, ids: &[TopicIdPartition]) -> bool {
     let wanted = ids.iter().map(|id| (*id, Vec::new())).collect();
     let copies = locate_offsets(context, wanted).await.copies;
     ids.iter().all(|id| copies.contains_key(id))
 }
 
 /// Locates [`START`] and [`END`] in all partitions of the active topics.
-pub(in crate::mirrors) async fn log_bounds(context: &SyncContext) -> Located {
+pub(super) async fn log_bounds(context: &MirrorContext) -> Located {
     let image = context.host.image();
     let wanted = image.active_topics(context.mirror()).flat_map(ids);
     let wanted = wanted.map(|id| (id, vec![START, END])).collect();
@@ -102,7 +102,7 @@ pub(in crate::mirrors) async fn log_bounds(context: &SyncContext) -> Located {
 
 /// Lets partitions of `mirror.offset.topics` be copied up to these ends. Best effort: every round
 /// raises the limits again.
-pub(super) async fn raise_copy_limits(context: &SyncContext, ends: &Watermarks) {
+pub(super) async fn raise_copy_limits(context: &MirrorContext, ends: &Watermarks) {
     let image = context.host.image();
     let mut requested = Vec::new();
     for ((topic, partition), end) in &ends.0 {
@@ -115,6 +115,50 @@ pub(super) async fn raise_copy_limits(context: &SyncContext, ends: &Watermarks) 
     call_leaders(context, requested).await;
 }
 
+pub(super) fn is_stopped(topic: &TopicImage) -> bool {
+    topic.mirror.as_ref().is_none_or(|member| member.desired == MirrorDesired::Stopped)
+}
+
+/// Queries the source's high watermarks for all partitions of these mirror topics.
+pub(super) async fn query_ends(
+    context: &MirrorContext,
+    scan: &MetadataScan,
+    topics: &[&TopicImage],
+) -> Watermarks {
+    let listing = scan.listing();
+    let mut watermarks = Watermarks::default();
+    let mut by_leader: BTreeMap<i32, Vec<SourcePartition>> = BTreeMap::new();
+    for topic in topics {
+        let (count, watermark) = match listing.topics.get(&topic.name) {
+            Some(listed) => (listed.partitions, Watermark::Unknown),
+            None => (topic.partition_count(), Watermark::Unlisted),
+        };
+        for partition in (0..count).map(PartitionIndex) {
+            watermarks.0.insert((topic.name.clone(), partition), watermark);
+            let partition = SourcePartition::new(topic.name.clone(), topic.id, partition);
+            if let Some(leader) = scan.leader(&partition).ok().and_then(|leader| leader.broker) {
+                by_leader.entry(leader).or_default().push(partition);
+            }
+        }
+    }
+    let mut queries = Vec::new();
+    for (leader, led) in &by_leader {
+        queries.push(async move {
+            let led = Vec::from_iter(led);
+            // The ends stay unknown if the leader does not respond, which holds the round back.
+            source::log_ends(&context.client, &led, *leader, SOURCE_TIMEOUT).await.ok()
+        });
+    }
+    let responses = join_all(queries).await;
+    let ends: BTreeMap<_, _> = responses.into_iter().flatten().flatten().collect();
+    for partition in by_leader.into_values().flatten() {
+        if let Some(end) = ends.get(&partition.id()).filter(|end| **end >= Offset::ZERO) {
+            watermarks.0.insert((partition.topic, partition.partition), Watermark::At(*end));
+        }
+    }
+    watermarks
+}
+
 fn ids(topic: &Arc<TopicImage>) -> Vec<TopicIdPartition> {
     let partitions = topic.partitions.keys();
     partitions.map(|index| TopicIdPartition { topic_id: topic.id, partition: *index }).collect()
@@ -122,7 +166,7 @@ fn ids(topic: &Arc<TopicImage>) -> Vec<TopicIdPartition> {
 
 /// Has the partitions' leaders locate the offsets in their logs.
 pub(super) async fn locate_offsets(
-    context: &SyncContext,
+    context: &MirrorContext,
     wanted: BTreeMap<TopicIdPartition, Vec<i64>>,
 ) -> Located {
     let mut requested = Vec::new();
@@ -137,7 +181,7 @@ pub(super) async fn locate_offsets(
 }
 
 async fn call_leaders(
-    context: &SyncContext,
+    context: &MirrorContext,
     requested: Vec<(TopicId, LocatePartition)>,
 ) -> Located {
     let image = context.host.image();

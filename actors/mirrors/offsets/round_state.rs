@@ -1,0 +1,78 @@
+//! A round of offsets, as it is kept from one copy to the next. `rounds.rs` reads and releases it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use mirror::watermarks::Watermarks;
+use protocol::ids::{TimestampMs, TopicIdPartition};
+use tokio::time::Instant;
+
+use super::groups::GroupOffsets;
+
+/// The offsets of the source's groups, and the watermarks that the mirror's logs must reach first.
+#[derive(Debug, Clone)]
+pub(in crate::mirrors) struct Round {
+    /// The wall time before the offsets were read.
+    pub(super) began_at: TimestampMs,
+    pub(super) offsets: GroupOffsets,
+    /// Whether all groups could be read.
+    pub(super) is_complete: bool,
+    /// The ends of the partitions of `mirror.offset.topics`.
+    pub(super) offset_topic_ends: Watermarks,
+    pub(super) watermarks: Watermarks,
+    /// The number of the last truncation of each partition here, before the offsets were read.
+    pub(super) truncations: BTreeMap<TopicIdPartition, i32>,
+    pub(super) repeatable_until: Instant,
+    /// Whether its watermarks are those of an earlier round with the same offsets.
+    pub(super) is_repeat: bool,
+    /// How long it took to read the watermarks.
+    pub(super) query_time: Duration,
+}
+
+impl Round {
+    /// How long a copy of offsets that `took` this long would have taken with new watermarks. A
+    /// repeat is meant to relieve the source, and not to change how often offsets are copied.
+    pub(in crate::mirrors) fn full_duration(&self, took: Duration) -> Duration {
+        // One slow query must not delay all later copies.
+        if self.is_repeat { took + self.query_time.min(took) } else { took }
+    }
+
+    /// Lowers each offset that is above its `newer` value. A group that was reset at the source
+    /// must not get its old offset here.
+    pub(super) fn lower_to(&mut self, newer: &GroupOffsets) {
+        for (group, offsets) in &mut self.offsets {
+            for (id, pending) in offsets {
+                let latest = newer.get(group).and_then(|offsets| offsets.get(id));
+                if let Some(latest) = latest.filter(|latest| latest.offset < pending.offset) {
+                    pending.clone_from(latest);
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn repeat_counts_as_no_longer_than_a_full_round() {
+        let duration_ms = |is_repeat, query_ms| {
+            let round = Round {
+                began_at: TimestampMs::NONE,
+                offsets: GroupOffsets::default(),
+                is_complete: true,
+                offset_topic_ends: Watermarks::default(),
+                watermarks: Watermarks::default(),
+                truncations: BTreeMap::new(),
+                repeatable_until: Instant::now(),
+                is_repeat,
+                query_time: Duration::from_millis(query_ms),
+            };
+            round.full_duration(Duration::from_millis(300)).as_millis()
+        };
+        assert_eq!(duration_ms(false, 10), 300);
+        assert_eq!(duration_ms(true, 10), 310);
+        assert_eq!(duration_ms(true, 9_000), 600);
+    }
+}
