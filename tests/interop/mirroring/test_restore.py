@@ -11,10 +11,10 @@ import time
 
 import harness
 import pytest
-from confluent_kafka import KafkaException, TopicPartition
+from confluent_kafka import TopicPartition
 from confluent_kafka.admin import ConfigResource, ConfigSource, ResourceType
 from harness.protocol.group_offsets import stored_offsets
-from harness.clients import confluent, load, transactions
+from harness.clients import confluent, load
 from harness.clusters.topics import alter, delete_records
 from harness.commands.guides import Shell, blocks, page
 from harness.mirroring.backfill import (
@@ -463,11 +463,13 @@ def test_commit_in_flight_at_the_loss_needs_a_failover_instead_of_a_restore(trip
     trip.write(trip.kafka, 10)
     trip.protect("--forward")
     group = f"{trip.topic}-processor"
-    client = trip.begin(trip.standby)
-    transactions.send_offset(client, trip.standby, group, trip.topic, 7)
-    trip.standby.chaos("cut", from_=f"mirror:{trip.topic}", to="source")
-    with pytest.raises(KafkaException):
-        client.commit_transaction(3)
+    command = harness.java_command("InterruptedCommit", trip.standby.bootstrap, trip.topic,
+                                   group, 7)
+    pipe = subprocess.PIPE
+    with subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True) as client:
+        assert client.stdout.readline() == "open\n"
+        trip.standby.chaos("cut", from_=f"mirror:{trip.topic}", to="source")
+        assert client.communicate("\n", 60)[0] == "timed out\n"
     trip.kafka.rebuild(keeps_id=True)
     trip.standby.chaos("undo-all")
     trip.wait_status("has lost")
@@ -478,7 +480,7 @@ def test_commit_in_flight_at_the_loss_needs_a_failover_instead_of_a_restore(trip
 
     trip.run("failover", "--yes")
     trip.run("failback", *PROMPTLY)
-    assert len(trip.read(trip.kafka)) == 13 and trip.position(group).offset == 7
+    assert len(trip.read(trip.kafka)) == 11 and trip.position(group).offset == 7
 
 
 @pytest.mark.long
