@@ -138,7 +138,7 @@ def test_leader_killed_by_keyboard_returns_on_the_timeline(cluster, page):
         expect(leader).to_contain_text("leader")
         expect(leader).to_be_focused()
         throughput = card(page, "Records per second")
-        expect(throughput.locator(".mark")).to_have_count(2)
+        expect(throughput.locator(".mark", has_text="killed-0")).to_have_count(2)
         expect(throughput.locator(".legend b")).to_have_text(re.compile("^[1-9]"))
     assert_fits(page)
 
