@@ -59,7 +59,7 @@ impl PartitionState {
             return Err(ActorRefusal::NotLeader.into());
         }
         // Markers are refused too: only the source ends its transactions. The aborts of a stop get
-        // through, because the runner that appends them is not in its place meanwhile.
+        // through, because `self.mirror` is `None` while the stop appends them.
         match &self.mirror {
             Some(mirror) if append.origin == Origin::Client => mirror.check_takes_records()?,
             Some(mirror) => mirror.check_writable()?,

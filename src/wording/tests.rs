@@ -99,7 +99,8 @@ fn table_has_exactly_one_row_for_each_code() {
 #[test]
 fn reference_of_problems_is_current() {
     let entries = String::from_iter(all_rows().map(reference_entry));
-    GOLDEN.check("../guides/reference/problems.md", &format!("{INTRODUCTION}{entries}"));
+    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../guides/reference/problems.md");
+    GOLDEN.check(page, &format!("{INTRODUCTION}{entries}"));
 }
 
 #[test]

@@ -155,7 +155,7 @@ pub fn question(blocker: &Blocker) -> &'static str {
     } else if *blocker == Blocker::AclsDiffer {
         "Give both clusters all of these ACLs?"
     } else {
-        "Add the lost records behind the newer ones?"
+        "Add the lost records after the newer ones?"
     }
 }
 

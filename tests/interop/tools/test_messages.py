@@ -36,7 +36,6 @@ SOURCES = {
     "src/cli/server.rs": None,
     "src/cli/storage_tool.rs": None,
     "src/operations/**/*.rs": None,
-    "src/standby/backfill.rs": None,
     "src/standby/backfill/**/*.rs": None,
     "src/tools/mirrors/**/*.rs": r"fn selection_text",
     "src/tools/rebalance.rs": None,

@@ -301,7 +301,7 @@ def test_failover_is_refused_while_kafka_works_and_an_idle_failback_copies_nothi
     operator.restore_link()
     assert f"lacks these topics: {deleted}" in operator.run("failback", "--dry-run")
     output = operator.run("failback", "--leave-behind", deleted, "--yes", "--quiet-period", "1ms")
-    assert "Copied 0 records" in output
+    assert "Nobody has used the standby" in output and "Copied" not in output
     later = operator.add_topic("later")
     operator.standby.mirrors().wait_state("main", later, "MIRRORING", lag=0)
 
