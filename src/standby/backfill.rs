@@ -26,6 +26,7 @@ mod event;
 mod groups;
 mod losses;
 mod notes;
+mod offsets;
 mod options;
 mod padding;
 mod plan;
@@ -41,7 +42,7 @@ use std::time::Duration;
 
 use client::admin::configs::{MIRROR, Resource};
 use client::admin::group::GroupHandles;
-use client::admin::offsets::{OffsetSpec, Offsets, topic_names};
+use client::admin::offsets::{OffsetSpec, topic_names};
 use client::admin::transactions::OpenTransaction;
 use client::admin::{Admin, TIMEOUT};
 use operations::admin::MirrorAdmin;
@@ -66,6 +67,8 @@ pub use self::groups::positions::{PartitionPositions, Positions};
 use self::groups::search::PendingOffsets;
 pub(crate) use self::groups::search::group_patterns;
 pub use self::groups::{BlockedGroups, Group, Obstacle};
+pub use self::offsets::{LogOffset, SourceOffset, StandbyOffset};
+use self::offsets::{SourceOffsets, StandbyOffsets};
 pub use self::options::{Cluster, Drain, Options};
 pub use self::plan::exports::{Exported, export_source_records, export_standby_records};
 pub use self::plan::outcomes::Disagreement;
@@ -105,7 +108,7 @@ pub struct Backfill<'a> {
     partitions: Vec<Partition>,
     /// The stopped partitions of the mirror that are not selected, each with the end of its log
     /// at the failover.
-    unselected: BTreeMap<TopicPartition, i64>,
+    unselected: StandbyOffsets,
     /// For each topic of the destination, whether it is in any mirror.
     is_mirrored: BTreeMap<TopicId, bool>,
     groups: Vec<Group>,
@@ -264,13 +267,13 @@ impl<'a> Backfill<'a> {
 
     /// Refuses a pass up to `ends` that would add schemas to the source's own. They may have been
     /// registered after the plan was made.
-    async fn check_schemas(&self, ends: &Offsets) -> Result<()> {
+    async fn check_schemas(&self, ends: &StandbyOffsets) -> Result<()> {
         if self.options.is_forced {
             return Ok(());
         }
         for partition in &self.partitions {
             if partition.id.topic.as_str() == SCHEMAS_TOPIC
-                && partition.checkpoint.exported_end > 0
+                && partition.checkpoint.has_exported()
                 && records::steps::has_records(partition, ends[&partition.id]).await?
             {
                 return Err(Error::Refused(vec![Blocker::ConflictingSchemas]));
@@ -287,7 +290,7 @@ impl<'a> Backfill<'a> {
     /// Stores a checkpoint of this run for every partition. A partition keeps the producer ids of
     /// earlier runs if it can.
     async fn save_first_checkpoints(&mut self, run_id: i64, new_ids: ProducerIds) -> Result<()> {
-        let starts = log_offsets(&self.source, &self.ids(), OffsetSpec::Earliest).await?;
+        let starts = self.source_log_offsets(&self.ids(), OffsetSpec::Earliest).await?;
         for Partition { id, topic, checkpoint, .. } in &mut self.partitions {
             if checkpoint.is_new() {
                 checkpoint.began_ms = topic.opened_ms;
@@ -356,6 +359,18 @@ impl<'a> Backfill<'a> {
     async fn mirror_settings(&self, keys: &[&str]) -> Result<BTreeMap<String, String>> {
         let mirror = Resource { kind: MIRROR, name: self.options.mirror.clone() };
         Ok(self.destination.settings(&mirror, keys).await?)
+    }
+
+    async fn standby_log_offsets(&self, spec: OffsetSpec) -> Result<StandbyOffsets> {
+        log_offsets(&self.destination, &self.ids(), spec).await
+    }
+
+    async fn source_log_offsets(
+        &self,
+        ids: &[TopicPartition],
+        spec: OffsetSpec,
+    ) -> Result<SourceOffsets> {
+        log_offsets(&self.source, ids, spec).await
     }
 
     fn ids(&self) -> Vec<TopicPartition> {

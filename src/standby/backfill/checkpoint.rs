@@ -24,6 +24,7 @@ use serde::{Deserialize, Serialize};
 use self::known_offsets::KnownOffsets;
 use self::restoration::{SettingChanges, SourceIdentity};
 use self::rewind::Fingerprint;
+use crate::backfill::offsets::{SourceOffset, StandbyOffset, untyped};
 
 /// The number of fillers that [`Fillers::Limited`] allows in any case.
 const FILLERS_FREE: i64 = 10_000;
@@ -65,8 +66,8 @@ pub enum Fillers {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verified {
     /// The offset here.
-    pub end: i64,
-    pub source_end: i64,
+    pub end: StandbyOffset,
+    pub source_end: SourceOffset,
     /// -1 if the source has none of the backfilled records.
     pub source_epoch: i32,
 }
@@ -95,7 +96,7 @@ impl ProducerIds {
 /// invalid.
 pub fn backfilled_offsets(stored: &str) -> Option<Range<i64>> {
     let checkpoint: Checkpoint = serde_json::from_str(stored).ok()?;
-    Some(checkpoint.start..checkpoint.next.max(checkpoint.start))
+    Some(untyped(checkpoint.start..checkpoint.next.max(checkpoint.start)))
 }
 
 /// What was sent to the source, but is not included in the checkpoint yet.
@@ -115,20 +116,24 @@ impl Unconfirmed {
 #[serde(from = "[i64; 3]", into = "[i64; 3]")]
 pub struct Retried {
     /// The offset of the first one here.
-    pub offset: i64,
-    pub source_offset: i64,
+    pub offset: StandbyOffset,
+    pub source_offset: SourceOffset,
     pub count: i64,
 }
 
 impl From<[i64; 3]> for Retried {
     fn from([offset, source_offset, count]: [i64; 3]) -> Retried {
-        Retried { offset, source_offset, count }
+        Retried {
+            offset: StandbyOffset::new(offset),
+            source_offset: SourceOffset::new(source_offset),
+            count,
+        }
     }
 }
 
 impl From<Retried> for [i64; 3] {
     fn from(run: Retried) -> [i64; 3] {
-        [run.offset, run.source_offset, run.count]
+        [run.offset.get(), run.source_offset.get(), run.count]
     }
 }
 
@@ -145,21 +150,21 @@ pub struct Checkpoint {
     /// The topic that it was stored for. It says nothing about any other.
     pub source: Option<SourceIdentity>,
     /// The offset at which the two logs diverge.
-    pub start: i64,
+    pub start: StandbyOffset,
     /// If the whole log is restored, the offset at which it began here. `start` is 0 then.
-    pub restored_from: Option<i64>,
+    pub restored_from: Option<StandbyOffset>,
     /// The offset up to which padding has yet to be written and deleted, before any record.
-    pub pending_padding: Option<i64>,
+    pub pending_padding: Option<SourceOffset>,
     /// The stable end and the end of a frozen copy with open transactions, which a restore skips.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub unstable_tail: Option<(i64, i64)>,
+    pub unstable_tail: Option<(StandbyOffset, StandbyOffset)>,
     /// Whether the staging log may have copied padding, or records that are written again.
     pub is_staging_stale: bool,
     /// The first offset here that has not been backfilled. Below `start`, only stranded records
     /// count.
-    pub next: i64,
+    pub next: StandbyOffset,
     /// The offset of the first stranded record, if there are any.
-    pub first_stranded: Option<i64>,
+    pub first_stranded: Option<StandbyOffset>,
     /// How many of the backfilled records were stranded.
     pub stranded_records: i64,
     /// The records that are not backfilled because the source has them, by their offsets here.
@@ -171,22 +176,22 @@ pub struct Checkpoint {
     /// The number of records backfilled.
     pub records: i64,
     /// The offset after the last backfilled record here, but at least `start`.
-    pub after_last_at_destination: i64,
+    pub after_last_at_destination: StandbyOffset,
     /// The source's end before the first run wrote anything.
-    pub origin: i64,
+    pub origin: SourceOffset,
     /// A wall time at which the source had nothing from `origin` on.
     pub began_ms: i64,
     /// The offset after the last backfilled record at the source; `origin` before the first.
-    pub after_last: i64,
+    pub after_last: SourceOffset,
     /// Whatever the source has below this offset was backfilled or exported, or is invisible.
-    pub source_end: i64,
+    pub source_end: SourceOffset,
     /// The backfilled records below this offset have the same offsets on both sides.
-    pub equal_end: i64,
+    pub equal_end: StandbyOffset,
     /// The number of those records.
     pub equal_records: i64,
     pub shift: Option<Shift>,
     /// The source's end when records of its own were last exported; 0 if it never had any.
-    pub exported_end: i64,
+    pub exported_end: SourceOffset,
     /// Whether any of those records was newer than the failover.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub was_source_in_use: bool,
@@ -198,21 +203,21 @@ pub struct Checkpoint {
     pub known_offsets: KnownOffsets,
     /// The offsets of the records that may be in flight, as half-open ranges. These are pairs
     /// because the JSON of a `Range` is much longer, and a stored checkpoint has a size limit.
-    pub planned: VecDeque<(i64, i64)>,
+    pub planned: VecDeque<(StandbyOffset, StandbyOffset)>,
     /// Whether fillers for the end of the log may be in flight.
     pub is_filling_end: bool,
 }
 
 impl Checkpoint {
     /// The first checkpoint of logs that diverge at `start`. The source's log ends at `origin`.
-    pub fn new(start: i64, origin: i64) -> Checkpoint {
+    pub fn new(start: StandbyOffset, origin: SourceOffset) -> Checkpoint {
         Checkpoint {
             start,
             next: start,
             after_last_at_destination: start,
             origin,
             after_last: origin,
-            source_end: start,
+            source_end: start.same_at_source(),
             equal_end: start,
             ..Self::default()
         }
@@ -232,11 +237,14 @@ impl Checkpoint {
 
     /// The offsets at which the source has the retried records.
     pub fn retried_at_source(&self) -> Vec<Range<i64>> {
-        self.retried.iter().map(|run| run.source_offset..run.source_offset + run.count).collect()
+        self.retried
+            .iter()
+            .map(|run| untyped(run.source_offset..run.source_offset + run.count))
+            .collect()
     }
 
     /// Makes a new checkpoint begin with the stranded record at this offset.
-    pub fn begin_with_stranded(&mut self, offset: i64) {
+    pub fn begin_with_stranded(&mut self, offset: StandbyOffset) {
         self.first_stranded = Some(offset);
         self.next = offset;
         self.shift = Some(Shift::Stranded);
@@ -245,6 +253,16 @@ impl Checkpoint {
     /// The number of backfilled records that lie below `equal_end` here.
     pub fn records_below_equal_end(&self) -> i64 {
         self.equal_records + self.stranded_records
+    }
+
+    /// The lowest offset at the source that a record with a shifted offset can have.
+    pub fn first_shifted(&self) -> SourceOffset {
+        self.equal_end.same_at_source().max(self.origin)
+    }
+
+    /// Whether this run or an earlier one has exported records that only the source has.
+    pub fn has_exported(&self) -> bool {
+        self.exported_end > SourceOffset::ZERO
     }
 
     /// Whether a request of the run that stored it may still arrive at the source.
@@ -256,8 +274,8 @@ impl Checkpoint {
     /// an application waits for its next record.
     pub fn has_equal_offsets(&self) -> bool {
         self.shift.is_none()
-            && self.next == self.source_end
-            && self.retried.iter().all(|run| run.offset == run.source_offset)
+            && self.next.same_at_source() == self.source_end
+            && self.retried.iter().all(|run| run.offset.same_at_source() == run.source_offset)
     }
 
     /// The sequence of the record that follows the unconfirmed ones.
@@ -268,7 +286,7 @@ impl Checkpoint {
 
     /// Announces the offsets of the next records. Higher offsets that were announced earlier stay
     /// in the plan, because their records may still be in flight.
-    pub fn plan(&mut self, offsets: impl IntoIterator<Item = i64>) {
+    pub fn plan(&mut self, offsets: impl IntoIterator<Item = StandbyOffset>) {
         let earlier = std::mem::take(&mut self.planned);
         for offset in offsets {
             match self.planned.back_mut() {
@@ -283,7 +301,7 @@ impl Checkpoint {
 
     /// The number of fillers that give a record its `offset` at the source. If fillers cannot do
     /// that, the result is 0, and offsets shift from here on.
-    pub fn fillers_before(&mut self, offset: i64, fillers: Fillers) -> i64 {
+    pub fn fillers_before(&mut self, offset: StandbyOffset, fillers: Fillers) -> i64 {
         let count = self.fillers_between(Unconfirmed::NONE, offset, fillers);
         self.shift = self.shift.or(count.err());
         count.unwrap_or(0)
@@ -294,12 +312,13 @@ impl Checkpoint {
     pub fn fillers_between(
         &self,
         unconfirmed: Unconfirmed,
-        offset: i64,
+        offset: StandbyOffset,
         fillers: Fillers,
     ) -> Result<i64, Shift> {
         let records = self.records + unconfirmed.records;
-        let gap = offset - self.source_end - unconfirmed.records - unconfirmed.fillers;
-        let fillers_total = offset - self.origin - records;
+        let gap =
+            offset.same_at_source() - self.source_end - unconfirmed.records - unconfirmed.fillers;
+        let fillers_total = offset.same_at_source() - self.origin - records;
         let fillers_max = FILLERS_FREE + FILLERS_PER_RECORD * records;
         match fillers {
             _ if self.shift.is_some() || gap == 0 => Ok(0),
@@ -320,25 +339,28 @@ impl Checkpoint {
     pub fn confirm(&mut self, batch: &BatchHeader) -> bool {
         // This includes the records of earlier batches that the source has already cleaned up.
         let count = records_between(self.records, batch.last_sequence()) + 1;
-        let planned: i64 = self.planned.iter().map(|(start, end)| end - start).sum();
+        let planned: i64 = self.planned.iter().map(|&(start, end)| end - start).sum();
         let is_planned = self.is_backfilled(batch) && count <= planned;
         if is_planned {
-            self.advance(count, batch.base_offset.0, batch.next_offset().0);
+            self.advance(count, batch.base_offset.into(), batch.next_offset().into());
         }
         is_planned
     }
 
     /// Notes that `count` planned records have arrived, the last ones in a batch from `base` to
     /// below `end`.
-    pub fn advance(&mut self, count: i64, base: i64, end: i64) {
+    pub fn advance(&mut self, count: i64, base: SourceOffset, end: SourceOffset) {
         let contiguous_from = self.take_planned(count);
         self.records += count;
         self.after_last = end;
         self.source_end = end;
         self.after_last_at_destination = self.next.max(self.start);
         // The batch has the same offsets here if it has the same end, and spans no gap.
-        if self.shift.is_none() && self.next == end && contiguous_from <= base {
-            self.equal_end = end;
+        if self.shift.is_none()
+            && self.next.same_at_source() == end
+            && contiguous_from.same_at_source() <= base
+        {
+            self.equal_end = self.next;
             self.equal_records = self.records;
         } else {
             self.shift.get_or_insert(Shift::Occupied);
@@ -346,7 +368,7 @@ impl Checkpoint {
     }
 
     /// Moves `next` past `count` planned records. Returns the offset from which they have no gap.
-    fn take_planned(&mut self, count: i64) -> i64 {
+    fn take_planned(&mut self, count: i64) -> StandbyOffset {
         let mut remaining = count;
         let mut contiguous_from = self.next;
         while remaining > 0
@@ -367,14 +389,14 @@ impl Checkpoint {
 
     /// Where a group with this committed offset resumes at the source; `None` if that has to be
     /// looked up in the logs.
-    pub fn translate(&self, offset: i64) -> Option<i64> {
+    pub fn translate(&self, offset: StandbyOffset) -> Option<SourceOffset> {
         if offset < self.start {
-            Some(offset)
+            Some(offset.same_at_source())
         } else if offset < self.equal_end {
-            Some(offset.max(self.origin))
+            Some(offset.same_at_source().max(self.origin))
         } else if offset >= self.after_last_at_destination || self.records == self.equal_records {
             // Between the tail and the source's end there are only markers.
-            Some(offset.min(self.source_end).max(self.tail()))
+            Some(offset.same_at_source().min(self.source_end).max(self.tail()))
         } else {
             None
         }
@@ -382,12 +404,12 @@ impl Checkpoint {
 
     /// The offset from which the source's log has to be read. The response to a marker has no
     /// offset, so another writer may have taken the place of a filler that was written last.
-    pub fn first_unconfirmed(&self) -> i64 {
+    pub fn first_unconfirmed(&self) -> SourceOffset {
         if self.source_end > self.tail() { self.source_end - 1 } else { self.source_end }
     }
 
     /// The offset after the last record at the source, whether that was backfilled or exported.
-    pub fn tail(&self) -> i64 {
+    pub fn tail(&self) -> SourceOffset {
         self.after_last.max(self.exported_end)
     }
 }
@@ -403,12 +425,13 @@ mod tests {
     use protocol::ids::{Offset, ProducerEpoch, ProducerId, TimestampMs};
 
     use super::*;
+    use crate::backfill::offsets::{source, standby};
 
     fn planned(origin: i64, offsets: &[i64]) -> Checkpoint {
-        let mut checkpoint = Checkpoint::new(10, origin);
+        let mut checkpoint = Checkpoint::new(standby(10), source(origin));
         checkpoint.producer_ids = Some(ProducerIds { records: 7, fillers: 6 });
-        checkpoint.source_end = origin;
-        checkpoint.plan(offsets.iter().copied());
+        checkpoint.source_end = source(origin);
+        checkpoint.plan(offsets.iter().copied().map(standby));
         checkpoint
     }
 
@@ -423,39 +446,48 @@ mod tests {
         let mut checkpoint = planned(10, &[11, 12, 15, 16, 20]);
         // The source has compacted the first batch away.
         assert!(checkpoint.confirm(&batch(15, 2, 2)));
-        assert_eq!((checkpoint.next, checkpoint.records, checkpoint.shift), (17, 4, None));
+        assert_eq!((checkpoint.next.get(), checkpoint.records, checkpoint.shift), (17, 4, None));
         assert!(!checkpoint.confirm(&batch(17, 2, 2)), "a duplicate");
         assert!(!checkpoint.confirm(&batch(20, 4, 2)), "more than was planned");
         let foreign = BatchHeader { producer_id: ProducerId(9), ..batch(20, 4, 1) };
         assert!(!checkpoint.confirm(&foreign));
-        assert_eq!(checkpoint.planned, [(20, 21)]);
+        assert_eq!(checkpoint.planned, [(standby(20), standby(21))]);
     }
 
     #[test]
     fn late_batch_of_a_longer_earlier_plan_is_recognized() {
         let mut checkpoint = planned(10, &[10, 11, 12, 13]);
-        checkpoint.plan([10, 11]);
+        checkpoint.plan([10, 11].map(standby));
         assert!(checkpoint.confirm(&batch(10, 0, 4)));
-        assert_eq!((checkpoint.next, checkpoint.shift), (14, None));
+        assert_eq!((checkpoint.next.get(), checkpoint.shift), (14, None));
     }
 
     #[test]
     fn batch_that_only_ends_at_the_same_offset_is_shifted() {
         let mut checkpoint = planned(13, &[11, 14]);
         assert!(checkpoint.confirm(&batch(13, 0, 2)));
-        assert_eq!((checkpoint.shift, checkpoint.translate(12)), (Some(Shift::Occupied), None));
+        assert_eq!(
+            (checkpoint.shift, checkpoint.translate(standby(12))),
+            (Some(Shift::Occupied), None)
+        );
     }
 
     #[test]
     fn stranded_records_share_the_sequences_of_the_others() {
         let mut checkpoint = planned(11, &[]);
-        checkpoint.begin_with_stranded(4);
-        checkpoint.plan([4, 5, 9, 10, 12]);
+        checkpoint.begin_with_stranded(standby(4));
+        checkpoint.plan([4, 5, 9, 10, 12].map(standby));
         assert!(checkpoint.confirm(&batch(11, 0, 1)));
-        assert_eq!((checkpoint.next, checkpoint.stranded_records), (5, 1));
-        assert_eq!([5, 10].map(|offset| checkpoint.translate(offset)), [Some(5), Some(12)]);
+        assert_eq!((checkpoint.next.get(), checkpoint.stranded_records), (5, 1));
+        assert_eq!(
+            [5, 10].map(|offset| checkpoint.translate(standby(offset))),
+            [5, 12].map(source).map(Some)
+        );
         assert!(checkpoint.confirm(&batch(12, 1, 4)));
-        assert_eq!((checkpoint.next, checkpoint.stranded_records, checkpoint.records), (13, 3, 5));
+        assert_eq!(
+            (checkpoint.next.get(), checkpoint.stranded_records, checkpoint.records),
+            (13, 3, 5)
+        );
     }
 
     #[test]
@@ -476,7 +508,10 @@ mod tests {
     fn sequences_wrap_around() {
         let mut checkpoint = Checkpoint { records: SEQUENCES - 1, ..planned(10, &[10, 11, 12]) };
         assert!(checkpoint.confirm(&batch(10, i32::MAX, 3)));
-        assert_eq!((checkpoint.next, checkpoint.sequence(Unconfirmed::NONE)), (13, Sequence(2)));
+        assert_eq!(
+            (checkpoint.next.get(), checkpoint.sequence(Unconfirmed::NONE)),
+            (13, Sequence(2))
+        );
     }
 
     #[test]
@@ -492,7 +527,7 @@ mod tests {
         ];
         for (offset, fillers, count, shift) in cases {
             let mut checkpoint = planned(12, &[]);
-            let found = checkpoint.fillers_before(offset, fillers);
+            let found = checkpoint.fillers_before(standby(offset), fillers);
             assert_eq!((found, checkpoint.shift), (count, shift), "{offset}");
         }
     }
@@ -501,22 +536,23 @@ mod tests {
     fn groups_skip_the_sources_own_records_and_never_pass_its_end() {
         let mut checkpoint = planned(11, &[11, 12]);
         assert!(checkpoint.confirm(&batch(11, 0, 2)));
-        checkpoint.next = 14;
-        let translated = [4, 10, 12, 13, 14].map(|offset| checkpoint.translate(offset));
-        assert_eq!(translated, [4, 11, 12, 13, 13].map(Some));
+        checkpoint.next = standby(14);
+        let translated = [4, 10, 12, 13, 14].map(|offset| checkpoint.translate(standby(offset)));
+        assert_eq!(translated, [4, 11, 12, 13, 13].map(source).map(Some));
     }
 
     #[test]
     fn offsets_are_equal_only_once_the_last_marker_has_its_filler() {
         let mut checkpoint = planned(10, &[10, 11]);
         assert!(checkpoint.confirm(&batch(10, 0, 2)));
-        checkpoint.next = 13;
+        checkpoint.next = standby(13);
         assert!(!checkpoint.has_equal_offsets());
-        checkpoint.source_end += checkpoint.fillers_before(13, Fillers::Always);
+        let fillers = checkpoint.fillers_before(standby(13), Fillers::Always);
+        checkpoint.source_end += fillers;
         assert!(checkpoint.has_equal_offsets());
         assert_eq!(
-            [12, 13, 99].map(|offset| checkpoint.translate(offset)),
-            [12, 13, 13].map(Some)
+            [12, 13, 99].map(|offset| checkpoint.translate(standby(offset))),
+            [12, 13, 13].map(source).map(Some)
         );
     }
 }

@@ -18,6 +18,7 @@ use client::admin::group::commits::{CommitMetadata, Commits};
 use protocol::ids::TopicPartition;
 
 use self::placement::Placement;
+use crate::backfill::offsets::{SourceOffset, SourceOffsets, StandbyOffset};
 
 /// A group that reads backfilled partitions here.
 #[derive(Clone, Debug, Default)]
@@ -34,7 +35,7 @@ pub struct Group {
     pub(crate) stays_before_second_copies: bool,
     /// The offsets that the mirror has copied from the source, where the source now has a lower
     /// one or none. It has lost a commit, unless somebody has rewound the group.
-    pub forgotten: BTreeMap<TopicPartition, i64>,
+    pub forgotten: SourceOffsets,
     /// Whether it has got further on the standby than the source knows.
     pub is_ahead_of_source: bool,
     /// The offsets that this run has committed for it at the source.
@@ -63,6 +64,11 @@ pub enum Obstacle {
 }
 
 impl Group {
+    /// Its offset on the standby in this partition, if it has one.
+    pub(crate) fn offset_in(&self, id: &TopicPartition) -> Option<StandbyOffset> {
+        self.commits.get(id).map(|commit| StandbyOffset::new(commit.offset))
+    }
+
     /// Whether it will never be moved, so that a drain does not wait for it.
     pub fn is_left_out(&self) -> bool {
         matches!(
@@ -91,7 +97,7 @@ impl Group {
     /// Whether the source has lost this run's commit. If that commit has rewound the group, the
     /// source is back at the higher offset, from which the group would skip backfilled records.
     fn is_move_lost(&self, id: &TopicPartition, at_source: &Commits) -> bool {
-        let offset = |commits: &Commits| commits.get(id).map(|commit| commit.offset);
+        let offset = |commits| source_offset_in(commits, id);
         let (theirs, moved) = (offset(at_source), offset(&self.moved));
         let earlier = [offset(&self.replaced), offset(&self.lowered_from)];
         theirs < moved || (theirs > moved && earlier.contains(&theirs))
@@ -125,6 +131,11 @@ impl BlockedGroups {
         }
         by_obstacle.into_iter().map(|(obstacle, ids)| BlockedGroups { obstacle, ids }).collect()
     }
+}
+
+/// The offset in one partition, among the commits that a group has at the source.
+fn source_offset_in(commits: &Commits, id: &TopicPartition) -> Option<SourceOffset> {
+    commits.get(id).map(|commit| SourceOffset::new(commit.offset))
 }
 
 /// The offsets of the groups that are not left out. A change in them is the only sign of a

@@ -17,6 +17,7 @@ use super::checkpoint::{Checkpoint, Verified, records_between};
 use super::concurrency::{COMPARISONS_MAX, concurrently_up_to};
 use super::error::{Error, Result};
 use super::topics::partition::Partition;
+use crate::backfill::offsets::SourceOffset;
 
 impl Backfill<'_> {
     /// Compares all logs with the source's again, and stores the checkpoints. Returns whether any
@@ -57,7 +58,10 @@ pub async fn check(partition: &Partition) -> Result<()> {
 
 /// The last record below `end` of a log at the source that has all that the checkpoint counts. A
 /// copy that has this record is therefore complete, whatever the source has lost since.
-pub async fn last_record(partition: &Partition, end: i64) -> Result<Option<RecordDigest>> {
+pub async fn last_record(
+    partition: &Partition,
+    end: SourceOffset,
+) -> Result<Option<RecordDigest>> {
     debug_assert!(end >= partition.checkpoint.source_end);
     let mut seen = partition.checkpoint.last_seen;
     if seen.end != end {
@@ -74,7 +78,7 @@ pub async fn last_record(partition: &Partition, end: i64) -> Result<Option<Recor
 pub async fn verify(partition: &mut Partition) -> Result<()> {
     let checkpoint = &partition.checkpoint;
     let &Checkpoint { next, records, after_last, source_end: end, .. } = checkpoint;
-    let mut verified = Verified { end: next, source_end: 0, source_epoch: -1 };
+    let mut verified = Verified { end: next, source_end: SourceOffset::ZERO, source_epoch: -1 };
     let mut seen = checkpoint.last_seen;
     if records > 0 {
         if source_end(partition).await? < end {
@@ -131,7 +135,7 @@ pub async fn keep_or_rewind(partition: &mut Partition, now: Fingerprint) -> Resu
 }
 
 /// Reads the fingerprint of the source's log below `end`, which the log must have reached.
-pub async fn fingerprint(partition: &Partition, end: i64) -> Result<Fingerprint> {
+pub async fn fingerprint(partition: &Partition, end: SourceOffset) -> Result<Fingerprint> {
     Ok(Fingerprint::new(end, batch_before(partition, end).await?.as_ref()))
 }
 
@@ -140,12 +144,12 @@ pub async fn fingerprint(partition: &Partition, end: i64) -> Result<Fingerprint>
 pub async fn has_verified_epoch(partition: &Partition) -> Result<bool> {
     let verified = partition.checkpoint.verified.filter(|verified| verified.source_epoch >= 0);
     let Some(Verified { source_end, source_epoch, .. }) = verified else { return Ok(true) };
-    let mark = LogMark { leader_epoch: source_epoch, end: source_end };
+    let mark = LogMark { leader_epoch: source_epoch, end: source_end.get() };
     Ok(partition.topic.source.has_kept(partition.index(), mark).await?)
 }
 
 /// Looks for the newest known record in the source's log, which now ends at `end`.
-async fn is_intact(partition: &Partition, end: i64) -> Result<bool> {
+async fn is_intact(partition: &Partition, end: SourceOffset) -> Result<bool> {
     let checkpoint = &partition.checkpoint;
     if end < checkpoint.source_end {
         return Ok(false);
@@ -157,11 +161,11 @@ async fn is_intact(partition: &Partition, end: i64) -> Result<bool> {
         && matches(partition, checkpoint.last_seen, end).await?)
 }
 
-async fn matches(partition: &Partition, earlier: Fingerprint, end: i64) -> Result<bool> {
+async fn matches(partition: &Partition, earlier: Fingerprint, end: SourceOffset) -> Result<bool> {
     Ok(earlier.end <= end && !fingerprint(partition, earlier.end).await?.contradicts(earlier))
 }
 
-async fn has_last_backfilled(partition: &Partition, end: i64) -> Result<bool> {
+async fn has_last_backfilled(partition: &Partition, end: SourceOffset) -> Result<bool> {
     let checkpoint = &partition.checkpoint;
     if end < checkpoint.after_last {
         return Ok(false);
@@ -174,17 +178,20 @@ async fn has_last_backfilled(partition: &Partition, end: i64) -> Result<bool> {
 
 fn is_last_backfilled(checkpoint: &Checkpoint, batch: &BatchHeader) -> bool {
     checkpoint.is_backfilled(batch)
-        && batch.next_offset().0 == checkpoint.after_last
+        && SourceOffset::from(batch.next_offset()) == checkpoint.after_last
         && records_between(checkpoint.records - 1, batch.last_sequence()) == 0
 }
 
-async fn source_end(partition: &Partition) -> Result<i64> {
+async fn source_end(partition: &Partition) -> Result<SourceOffset> {
     Ok(partition.topic.source.end(partition.index(), Isolation::Uncommitted).await?)
 }
 
 /// The source's batch with the offset before `end`, unless it has been deleted.
-pub async fn batch_before(partition: &Partition, end: i64) -> Result<Option<RecordBatch>> {
-    if end == 0 {
+pub async fn batch_before(
+    partition: &Partition,
+    end: SourceOffset,
+) -> Result<Option<RecordBatch>> {
+    if end == SourceOffset::ZERO {
         return Ok(None);
     }
     let (source, index) = (&partition.topic.source, partition.index());

@@ -179,7 +179,8 @@ fn missed_records_note(group: &Group) -> Option<Note> {
 
 fn held_back_note(group: &Group) -> Option<Note> {
     let held = group.placements.iter().filter(|(_, placement)| placement.held_back_from.is_some());
-    let offsets = List::complete(held.map(|(id, placement)| offset_in(id, placement.offset)));
+    let offsets =
+        List::complete(held.map(|(id, placement)| offset_in(id, placement.offset.get())));
     Some(Note::GroupHeldBack { offsets: offsets.non_empty()?, group: group.id.clone() })
 }
 

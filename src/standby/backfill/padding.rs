@@ -29,6 +29,7 @@ use super::records::window::WRITE_TIMEOUT;
 use super::records::writer::RETRY_PAUSE;
 use super::topics::partition::Partition;
 use super::{Backfill, Blocker, losses};
+use crate::backfill::offsets::{SourceOffset, StandbyOffset};
 
 const PRODUCER_ID: ProducerId = ProducerId(PRODUCER_IDS_START - 1);
 /// The most that an empty record takes before compression, which the source may undo.
@@ -168,16 +169,26 @@ impl PaddingWriter<'_> {
     }
 
     /// Applications may have deleted records here since the plan was made.
-    fn update_target(&mut self, log_start: i64, source_end: i64) -> i64 {
+    fn update_target(
+        &mut self,
+        log_start: StandbyOffset,
+        source_end: SourceOffset,
+    ) -> SourceOffset {
         let checkpoint = &mut self.partition.checkpoint;
-        let keeps_offsets = checkpoint.pending_padding == checkpoint.restored_from;
-        let target = if keeps_offsets { log_start.max(source_end) } else { source_end };
+        let keeps_offsets = checkpoint.pending_padding
+            == checkpoint.restored_from.map(StandbyOffset::same_at_source);
+        let target =
+            if keeps_offsets { log_start.same_at_source().max(source_end) } else { source_end };
         checkpoint.restore_from(log_start);
         checkpoint.pending_padding = Some(target);
         target
     }
 
-    async fn write(&mut self, mut offsets: Range<i64>, timestamp: TimestampMs) -> Result<()> {
+    async fn write(
+        &mut self,
+        mut offsets: Range<SourceOffset>,
+        timestamp: TimestampMs,
+    ) -> Result<()> {
         let (topic, index) = (&self.partition.topic, self.partition.index());
         let count_max = i64::try_from(topic.batch_bytes_max / RECORD_BYTES_MAX)?.max(1);
         let opening = Pipeline::open(&topic.source, index, WRITE_TIMEOUT);
@@ -191,7 +202,8 @@ impl PaddingWriter<'_> {
             self.meter.throttle(batch.bytes.len()).await;
             self.store.renew_lease(self.partition).await?;
             pipeline.send_batch(batch.with_sequence(sequence_at(offsets.start)).bytes).await;
-            if pipeline.receive().await.map_err(Error::WriteRecords)? != Some(offsets.start) {
+            if pipeline.receive().await.map_err(Error::WriteRecords)? != Some(offsets.start.get())
+            {
                 return Err(Error::AcknowledgedBatchMissing);
             }
             offsets.start += count;
@@ -208,10 +220,11 @@ pub fn is_padding(batch: &BatchHeader) -> bool {
 }
 
 /// What the source's log has below `end`, which it must have reached.
-pub async fn content_below(partition: &Partition, end: i64) -> Result<Content> {
+pub async fn content_below(partition: &Partition, end: SourceOffset) -> Result<Content> {
     let (source, index) = (&partition.topic.source, partition.index());
     // The partition need not exist yet.
-    let start = if end > 0 { source.start(index).await? } else { 0 };
+    let start =
+        if end > SourceOffset::ZERO { source.start(index).await? } else { SourceOffset::ZERO };
     if start >= end {
         return Ok(Content::Nothing);
     }
@@ -233,13 +246,15 @@ async fn delete_padding(partition: &mut Partition, store: &Store<'_>) -> Result<
 }
 
 /// Where the padding ends with which the source's log begins; `None` if it has none.
-async fn end_of_padding(partition: &Partition) -> Result<Option<i64>> {
-    let Partition { topic, checkpoint, failover, .. } = partition;
+async fn end_of_padding(partition: &Partition) -> Result<Option<SourceOffset>> {
+    let Partition { topic, checkpoint, .. } = partition;
     let limit = match checkpoint.restored_from {
         Some(_) => checkpoint.origin,
-        None => checkpoint.origin.min(failover.log_start_offset.unwrap_or(0)),
+        None => checkpoint
+            .origin
+            .min(partition.start_at_failover().unwrap_or_default().same_at_source()),
     };
-    if limit <= 0 {
+    if limit <= SourceOffset::ZERO {
         return Ok(None);
     }
     let (mut next, mut end) = (topic.source.start(partition.index()).await?, None);
@@ -251,25 +266,25 @@ async fn end_of_padding(partition: &Partition) -> Result<Option<i64>> {
         && let Some(batch) = losses::batch_before(partition, next + 1).await?
         && is_in_place(&batch.header)
     {
-        next = batch.header.next_offset().0;
+        next = batch.header.next_offset().into();
         end = Some(next);
     }
     Ok(end)
 }
 
 fn is_in_place(batch: &BatchHeader) -> bool {
-    is_padding(batch) && batch.base_sequence == sequence_at(batch.base_offset.0)
+    is_padding(batch) && batch.base_sequence == sequence_at(batch.base_offset.into())
 }
 
-fn sequence_at(offset: i64) -> Sequence {
-    Sequence(i32::try_from(offset % SEQUENCES).expect("the remainder has 31 bits"))
+fn sequence_at(offset: SourceOffset) -> Sequence {
+    Sequence(i32::try_from(offset.get() % SEQUENCES).expect("the remainder has 31 bits"))
 }
 
 /// That of the first record to restore. Even deleted padding stays in Kafka's index of times,
 /// where a later timestamp would hide the restored records from lookups.
 async fn first_timestamp(
     partition: &Partition,
-    log_start: i64,
+    log_start: StandbyOffset,
     slot: &ReadSlot,
 ) -> Result<TimestampMs> {
     let stable_end = partition.topic.destination.end(partition.index(), Isolation::Committed);
@@ -291,11 +306,12 @@ mod tests {
     use protocol::ids::{LeaderEpoch, Offset};
 
     use super::*;
+    use crate::backfill::offsets::source;
 
     #[test]
     fn padding_behind_another_writers_record_proves_nothing() {
         let meant_for = 5_000_000_000;
-        let batch = empty_records(3, TimestampMs(7)).with_sequence(sequence_at(meant_for));
+        let batch = empty_records(3, TimestampMs(7)).with_sequence(sequence_at(source(meant_for)));
         batch.verify_crc().unwrap();
         let landed_at = |offset| is_in_place(&batch.at(Offset(offset), LeaderEpoch(0)).header);
         assert_eq!([meant_for, meant_for + 1].map(landed_at), [true, false]);

@@ -14,7 +14,6 @@ pub(crate) mod unmirrored;
 use std::rc::Rc;
 
 use client::admin::acls::Operation;
-use client::admin::offsets::Offsets;
 use client::admin::transactions::OpenTransaction;
 use client::topic::Isolation;
 use operations::export::lost::LostRecords;
@@ -35,12 +34,13 @@ use super::rereading::despite_deletions;
 use super::topics::partition::{Partition, RestorationObstacle};
 use super::topics::{self, frozen};
 use super::{Blocker, Permission};
+use crate::backfill::offsets::{SourceOffset, SourceOffsets, StandbyOffset, untyped};
 
 /// What a run has to export, where it then begins to backfill, and what stands in its way.
 #[derive(Default)]
 pub struct Plan {
     /// The offsets up to which the source's logs were read.
-    pub source_ends: Offsets,
+    pub source_ends: SourceOffsets,
     pub records_to_export: u64,
     /// A partition of the source in which a transaction is still open.
     pub open_transaction: Option<TopicPartition>,
@@ -135,7 +135,7 @@ impl Backfill<'_> {
     /// transactions that span the divergence, and the writes that both clusters have stored.
     pub(crate) async fn compare_logs(
         &mut self,
-        source_ends: &Offsets,
+        source_ends: &SourceOffsets,
         hanging: &[OpenTransaction],
     ) -> Result<()> {
         let forwards_transactions = self.forwards_transactions;
@@ -179,7 +179,7 @@ impl Backfill<'_> {
 
 async fn find_divergence(
     partition: &mut Partition,
-    source_end: i64,
+    source_end: SourceOffset,
     forwards_transactions: bool,
 ) -> Result<()> {
     // This comes first, so that a later check notices a loss during the comparison.
@@ -209,8 +209,8 @@ async fn find_divergence(
 /// Compares what the source had beyond the divergence before the backfill with the log here.
 async fn compare_tails(partition: &mut Partition, hanging: &[OpenTransaction]) -> Result<()> {
     let (topic, index) = (Rc::clone(&partition.topic), partition.index());
-    let tail = partition.checkpoint.start..partition.checkpoint.origin;
-    partition.retries = RetrySearch::new(tail.start, &topic);
+    let tail = partition.checkpoint.start.same_at_source()..partition.checkpoint.origin;
+    partition.retries = RetrySearch::new(partition.checkpoint.start, &topic);
     partition.disagreements.clear();
     // Only logs that have gone different ways from a common part can disagree.
     let is_only_behind = partition.is_frozen && !partition.source_lost_mirrored_records();
@@ -221,8 +221,9 @@ async fn compare_tails(partition: &mut Partition, hanging: &[OpenTransaction]) -
         return Ok(());
     }
     let retries = &mut partition.retries;
-    let reading =
-        LostRecords::find(&topic.source, index, tail, |batch| retries.add_original(batch));
+    let reading = LostRecords::find(&topic.source, index, untyped(tail), |batch| {
+        retries.add_original(batch)
+    });
     let at_source = Box::pin(reading).await?;
     partition.disagreements = Box::pin(outcomes::compare(partition, &at_source, hanging)).await?;
     let end = topic.destination.end(index, Isolation::Uncommitted).await?;
@@ -239,8 +240,8 @@ async fn scan_partition(
     let source_end = ends.offsets[&partition.id];
     let mut scan = scan::scan_source(partition, source_end, hanging).await?;
     let checkpoint = &mut scan.checkpoint;
-    let from = if checkpoint.is_new() { 0 } else { partition.checkpoint.next };
-    let stable_end = ends.stable.get(&partition.id).copied().unwrap_or(0);
+    let from = if checkpoint.is_new() { StandbyOffset::ZERO } else { partition.checkpoint.next };
+    let stable_end = ends.stable.get(&partition.id).copied().unwrap_or_default();
     let stranded = Box::pin(stranded::find(partition, from, stable_end)).await?;
     if let Some(&first) = stranded.first().filter(|_| checkpoint.is_new()) {
         checkpoint.begin_with_stranded(first);
@@ -248,7 +249,10 @@ async fn scan_partition(
     let mut deleted = 0;
     if !stranded.is_empty() {
         let source_start = partition.topic.source.start(partition.index()).await?;
-        deleted = stranded.range(checkpoint.next..).filter(|it| **it < source_start).count();
+        deleted = stranded
+            .range(checkpoint.next..)
+            .filter(|it| it.same_at_source() < source_start)
+            .count();
     }
     // A later plan of the same run does not see what has been saved or copied since.
     let totals = &mut partition.totals;

@@ -16,7 +16,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::Range;
 use std::rc::Rc;
 
-use client::topic::{Isolation, LogMark, PartitionReader, ReadSlot, Topic};
+use client::topic::{Isolation, LogMark, PartitionReader, ReadSlot};
 use protocol::batch::{BatchBuilder, RecordBatch};
 use protocol::compression::Compression;
 use protocol::ids::{ProducerEpoch, ProducerId, Sequence};
@@ -24,6 +24,8 @@ use protocol::record::{Record, Records};
 
 use super::checkpoint::{Checkpoint, Retried};
 use super::error::{Error, Result};
+use super::topics::logs::StandbyLogs;
+use crate::backfill::offsets::StandbyOffset;
 
 /// Limits of a chunk: its uncompressed bytes, and the gaps that its checkpoint has to list.
 const CHUNK_BYTES: usize = 4 << 20;
@@ -41,8 +43,8 @@ pub struct LocalRecord {
 }
 
 impl LocalRecord {
-    pub fn offset(&self) -> i64 {
-        self.record.offset.0
+    pub fn offset(&self) -> StandbyOffset {
+        self.record.offset.into()
     }
 
     /// Bytes of its key, value and headers.
@@ -83,10 +85,10 @@ pub struct Chunks {
     furthest: Option<LogMark>,
     /// The last fetched batch that was compared with `furthest`.
     checked: Option<LogMark>,
-    offsets: Range<i64>,
+    offsets: Range<StandbyOffset>,
     /// Below this offset, only the `stranded` records are wanted.
-    divergence: i64,
-    stranded: Rc<BTreeSet<i64>>,
+    divergence: StandbyOffset,
+    stranded: Rc<BTreeSet<StandbyOffset>>,
     retried: Vec<Retried>,
     batch: Option<OpenBatch>,
 }
@@ -98,14 +100,14 @@ struct OpenBatch {
 }
 
 impl Chunks {
-    pub fn new(topic: &Topic, partition: i32, offsets: Range<i64>) -> Chunks {
-        let reader = PartitionReader::new(topic, partition, offsets.clone(), Isolation::Committed);
+    pub fn new(topic: &StandbyLogs, partition: i32, offsets: Range<StandbyOffset>) -> Chunks {
+        let reader = topic.reader(partition, offsets.clone(), Isolation::Committed);
         Chunks {
             reader,
             furthest: None,
             checked: None,
             offsets,
-            divergence: 0,
+            divergence: StandbyOffset::ZERO,
             stranded: Rc::default(),
             retried: Vec::new(),
             batch: None,
@@ -113,7 +115,11 @@ impl Chunks {
     }
 
     /// Leaves out the records below `divergence`, except for the `stranded` ones.
-    pub fn with_stranded(self, divergence: i64, stranded: &Rc<BTreeSet<i64>>) -> Chunks {
+    pub fn with_stranded(
+        self,
+        divergence: StandbyOffset,
+        stranded: &Rc<BTreeSet<StandbyOffset>>,
+    ) -> Chunks {
         Chunks { divergence, stranded: Rc::clone(stranded), ..self }
     }
 
@@ -122,7 +128,7 @@ impl Chunks {
         Chunks { retried: retried.to_vec(), ..self }
     }
 
-    fn is_wanted(&self, offset: i64) -> bool {
+    fn is_wanted(&self, offset: StandbyOffset) -> bool {
         let ended = self.retried.partition_point(|run| run.offset + run.count <= offset);
         self.offsets.contains(&offset)
             && self.retried.get(ended).is_none_or(|run| offset < run.offset)

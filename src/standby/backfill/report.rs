@@ -18,6 +18,7 @@ use super::plan::outcomes::Disagreement;
 use super::records::estimate;
 use super::topics::partition::{Partition, Totals};
 use super::topics::topic_pair::TopicPair;
+use crate::backfill::offsets::{SourceOffset, StandbyOffset};
 use crate::codes::FailbackDetail;
 
 /// What a run has done. For a dry run, what the real run would do.
@@ -202,15 +203,15 @@ pub struct PartitionReport {
     pub retries_copied: i64,
     pub disagreements: Vec<Disagreement>,
     /// The offset up to which both logs have the same records.
-    pub divergence: i64,
+    pub divergence: StandbyOffset,
     /// The offsets that were deleted here before any run could backfill them.
     pub offsets_expired: i64,
     pub shift: Option<Shift>,
     /// Whether every position, including the log's end, means the same on both clusters.
     pub has_equal_offsets: bool,
     /// The first offset here that has not been backfilled.
-    pub end_offset: i64,
-    pub source_end_offset: i64,
+    pub end_offset: StandbyOffset,
+    pub source_end_offset: SourceOffset,
     /// Whether the source has kept the topic, but lost mirrored records, which are backfilled too.
     pub source_lost_mirrored_records: bool,
     /// Whether this run or an earlier one has found records that only the source has.
@@ -249,7 +250,7 @@ impl PartitionReport {
             source_end_offset: checkpoint.source_end,
             source_lost_mirrored_records: !partition.topic.is_lost
                 && partition.source_lost_mirrored_records(),
-            source_has_own_records: checkpoint.exported_end > 0,
+            source_has_own_records: checkpoint.has_exported(),
             is_frozen: partition.is_frozen,
             is_compacted: partition.topic.is_compacted,
             mapping,
@@ -262,8 +263,8 @@ impl PartitionReport {
 pub struct OffsetConflict {
     pub group: String,
     pub partition: TopicPartition,
-    pub on_standby: i64,
-    pub at_source: i64,
+    pub on_standby: StandbyOffset,
+    pub at_source: SourceOffset,
     pub with_source_offset: Cost,
     pub with_standby_offset: Cost,
 }

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use client::admin::offsets::{OffsetSpec, Offsets};
+use client::admin::offsets::OffsetSpec;
 use client::topic::Isolation;
 use mirror::staging::SwapObstacle;
 use mirror::truncation::{self, CommonPrefix};
@@ -24,9 +24,9 @@ use self::discards::Consent;
 use super::concurrency::concurrently;
 use super::error::{Error, Result};
 use super::event::{Event, Stage};
-use super::topics::log_offsets::log_offsets;
 use super::topics::partition::Partition;
 use super::{Backfill, Blocker};
+use crate::backfill::offsets::{SourceOffset, SourceOffsets, StandbyOffset};
 
 /// Limits of the pause between two descriptions of the staging logs.
 const POLL_PAUSE_MIN: Duration = Duration::from_millis(50);
@@ -41,7 +41,7 @@ const MEGABYTE: u64 = 1_000_000;
 #[derive(Default)]
 pub(super) struct Staged {
     /// Those of the selected partitions when they were staged; empty if the run stages nothing.
-    divergences: Vec<i64>,
+    divergences: Vec<StandbyOffset>,
     consents: BTreeMap<TopicPartition, Consent>,
     /// What has kept the last attempt from swapping.
     obstacles: Vec<(TopicPartition, SwapObstacle)>,
@@ -85,7 +85,7 @@ impl<'a> Backfill<'a> {
 
     /// Gives every selected topic a staging topic. Those of an earlier run are kept if they fit.
     pub async fn stage(&mut self) -> Result<()> {
-        let starts = self.log_offsets_here(OffsetSpec::Earliest).await?;
+        let starts = self.standby_log_offsets(OffsetSpec::Earliest).await?;
         let (source_starts, source_ends) = tokio::try_join!(
             Box::pin(self.log_offsets_at_source(OffsetSpec::Earliest)),
             Box::pin(self.log_offsets_at_source(OffsetSpec::Latest(Isolation::Uncommitted)))
@@ -94,21 +94,18 @@ impl<'a> Backfill<'a> {
             let id = &partition.id;
             Ok((id.clone(), seed_end(partition, source_starts[id]..source_ends[id]).await?))
         });
-        let seed_ends = Offsets::from_iter(Box::pin(concurrently(seed_ends)).await?);
+        let seed_ends = SourceOffsets::from_iter(Box::pin(concurrently(seed_ends)).await?);
         let start = |partition: &Partition| {
             let divergence = seed_ends[&partition.id];
             // Backfilled records have old timestamps, but the source got them only recently.
             let (origin, began_ms) = (partition.checkpoint.origin, partition.checkpoint.began_ms);
             let is_restored = partition.checkpoint.restored_from.is_some();
             let first_new = if is_restored { origin } else { divergence };
+            let first_seeded = starts[&partition.id].same_at_source().min(divergence);
             StagingPartition {
                 checkpoint_version: partition.version,
-                divergence,
-                first_offset: if is_restored {
-                    origin
-                } else {
-                    starts[&partition.id].min(divergence)
-                },
+                divergence: divergence.get(),
+                first_offset: if is_restored { origin } else { first_seeded }.get(),
                 is_caught_up: source_ends[&partition.id] == first_new
                     || (origin == first_new && partition.topic.has_tombstones_since(began_ms)),
             }
@@ -156,7 +153,7 @@ impl<'a> Backfill<'a> {
 
     /// Waits until enough replicas of the staging logs have reached `ends`. Returns false if the
     /// source no longer reaches them itself.
-    async fn wait_for_staging(&mut self, ends: &Offsets) -> Result<bool> {
+    async fn wait_for_staging(&mut self, ends: &SourceOffsets) -> Result<bool> {
         // The source may have lost records that the staging logs took from the live ones.
         if self.divergences() != self.staged.divergences
             || self.partitions.iter().any(|partition| partition.checkpoint.is_staging_stale)
@@ -215,7 +212,7 @@ impl<'a> Backfill<'a> {
         }
     }
 
-    fn divergences(&self) -> Vec<i64> {
+    fn divergences(&self) -> Vec<StandbyOffset> {
         self.partitions.iter().map(|partition| partition.checkpoint.start).collect()
     }
 
@@ -223,23 +220,19 @@ impl<'a> Backfill<'a> {
         Staging::new(self.admin, &self.options.mirror, self.run_id)
     }
 
-    async fn log_offsets_here(&self, spec: OffsetSpec) -> Result<Offsets> {
-        log_offsets(&self.destination, &self.ids(), spec).await
-    }
-
-    async fn log_offsets_at_source(&self, spec: OffsetSpec) -> Result<Offsets> {
-        log_offsets(&self.source, &self.ids(), spec).await.map_err(Error::at_source)
+    async fn log_offsets_at_source(&self, spec: OffsetSpec) -> Result<SourceOffsets> {
+        self.source_log_offsets(&self.ids(), spec).await.map_err(Error::at_source)
     }
 }
 
 /// How much a staging log takes from the live one: what a start would keep of it.
-async fn seed_end(partition: &Partition, at_source: Range<i64>) -> Result<i64> {
+async fn seed_end(partition: &Partition, at_source: Range<SourceOffset>) -> Result<SourceOffset> {
     let divergence = partition.checkpoint.start;
-    let limit = CommonPrefix::up_to(Offset(partition.mirrored_end.max(divergence)), true);
-    let (mut source_start, mut end) = (Offset(at_source.start), Offset(divergence));
+    let limit = CommonPrefix::up_to(partition.mirrored_end.max(divergence).into(), true);
+    let (mut source_start, mut end) = (Offset::from(at_source.start), Offset::from(divergence));
     // The source's first batch may begin below its log start, where no records could be compared.
     // The staging log has to append that batch whole.
-    if (1..=at_source.start).contains(&divergence)
+    if (SourceOffset::new(1)..=at_source.start).contains(&divergence.same_at_source())
         && !at_source.is_empty()
         && let Some(first) =
             partition.topic.source.first_batch(partition.index(), at_source).await?
@@ -247,7 +240,7 @@ async fn seed_end(partition: &Partition, at_source: Range<i64>) -> Result<i64> {
     {
         (source_start, end) = (first.header.base_offset, first.header.base_offset);
     }
-    Ok(truncation::point(limit, CommonPrefix { source_start, end, ..limit }).0)
+    Ok(truncation::point(limit, CommonPrefix { source_start, end, ..limit }).into())
 }
 
 fn stall_error(logs: &BTreeMap<TopicPartition, StagedLog>) -> Error {

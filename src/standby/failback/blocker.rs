@@ -60,7 +60,7 @@ mod tests {
     use protocol::ids::TopicPartition;
 
     use super::*;
-    use crate::backfill::{Ending, Totals};
+    use crate::backfill::{Ending, SourceOffset, StandbyOffset, Totals};
 
     fn preview(topic: &str, records: usize, only_at_source: u64) -> Report {
         let partition = PartitionReport {
@@ -68,15 +68,15 @@ mod tests {
             phase: BackfillPhase::Writable,
             has_checkpoint: false,
             totals: Totals { records, only_at_source, ..Totals::default() },
-            divergence: 0,
+            divergence: StandbyOffset::ZERO,
             retries_left_out: 0,
             retries_copied: 0,
             disagreements: Vec::new(),
             offsets_expired: 0,
             shift: (only_at_source > 0).then_some(Shift::Occupied),
             has_equal_offsets: only_at_source == 0,
-            end_offset: 0,
-            source_end_offset: 0,
+            end_offset: StandbyOffset::ZERO,
+            source_end_offset: SourceOffset::ZERO,
             source_lost_mirrored_records: false,
             is_frozen: false,
             is_compacted: false,

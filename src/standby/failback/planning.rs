@@ -292,10 +292,9 @@ fn staging_topics(preview: &Report, creation: &Creation) -> Vec<StagingTopic> {
             must_recreate: false,
         }
     };
-    let stopped = preview
-        .partitions
-        .chunk_by(|a, b| a.id.topic == b.id.topic)
-        .map(|all| topic(all[0].id.topic.as_str(), all.iter().map(|it| it.divergence).collect()));
+    let stopped = preview.partitions.chunk_by(|a, b| a.id.topic == b.id.topic).map(|all| {
+        topic(all[0].id.topic.as_str(), all.iter().map(|it| it.divergence.get()).collect())
+    });
     let new = creation.new_partitions.iter().map(|(name, count)| topic(name, vec![0; *count]));
     stopped.chain(new).collect()
 }

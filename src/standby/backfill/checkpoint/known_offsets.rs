@@ -6,6 +6,8 @@ use std::collections::BTreeSet;
 use client::producer::partitioner::murmur2;
 use serde::{Deserialize, Serialize};
 
+use crate::backfill::offsets::SourceOffset;
+
 /// Keeps a checkpoint small. For groups that did not fit, a later run needs the operator's choice.
 const MOVED_MAX: usize = 500;
 
@@ -27,32 +29,32 @@ pub struct KnownOffsets {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct LostOffsets {
     /// The offsets up to and including this one are not affected.
-    intact_end: i64,
-    highest: i64,
+    intact_end: SourceOffset,
+    highest: SourceOffset,
 }
 
 impl LostOffsets {
-    fn contains(self, offset: i64) -> bool {
+    fn contains(self, offset: SourceOffset) -> bool {
         self.intact_end < offset && offset <= self.highest
     }
 }
 
 /// Runs on other machines compare these hashes, so the function must not depend on the process.
-fn hash(group: &str, offset: i64) -> u32 {
+fn hash(group: &str, offset: SourceOffset) -> u32 {
     murmur2(format!("{group}:{offset}").as_bytes())
 }
 
 impl KnownOffsets {
     /// Notes an offset that the source had before the first backfill, when its log was intact only
     /// up to `intact_end`.
-    pub fn note_first_seen(&mut self, offset: i64, intact_end: i64) {
+    pub fn note_first_seen(&mut self, offset: SourceOffset, intact_end: SourceOffset) {
         if offset > self.lost.map_or(intact_end, |lost| lost.highest) {
             self.lost = Some(LostOffsets { intact_end, highest: offset });
         }
     }
 
     /// Notes that the source has lost the offsets from `intact_end` to `end` during a backfill.
-    pub fn note_loss(&mut self, intact_end: i64, end: i64) {
+    pub fn note_loss(&mut self, intact_end: SourceOffset, end: SourceOffset) {
         let earlier = self.lost.unwrap_or(LostOffsets { intact_end, highest: end });
         let (intact_end, highest) = (earlier.intact_end.min(intact_end), earlier.highest.max(end));
         self.lost = Some(LostOffsets { intact_end, highest });
@@ -65,12 +67,12 @@ impl KnownOffsets {
     }
 
     /// Whether an offset at the source may follow records that the source has lost.
-    pub fn is_lost(&self, offset: i64) -> bool {
+    pub fn is_lost(&self, offset: SourceOffset) -> bool {
         self.start_of_loss(offset).is_some()
     }
 
     /// For such an offset, the offset of the first record that the source has lost.
-    pub fn start_of_loss(&self, offset: i64) -> Option<i64> {
+    pub fn start_of_loss(&self, offset: SourceOffset) -> Option<SourceOffset> {
         self.lost.filter(|lost| lost.contains(offset)).map(|lost| lost.intact_end)
     }
 
@@ -90,12 +92,12 @@ impl KnownOffsets {
     }
 
     /// Whether a run has committed this offset for the group.
-    pub fn has_moved(&self, group: &str, offset: i64) -> bool {
+    pub fn has_moved(&self, group: &str, offset: SourceOffset) -> bool {
         self.moved.contains(&hash(group, offset))
     }
 
     /// Notes groups and offsets whose commits come from a run, and not from a client.
-    pub fn note_moved<'a>(&mut self, moved: impl Iterator<Item = (&'a str, i64)>) {
+    pub fn note_moved<'a>(&mut self, moved: impl Iterator<Item = (&'a str, SourceOffset)>) {
         let moved = moved.map(|(group, offset)| hash(group, offset));
         // A group that could not be moved this time still has the offset of an earlier run.
         self.moved = moved.chain(self.moved.iter().copied()).take(MOVED_MAX).collect();

@@ -6,24 +6,29 @@
 
 use super::Checkpoint;
 use crate::backfill::groups::retries;
+use crate::backfill::offsets::{SourceOffset, StandbyOffset};
 
 /// The positions from `first` to `last`, and what they become at the source: either all the same
 /// position, or as many consecutive ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MappedRange {
-    pub first: i64,
-    pub last: i64,
-    pub source_first: i64,
-    pub source_last: i64,
+    pub first: StandbyOffset,
+    pub last: StandbyOffset,
+    pub source_first: SourceOffset,
+    pub source_last: SourceOffset,
 }
 
 impl MappedRange {
     /// A range whose positions all become the same one.
-    fn collapsed(first: i64, last: i64, position: i64) -> MappedRange {
+    fn collapsed(
+        first: StandbyOffset,
+        last: StandbyOffset,
+        position: SourceOffset,
+    ) -> MappedRange {
         MappedRange { first, last, source_first: position, source_last: position }
     }
 
-    fn cut_below(&mut self, first: i64) {
+    fn cut_below(&mut self, first: StandbyOffset) {
         let count = (first - self.first).max(0);
         self.first += count;
         self.source_first = (self.source_first + count).min(self.source_last);
@@ -37,7 +42,7 @@ pub fn ranges(checkpoint: &Checkpoint) -> Vec<MappedRange> {
     }
     let &Checkpoint { equal_end, after_last, after_last_at_destination, .. } = checkpoint;
     let shifted = checkpoint.records - checkpoint.records_below_equal_end();
-    let source_first = equal_end.max(checkpoint.origin) + checkpoint.stranded_records;
+    let source_first = checkpoint.first_shifted() + checkpoint.stranded_records;
     // Counting back would skip records if the source had anything else between them.
     let counted = if after_last - source_first == shifted { shifted } else { 0 };
     let first_counted = after_last_at_destination - counted;
@@ -63,10 +68,14 @@ pub fn ranges(checkpoint: &Checkpoint) -> Vec<MappedRange> {
 }
 
 /// The ranges if applications have to read the source's own records too, which begin at `first`.
-pub fn ranges_before_newer_records(checkpoint: &Checkpoint, first: i64) -> Vec<MappedRange> {
+pub fn ranges_before_newer_records(
+    checkpoint: &Checkpoint,
+    first: SourceOffset,
+) -> Vec<MappedRange> {
     let &Checkpoint { start, next, records, equal_records, .. } = checkpoint;
-    if first == start || records == equal_records {
-        return Vec::from_iter((first < next).then(|| MappedRange::collapsed(first, next, first)));
+    if first == start.same_at_source() || records == equal_records {
+        let from = first.same_on_standby();
+        return Vec::from_iter((from < next).then(|| MappedRange::collapsed(from, next, first)));
     }
     let lower = |range: MappedRange| MappedRange {
         source_first: range.source_first.min(first),
@@ -79,20 +88,30 @@ pub fn ranges_before_newer_records(checkpoint: &Checkpoint, first: i64) -> Vec<M
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::backfill::offsets::{source, standby};
 
     /// The logs diverge at offset 10. Each pair is a record's offset here and at the source.
     fn backfilled(origin: i64, records: &[(i64, i64)], end: i64) -> Vec<[i64; 4]> {
-        let mut checkpoint = Checkpoint { source_end: origin, ..Checkpoint::new(10, origin) };
+        let mut checkpoint = Checkpoint {
+            source_end: source(origin),
+            ..Checkpoint::new(standby(10), source(origin))
+        };
         if let Some(&(first @ ..10, _)) = records.first() {
-            checkpoint.begin_with_stranded(first);
+            checkpoint.begin_with_stranded(standby(first));
         }
-        for &(destination, source) in records {
-            checkpoint.plan([destination]);
-            checkpoint.advance(1, source, source + 1);
+        for &(destination, offset) in records {
+            checkpoint.plan([destination].map(standby));
+            checkpoint.advance(1, source(offset), source(offset + 1));
         }
-        checkpoint.next = end;
-        let bounds =
-            |range: MappedRange| [range.first, range.last, range.source_first, range.source_last];
+        checkpoint.next = standby(end);
+        let bounds = |range: MappedRange| {
+            [
+                range.first.get(),
+                range.last.get(),
+                range.source_first.get(),
+                range.source_last.get(),
+            ]
+        };
         ranges(&checkpoint).into_iter().map(bounds).collect()
     }
 
@@ -117,12 +136,15 @@ mod tests {
 
     #[test]
     fn position_before_a_retried_record_is_mapped_to_the_sources_copy_of_it() {
-        let mut checkpoint = Checkpoint { source_end: 12, ..Checkpoint::new(10, 12) };
-        checkpoint.retried.push(super::super::Retried { offset: 11, source_offset: 10, count: 1 });
-        checkpoint.plan([10, 12]);
-        checkpoint.advance(2, 12, 14);
+        let mut checkpoint =
+            Checkpoint { source_end: source(12), ..Checkpoint::new(standby(10), source(12)) };
+        checkpoint.retried.push([11, 10, 1].into());
+        checkpoint.plan([10, 12].map(standby));
+        checkpoint.advance(2, source(12), source(14));
         let expected = [(10, 11, 10), (12, 12, 13), (13, 13, 14)];
-        let expected = expected.map(|(first, last, to)| MappedRange::collapsed(first, last, to));
+        let expected = expected.map(|(first, last, to)| {
+            MappedRange::collapsed(standby(first), standby(last), source(to))
+        });
         assert_eq!(ranges(&checkpoint), expected);
     }
 

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Checkpoint;
 use super::rewind::Fingerprint;
+use crate::backfill::offsets::StandbyOffset;
 
 /// New values for a topic, by key. `None` stands for the brokers' default.
 pub type SettingChanges = BTreeMap<String, Option<String>>;
@@ -31,8 +32,11 @@ impl SourceIdentity {
 
 impl Checkpoint {
     /// Begins with the record at `log_start`.
-    pub fn restore_from(&mut self, log_start: i64) {
-        debug_assert!(self.start == 0 && self.records == 0, "nothing was backfilled");
+    pub fn restore_from(&mut self, log_start: StandbyOffset) {
+        debug_assert!(
+            self.start == StandbyOffset::ZERO && self.records == 0,
+            "nothing was backfilled"
+        );
         self.restored_from = Some(log_start);
         self.next = log_start;
     }
@@ -60,33 +64,37 @@ mod tests {
     use super::super::Fillers;
     use super::super::rewind::IntactRecords;
     use super::*;
+    use crate::backfill::offsets::{source, standby};
 
     const BILLION: i64 = 1_000_000_000;
 
     fn with_two_records() -> Checkpoint {
-        let mut checkpoint =
-            Checkpoint { pending_padding: Some(BILLION), ..Checkpoint::new(0, 0) };
-        checkpoint.restore_from(BILLION);
+        let mut checkpoint = Checkpoint {
+            pending_padding: Some(source(BILLION)),
+            ..Checkpoint::new(standby(0), source(0))
+        };
+        checkpoint.restore_from(standby(BILLION));
         checkpoint.finish_padding();
         assert!(checkpoint.has_sent_only_padding() && checkpoint.has_equal_offsets());
-        checkpoint.plan([BILLION, BILLION + 1]);
-        checkpoint.advance(2, BILLION, BILLION + 2);
+        checkpoint.plan([BILLION, BILLION + 1].map(standby));
+        checkpoint.advance(2, source(BILLION), source(BILLION + 2));
         checkpoint
     }
 
     #[test]
     fn padded_log_keeps_its_positions_and_its_allowance_of_fillers() {
         let mut checkpoint = with_two_records();
-        let translated = [7, BILLION + 1, BILLION + 2].map(|at| checkpoint.translate(at));
-        assert_eq!(translated, [BILLION, BILLION + 1, BILLION + 2].map(Some));
-        assert_eq!(checkpoint.fillers_before(BILLION + 5, Fillers::Limited), 3);
+        let translated = [7, BILLION + 1, BILLION + 2].map(|at| checkpoint.translate(standby(at)));
+        assert_eq!(translated, [BILLION, BILLION + 1, BILLION + 2].map(source).map(Some));
+        assert_eq!(checkpoint.fillers_before(standby(BILLION + 5), Fillers::Limited), 3);
     }
 
     #[test]
     fn loss_of_all_restored_records_rewinds_to_the_end_of_the_padding() {
         let mut checkpoint = with_two_records();
-        checkpoint.rewind_records(IntactRecords { count: 0, source_end: BILLION }, 0);
+        checkpoint
+            .rewind_records(IntactRecords { count: 0, source_end: source(BILLION) }, standby(0));
         checkpoint.rewind_source_end();
-        assert_eq!((checkpoint.next, checkpoint.source_end), (BILLION, BILLION));
+        assert_eq!((checkpoint.next.get(), checkpoint.source_end.get()), (BILLION, BILLION));
     }
 }

@@ -2,32 +2,32 @@
 
 use mirror::staging::RecordDigest;
 use protocol::batch::RecordBatch;
-use protocol::ids::Offset;
 use serde::{Deserialize, Serialize};
 
 use super::{Checkpoint, Shift};
+use crate::backfill::offsets::{SourceOffset, StandbyOffset};
 
 /// Identifies the source's log below `end` by its last record. A log loses only its end, so if it
 /// still has that record, it has lost no earlier one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fingerprint {
-    pub end: i64,
+    pub end: SourceOffset,
     /// `None` if retention or compaction has removed the record.
     hash: Option<i64>,
 }
 
 impl Fingerprint {
     /// `batch` is the one with the offset before `end`.
-    pub fn new(end: i64, batch: Option<&RecordBatch>) -> Fingerprint {
-        let last = batch.and_then(|batch| RecordDigest::last_below(batch, Offset(end)));
+    pub fn new(end: SourceOffset, batch: Option<&RecordBatch>) -> Fingerprint {
+        let last = batch.and_then(|batch| RecordDigest::last_below(batch, end.into()));
         Fingerprint {
             end,
-            hash: last.filter(|last| last.offset.0 + 1 == end).map(|last| last.hash),
+            hash: last.filter(|last| last.offset.next() == end.into()).map(|last| last.hash),
         }
     }
 
     pub fn last_record(self) -> Option<RecordDigest> {
-        self.hash.map(|hash| RecordDigest { offset: Offset(self.end - 1), hash })
+        self.hash.map(|hash| RecordDigest { offset: (self.end - 1).into(), hash })
     }
 
     /// Whether the two are known to have different records before the same end.
@@ -42,15 +42,15 @@ impl Fingerprint {
 pub struct IntactRecords {
     pub count: i64,
     /// The offset after the last of them at the source.
-    pub source_end: i64,
+    pub source_end: SourceOffset,
 }
 
 impl Checkpoint {
     /// Begins at the divergence `start`, with a source that has no backfilled record.
-    pub fn restart(&mut self, start: i64, source: Fingerprint) {
+    pub fn restart(&mut self, start: StandbyOffset, source: Fingerprint) {
         let mut known_offsets = std::mem::take(&mut self.known_offsets);
         if !self.is_new() {
-            known_offsets.note_loss(start, self.source_end);
+            known_offsets.note_loss(start.same_at_source(), self.source_end);
         }
         let new = Checkpoint::new(start, source.end);
         *self = Checkpoint {
@@ -64,12 +64,12 @@ impl Checkpoint {
     }
 
     /// Forgets the records behind the `intact` ones. The first of those is at `next` here.
-    pub fn rewind_records(&mut self, intact: IntactRecords, next: i64) {
+    pub fn rewind_records(&mut self, intact: IntactRecords, next: StandbyOffset) {
         debug_assert!(intact.count <= self.records && next <= self.next, "a rewind skips nothing");
         self.records = intact.count;
         self.stranded_records = self.stranded_records.min(intact.count);
         self.after_last = intact.source_end;
-        self.next = next.max(self.restored_from.unwrap_or(0));
+        self.next = next.max(self.restored_from.unwrap_or_default());
         self.after_last_at_destination = next.max(self.start);
         self.planned.clear();
         if intact.count <= self.equal_records {
@@ -82,7 +82,8 @@ impl Checkpoint {
 
     /// Forgets what the source had behind its last backfilled record and the baseline.
     pub fn rewind_source_end(&mut self) {
-        let intact_end = self.after_last.max(self.baseline.map_or(0, |baseline| baseline.end));
+        let intact_end =
+            self.after_last.max(self.baseline.map_or(SourceOffset::ZERO, |baseline| baseline.end));
         self.known_offsets.note_loss(intact_end, self.source_end);
         self.source_end = intact_end;
         self.exported_end = self.exported_end.min(intact_end);
@@ -97,17 +98,18 @@ mod tests {
 
     use super::super::{ProducerIds, Unconfirmed};
     use super::*;
+    use crate::backfill::offsets::{source, standby};
 
     /// The logs diverge at offset 10. Each pair is a record's offset here and at the source.
     fn backfilled(records: &[(i64, i64)]) -> Checkpoint {
-        let mut checkpoint = Checkpoint::new(10, 10);
+        let mut checkpoint = Checkpoint::new(standby(10), source(10));
         checkpoint.producer_ids = Some(ProducerIds { records: 7, fillers: 6 });
         if let Some(&(first @ ..10, _)) = records.first() {
-            checkpoint.begin_with_stranded(first);
+            checkpoint.begin_with_stranded(standby(first));
         }
         for &(offset, source_offset) in records {
-            checkpoint.plan([offset]);
-            checkpoint.advance(1, source_offset, source_offset + 1);
+            checkpoint.plan([offset].map(standby));
+            checkpoint.advance(1, source(source_offset), source(source_offset + 1));
         }
         checkpoint
     }
@@ -120,7 +122,7 @@ mod tests {
             [shifting, stranded].iter().flat_map(|it| [1, 2, 3].map(|n| (it, n)))
         {
             let (mut checkpoint, earlier) = (backfilled(records), backfilled(&records[..count]));
-            checkpoint.plan([30]);
+            checkpoint.plan([30].map(standby));
             let intact = IntactRecords { count: earlier.records, source_end: earlier.after_last };
             checkpoint.rewind_records(intact, earlier.next);
             checkpoint.rewind_source_end();
@@ -131,24 +133,27 @@ mod tests {
 
     #[test]
     fn exported_records_are_scanned_again_only_if_the_baseline_is_lost() {
-        for (baseline, end) in [(Some(Fingerprint::new(15, None)), 15), (None, 12)] {
+        for (baseline, end) in [(Some(Fingerprint::new(source(15), None)), 15), (None, 12)] {
             let mut checkpoint = Checkpoint {
                 baseline,
-                exported_end: 15,
-                source_end: 18,
+                exported_end: source(15),
+                source_end: source(18),
                 ..backfilled(&[(11, 11)])
             };
             checkpoint.rewind_source_end();
-            assert_eq!((checkpoint.source_end, checkpoint.exported_end), (end, end));
+            assert_eq!(
+                (checkpoint.source_end, checkpoint.exported_end),
+                (source(end), source(end))
+            );
         }
     }
 
     #[test]
     fn restart_numbers_the_records_anew_under_another_producer_id() {
         let mut checkpoint = backfilled(&[(11, 11)]);
-        checkpoint.restart(5, Fingerprint::new(7, None));
+        checkpoint.restart(standby(5), Fingerprint::new(source(7), None));
         assert!(checkpoint.is_new());
-        assert_eq!((checkpoint.next, checkpoint.known_offsets.losses()), (5, 1));
+        assert_eq!((checkpoint.next.get(), checkpoint.known_offsets.losses()), (5, 1));
         assert_eq!(checkpoint.sequence(Unconfirmed::NONE), Sequence(0));
     }
 
@@ -156,9 +161,10 @@ mod tests {
     fn other_record_contradicts_a_fingerprint_but_a_removed_one_does_not() {
         let [one, other] = [b"a", b"b"].map(|value| {
             let batch = BatchBuilder::new().record(TimestampMs(0), None, Some(&value[..]));
-            Fingerprint::new(1, Some(&batch.build_batch()))
+            Fingerprint::new(source(1), Some(&batch.build_batch()))
         });
-        let found = [one, other, Fingerprint::new(1, None)].map(|now| one.contradicts(now));
+        let found =
+            [one, other, Fingerprint::new(source(1), None)].map(|now| one.contradicts(now));
         assert_eq!(found, [false, true, false]);
     }
 }

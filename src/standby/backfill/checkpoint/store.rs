@@ -161,10 +161,10 @@ fn next_update(partition: &Partition) -> Update {
         partition_index: partition.index(),
         version: partition.version.saturating_add(1),
         phase: partition.phase.code(),
-        start_offset: checkpoint.start,
-        end_offset: checkpoint.verified.map_or(checkpoint.start, |verified| verified.end),
+        start_offset: checkpoint.start.get(),
+        end_offset: checkpoint.verified.map_or(checkpoint.start, |verified| verified.end).get(),
         leader_epoch: checkpoint.read.map_or(-1, |read| read.leader_epoch),
-        source_end_offset: checkpoint.verified.map_or(0, |verified| verified.source_end),
+        source_end_offset: checkpoint.verified.map_or(0, |verified| verified.source_end.get()),
         source_epoch: checkpoint.verified.map_or(-1, |verified| verified.source_epoch),
         checkpoint: serde_json::to_string(checkpoint).expect("numbers always serialize"),
         ..BackfillUpdate::default()

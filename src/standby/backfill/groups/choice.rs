@@ -8,6 +8,7 @@
 use protocol::offset_origin::OffsetOrigin;
 
 use crate::backfill::checkpoint::known_offsets::KnownOffsets;
+use crate::backfill::offsets::{SourceOffset, StandbyOffset};
 use crate::backfill::options::Cluster;
 
 /// A group's offsets in one partition, and what is known about the two logs.
@@ -15,22 +16,22 @@ use crate::backfill::options::Cluster;
 pub struct Position<'a> {
     pub group: &'a str,
     pub is_share: bool,
-    pub on_standby: i64,
+    pub on_standby: StandbyOffset,
     /// Who has stored the offset on the standby.
     pub origin: OffsetOrigin,
-    pub at_source: i64,
+    pub at_source: SourceOffset,
     /// How far the group has read at the source. For a share group, that includes its last
     /// acknowledgement, which the start offset that Kafka reports does not.
-    pub read_at_source: i64,
+    pub read_at_source: SourceOffset,
     /// Where the standby's log began at the failover.
-    pub copy_start: i64,
+    pub copy_start: StandbyOffset,
     /// The offset up to which both logs have the same records.
-    pub divergence: i64,
+    pub divergence: StandbyOffset,
     pub has_source_lost_records: bool,
     /// Whether the source has got records of its own since the failover.
     pub is_source_in_use: bool,
     /// The offset of the first record that is written again because the source has aborted it.
-    pub first_stranded: Option<i64>,
+    pub first_stranded: Option<StandbyOffset>,
 }
 
 /// What the two offsets say about a group.
@@ -45,7 +46,7 @@ pub enum Finding {
     CommittedOnlyOnStandby,
     /// The source had this offset, and now has a lower one. It has lost a commit, unless somebody
     /// has rewound the group on purpose.
-    Forgotten(i64),
+    Forgotten(SourceOffset),
     /// Both clusters have offsets that the other has never had. See [`has_worked_on_both`].
     MovedOnBoth,
 }
@@ -91,21 +92,24 @@ pub fn compare(position: &Position<'_>, known: &KnownOffsets) -> Finding {
     if let Some(copied) = forgotten_offset(position) {
         return Finding::Forgotten(copied);
     }
-    if is_forwarded_transaction(origin) && at_source < origin.transaction_offset.min(on_standby) {
+    if is_forwarded_transaction(origin)
+        && at_source
+            < SourceOffset::new(origin.transaction_offset).min(on_standby.same_at_source())
+    {
         return Finding::CommittedOnlyOnStandby;
     }
-    if !is_progress(origin, on_standby) {
+    if !is_progress(origin, on_standby.get()) {
         // Even an idle group must move past the second copies of the records that it has read.
         // One that has gone on at the source may have skipped them there as aborted.
-        let is_idle = (at_source..=position.read_at_source).contains(&on_standby);
+        let is_idle = (at_source..=position.read_at_source).contains(&on_standby.same_at_source());
         let must_move = is_idle && position.first_stranded.is_some_and(|at| at < on_standby);
         return if must_move { Finding::OutdatedAtSource } else { Finding::IdleOnStandby };
     }
     // A share group's copy can be ahead: it includes the last acknowledgement, which the start
     // offset that Kafka reports does not.
-    let is_unchanged =
-        at_source == origin.copied_offset || (is_share && at_source < origin.copied_offset);
-    if is_unchanged || (at_source == on_standby && at_source <= divergence) {
+    let copied = SourceOffset::new(origin.copied_offset);
+    let is_unchanged = at_source == copied || (is_share && at_source < copied);
+    if is_unchanged || (at_source == on_standby.same_at_source() && on_standby <= divergence) {
         Finding::OutdatedAtSource
     } else {
         Finding::MovedOnBoth
@@ -113,15 +117,16 @@ pub fn compare(position: &Position<'_>, known: &KnownOffsets) -> Finding {
 }
 
 /// The offset that the mirror has copied, if the source has fallen back behind it.
-fn forgotten_offset(position: &Position<'_>) -> Option<i64> {
-    let mut copied = position.origin.copied_offset;
+fn forgotten_offset(position: &Position<'_>) -> Option<SourceOffset> {
+    let copy_start = position.copy_start.same_at_source();
+    let mut copied = SourceOffset::new(position.origin.copied_offset);
     // The copied offset of a transactional or share group that ran on the standby is outdated. The
     // group has read what both clusters had deleted, and what a restored source has again.
     if position.origin.has_run_here() && position.has_source_lost_records {
-        copied = copied.max(position.copy_start);
+        copied = copied.max(copy_start);
     }
-    let copied = copied.min(position.on_standby);
-    let may_be_raised = position.origin.may_be_raised && copied <= position.copy_start;
+    let copied = copied.min(position.on_standby.same_at_source());
+    let may_be_raised = position.origin.may_be_raised && copied <= copy_start;
     (position.read_at_source < copied && !may_be_raised).then_some(copied)
 }
 
@@ -135,7 +140,9 @@ pub fn has_worked_on_both(position: &Position<'_>, time: CommitTime) -> bool {
         // The operator is asked if the standby's offset would rewind the group, or if the group
         // has read beyond the common records of a source that is in use.
         CommitTime::Unknown => {
-            on_standby < at_source.min(divergence) || (is_source_in_use && at_source > divergence)
+            let common_end = divergence.same_at_source();
+            on_standby.same_at_source() < at_source.min(common_end)
+                || (is_source_in_use && at_source > common_end)
         }
     }
 }

@@ -14,8 +14,10 @@ use protocol::ids::TopicPartition;
 use super::choice::Position;
 use crate::backfill::concurrency::concurrently;
 use crate::backfill::error::{Error, Result};
+use crate::backfill::offsets::LogOffset;
 use crate::backfill::report::{Cost, OffsetConflict};
 use crate::backfill::rereading::despite_deletions;
+use crate::backfill::topics::logs::Logs;
 use crate::backfill::topics::partition::Partition;
 
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
@@ -99,17 +101,17 @@ pub async fn describe(partition: &Partition, position: &Position<'_>) -> Result<
     let &Position { group, on_standby, at_source, divergence, .. } = position;
     let in_source = async |offsets| count(&topic.source, partition.index(), offsets).await;
     let in_standby = async |offsets| count(&topic.destination, partition.index(), offsets).await;
-    let own_end = checkpoint.exported_end.max(divergence);
+    let own_end = checkpoint.exported_end.max(divergence.same_at_source());
     // Both of these count from the first record that was written to the standby.
     let read_on_standby = in_standby(divergence..on_standby).await?;
     let read_at_source = in_source(own_end..at_source).await?;
-    let common = in_source(at_source..on_standby.min(divergence)).await?;
+    let common = in_source(at_source..on_standby.min(divergence).same_at_source()).await?;
     let with_source_offset =
         Cost { repeated: common + read_on_standby.saturating_sub(read_at_source), skipped: 0 };
     let with_standby_offset = if in_standby(on_standby..divergence).await? > 0 {
-        Cost { repeated: in_source(on_standby..at_source).await?, skipped: 0 }
+        Cost { repeated: in_source(on_standby.same_at_source()..at_source).await?, skipped: 0 }
     } else {
-        let skipped = in_source(at_source.max(divergence)..own_end).await?;
+        let skipped = in_source(at_source.max(divergence.same_at_source())..own_end).await?;
         Cost { repeated: read_at_source.saturating_sub(read_on_standby), skipped }
     };
     Ok(OffsetConflict {
@@ -123,18 +125,22 @@ pub async fn describe(partition: &Partition, position: &Position<'_>) -> Result<
 }
 
 /// The number of committed records that a log still has at these offsets.
-async fn count(topic: &Topic, index: i32, offsets: Range<i64>) -> Result<u64> {
+async fn count<const ON_STANDBY: bool>(
+    topic: &Logs<ON_STANDBY>,
+    index: i32,
+    offsets: Range<LogOffset<ON_STANDBY>>,
+) -> Result<u64> {
     if offsets.is_empty() {
         return Ok(0);
     }
     despite_deletions(async || {
         let stable_end = topic.end(index, Isolation::Committed).await?;
         let kept = offsets.start.max(topic.start(index).await?)..offsets.end.min(stable_end);
-        let mut reader = PartitionReader::new(topic, index, kept.clone(), Isolation::Committed);
+        let mut reader = topic.reader(index, kept.clone(), Isolation::Committed);
         let mut records = 0;
         while let Some(batch) = reader.next().await? {
             for record in batch.records()?.filter(|_| !batch.header.is_control()) {
-                records += u64::from(kept.contains(&record?.offset.0));
+                records += u64::from(kept.contains(&record?.offset.into()));
             }
         }
         Ok(records)

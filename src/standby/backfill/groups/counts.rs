@@ -11,6 +11,7 @@ use bytes::Bytes;
 use protocol::record::Record;
 
 use crate::backfill::error::Result;
+use crate::backfill::offsets::StandbyOffset;
 use crate::backfill::records::Chunks;
 use crate::backfill::topics::partition::Partition;
 
@@ -22,7 +23,7 @@ const MARKS_PER_SIZE: usize = 1_000;
 /// A committed offset among the shifted records. If records were removed here before they were
 /// counted, both counts are lower limits.
 pub struct Position {
-    pub offset: i64,
+    pub offset: StandbyOffset,
     /// How many of the counted records lie below the offset.
     pub records_before: i64,
     /// The next backfilled record that this cluster still has.
@@ -33,7 +34,7 @@ pub struct Position {
 
 #[derive(Clone, Copy)]
 struct Mark {
-    offset: i64,
+    offset: StandbyOffset,
     records_before: i64,
 }
 
@@ -46,8 +47,8 @@ impl Counts {
     pub async fn extend(
         &mut self,
         partition: &Partition,
-        from: i64,
-        log_start: i64,
+        from: StandbyOffset,
+        log_start: StandbyOffset,
     ) -> Result<()> {
         let Partition { topic, checkpoint, .. } = partition;
         let from = from.max(log_start).min(checkpoint.next);
@@ -80,8 +81,8 @@ impl Counts {
     pub async fn locate(
         &self,
         partition: &Partition,
-        offsets: BTreeSet<i64>,
-        log_start: i64,
+        offsets: BTreeSet<StandbyOffset>,
+        log_start: StandbyOffset,
     ) -> Result<Vec<Position>> {
         let mut offsets = offsets.into_iter().peekable();
         let mut positions: Vec<Position> = Vec::new();
@@ -93,7 +94,9 @@ impl Counts {
                 continue;
             }
             let records = read(partition, low.offset.max(log_start)..high.offset).await?;
-            let below = |offset| records.partition_point(|record| record.offset.0 < offset);
+            let below = |offset| {
+                records.partition_point(|record| StandbyOffset::from(record.offset) < offset)
+            };
             while let Some(offset) = offsets.next_if(|offset| *offset < high.offset) {
                 let records_before = low.records_before + i64::try_from(below(offset))?;
                 positions.push(Position { offset, records_before, next_record: None, unread: 0 });
@@ -120,7 +123,7 @@ impl Counts {
 }
 
 /// The backfilled records at these offsets.
-async fn read(partition: &Partition, offsets: Range<i64>) -> Result<Vec<Rc<Record>>> {
+async fn read(partition: &Partition, offsets: Range<StandbyOffset>) -> Result<Vec<Rc<Record>>> {
     let mut chunks = Chunks::new(&partition.topic.destination, partition.index(), offsets)
         .without(&partition.checkpoint.retried)
         .with_fetch_bytes(INTERVAL_BYTES.into());

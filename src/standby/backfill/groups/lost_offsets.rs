@@ -12,15 +12,15 @@ use client::admin::offsets::OffsetSpec;
 use client::topic::Isolation;
 use protocol::error_code::ErrorCode;
 
-use super::Group;
 use super::search::PendingOffsets;
+use super::{Group, source_offset_in};
 use crate::backfill::Backfill;
 use crate::backfill::checkpoint::{Checkpoint, Fillers};
 use crate::backfill::concurrency::concurrently;
 use crate::backfill::error::{Error, Result};
 use crate::backfill::event::Event;
+use crate::backfill::offsets::SourceOffset;
 use crate::backfill::report::Warning;
-use crate::backfill::topics::log_offsets::log_offsets;
 use crate::backfill::topics::partition::Partition;
 
 /// The groups that this run has found beyond the end of a log at the source.
@@ -60,9 +60,9 @@ impl Backfill<'_> {
         }
         // This is stored first, so that no run mistakes these commits for those of clients.
         for Partition { id, checkpoint, .. } in &mut self.partitions {
-            let moved = plans
-                .iter()
-                .filter_map(|plan| Some((plan.group.id.as_str(), plan.to.get(id)?.offset)));
+            let moved = plans.iter().filter_map(|plan| {
+                Some((plan.group.id.as_str(), source_offset_in(&plan.to, id)?))
+            });
             checkpoint.known_offsets.note_moved(moved);
         }
         self.store.save(&mut self.partitions).await?;
@@ -95,7 +95,7 @@ impl Backfill<'_> {
         let offsets = concurrently(groups.iter().map(|it| self.offsets_at_source(it))).await?;
         // The ends are read after the offsets, because applications may still run at the source.
         let (ids, latest) = (self.ids_at_source(), OffsetSpec::Latest(Isolation::Uncommitted));
-        let read = async |spec| log_offsets(&self.source, &ids, spec).await;
+        let read = async |spec| self.source_log_offsets(&ids, spec).await;
         let starts = read(OffsetSpec::Earliest).await.map_err(Error::at_source)?;
         let ends = read(latest).await.map_err(Error::at_source)?;
         let partitions = self.partitions.iter().filter(|it| has_offsets_to_lower(it));
@@ -103,7 +103,8 @@ impl Backfill<'_> {
         let plans = groups.iter().zip(offsets).map(|(group, mut from)| {
             let commits = group.commits.keys().filter_map(|id| {
                 let log = *starts.get(id)?..*ends.get(id)?;
-                let offset = lowered(partitions.get(id)?, from.get(id)?.offset, log)?;
+                let offset =
+                    lowered(partitions.get(id)?, source_offset_in(&from, id)?, log)?.get();
                 Some((id.clone(), Commit { offset, leader_epoch: -1 }))
             });
             let to = Commits::from_iter(commits);
@@ -133,10 +134,15 @@ fn has_offsets_to_lower(Partition { topic, checkpoint, .. }: &Partition) -> bool
 }
 
 /// The replacement for a group's offset at the source, if it needs one.
-fn lowered(partition: &Partition, offset: i64, log: Range<i64>) -> Option<i64> {
+fn lowered(
+    partition: &Partition,
+    offset: SourceOffset,
+    log: Range<SourceOffset>,
+) -> Option<SourceOffset> {
     let Partition { checkpoint, mirrored_end, .. } = partition;
     // Lost records that were mirrored can return to their offsets.
-    let becomes_valid = offset <= *mirrored_end && keeps_offsets(checkpoint, partition.fillers());
+    let becomes_valid =
+        offset <= mirrored_end.same_at_source() && keeps_offsets(checkpoint, partition.fillers());
     // An earlier run may have appended records since the loss.
     let end_after_loss = checkpoint.known_offsets.start_of_loss(offset)?.max(checkpoint.origin);
     (offset > log.end && !becomes_valid).then_some(end_after_loss.min(log.end).max(log.start))
@@ -145,7 +151,7 @@ fn lowered(partition: &Partition, offset: i64, log: Range<i64>) -> Option<i64> {
 /// Whether every record is certain to get its own offset at the source. With a limited number of
 /// fillers, offsets can begin to shift in the middle of the copy.
 fn keeps_offsets(checkpoint: &Checkpoint, fillers: Fillers) -> bool {
-    checkpoint.origin == checkpoint.start
+    checkpoint.origin == checkpoint.start.same_at_source()
         && checkpoint.shift.is_none()
         && fillers == Fillers::Always
 }
@@ -165,13 +171,14 @@ fn is_refusal(error: &client::Error) -> bool {
 mod tests {
     use super::*;
     use crate::backfill::checkpoint::Shift;
+    use crate::backfill::offsets::standby;
 
     #[test]
     fn offsets_count_as_kept_only_if_no_gap_in_the_log_can_shift_them() {
         for fillers in [Fillers::Always, Fillers::Limited, Fillers::Never(Shift::Requested)] {
             let mut checkpoint = Checkpoint::default();
             let predicted = keeps_offsets(&checkpoint, fillers);
-            checkpoint.fillers_before(1_000_000, fillers);
+            checkpoint.fillers_before(standby(1_000_000), fillers);
             assert_eq!(predicted, checkpoint.shift.is_none(), "{fillers:?}");
         }
     }

@@ -6,15 +6,15 @@ use client::admin::group::commits::{Commit, Commits, Committer};
 use client::admin::offsets::OffsetSpec;
 use protocol::ids::TopicPartition;
 
-use super::placement::{LogStarts, Placement, Translation, place};
+use super::placement::{LogStarts, Translation, place};
 use super::translate::{ShiftedOffsets, translate};
-use super::{Group, Obstacle};
+use super::{Group, Obstacle, source_offset_in};
 use crate::backfill::Backfill;
 use crate::backfill::checkpoint::Checkpoint;
 use crate::backfill::concurrency::concurrently;
 use crate::backfill::error::{Error, Result};
 use crate::backfill::event::Stage;
-use crate::backfill::topics::log_offsets::log_offsets;
+use crate::backfill::offsets::StandbyOffset;
 
 /// What is needed to place groups in one partition.
 struct TranslatedPartition<'a> {
@@ -22,7 +22,7 @@ struct TranslatedPartition<'a> {
     starts: LogStarts,
     has_lost_records: bool,
     /// The translation of each offset that a group has committed here.
-    offsets: BTreeMap<i64, Translation>,
+    offsets: BTreeMap<StandbyOffset, Translation>,
 }
 
 type Translations<'a> = BTreeMap<&'a TopicPartition, TranslatedPartition<'a>>;
@@ -90,7 +90,8 @@ impl Backfill<'_> {
         has_lost_records: bool,
     ) -> Result<()> {
         let mut commits = Commits::new();
-        for (id, &Placement { offset, .. }) in &group.placements {
+        for (id, placement) in &group.placements {
+            let offset = placement.offset.get();
             if let Some(later) = theirs.get(id).filter(|commit| commit.offset > offset) {
                 group.replaced.insert(id.clone(), *later);
             }
@@ -127,19 +128,19 @@ impl Backfill<'_> {
             return Ok(translations);
         }
         let searches = self.partitions.iter().map(async |partition| {
-            let commits = groups.iter().filter_map(|group| group.commits.get(&partition.id));
-            let offsets = commits.map(|commit| commit.offset).collect();
+            let offsets = groups.iter().filter_map(|it| it.offset_in(&partition.id)).collect();
             let translated = translate(partition, offsets, shifted).await;
             translated.map_err(|error| error.in_partition(&partition.id))
         });
         let translated = concurrently(searches).await?;
         // The starts are read as late as possible, because the source's retention moves them.
-        let source_starts = log_offsets(&self.source, &self.ids_at_source(), OffsetSpec::Earliest)
+        let source_starts = self
+            .source_log_offsets(&self.ids_at_source(), OffsetSpec::Earliest)
             .await
             .map_err(Error::at_source)?;
         for (partition, offsets) in self.partitions.iter().zip(translated) {
-            let source = source_starts.get(&partition.id).copied().unwrap_or(0);
-            let starts = LogStarts { source, copy: partition.failover.log_start_offset };
+            let source = source_starts.get(&partition.id).copied().unwrap_or_default();
+            let starts = LogStarts { source, copy: partition.start_at_failover() };
             let checkpoint = &partition.checkpoint;
             let has_lost_records = partition.source_lost_mirrored_records()
                 || checkpoint.known_offsets.has_lost_offsets();
@@ -157,12 +158,12 @@ fn place_group(group: &mut Group, theirs: &Commits, translations: &Translations<
     for (id, ours) in &group.commits {
         let TranslatedPartition { checkpoint, starts, has_lost_records, offsets } =
             &translations[id];
-        let their_offset = theirs.get(id).map(|commit| commit.offset);
+        let their_offset = source_offset_in(theirs, id);
         // A share group may have acknowledged lost records above its start offset, and would skip
         // their replacements. Setting the start offset clears that.
         let needs_reset = *has_lost_records && group.is_share_group();
         let translation = if !group.left_alone.contains(id) {
-            offsets[&ours.offset]
+            offsets[&StandbyOffset::new(ours.offset)]
         } else if let Some(offset) =
             their_offset.filter(|offset| needs_reset || *offset < starts.source)
         {

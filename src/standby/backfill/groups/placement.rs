@@ -5,11 +5,12 @@
 //! records that were exported.
 
 use crate::backfill::checkpoint::Checkpoint;
+use crate::backfill::offsets::{SourceOffset, StandbyOffset};
 
 /// The offset at the source that matches a group's position here.
 #[derive(Clone, Copy, Debug)]
 pub struct Translation {
-    pub offset: i64,
+    pub offset: SourceOffset,
     /// False if the group may read some records again, because those around its next one have been
     /// compacted or deleted here since they were backfilled.
     pub is_exact: bool,
@@ -20,7 +21,7 @@ pub struct Translation {
 }
 
 impl Translation {
-    pub fn exact(offset: i64) -> Translation {
+    pub fn exact(offset: SourceOffset) -> Translation {
         Translation { offset, is_exact: true, deleted: 0, repeats_around_retries: false }
     }
 }
@@ -28,20 +29,20 @@ impl Translation {
 /// Where the two logs of a partition begin.
 #[derive(Clone, Copy, Debug)]
 pub struct LogStarts {
-    pub source: i64,
+    pub source: SourceOffset,
     /// Where this cluster's log began at the failover; `None` for a partition added later.
-    pub copy: Option<i64>,
+    pub copy: Option<StandbyOffset>,
 }
 
 /// Where a group resumes in a partition, and what the operator has to know about it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Placement {
-    pub offset: i64,
+    pub offset: SourceOffset,
     /// At most this many records that it has yet to read have been deleted at the source.
     pub unavailable: i64,
     /// If the group must first read older records at the source, the later offset that matches its
     /// position here.
-    pub held_back_from: Option<i64>,
+    pub held_back_from: Option<SourceOffset>,
     /// Whether it resumes in front of records that only the source has.
     pub reads_exported: bool,
     /// Whether it is moved past all such records, and has not read them.
@@ -57,16 +58,18 @@ pub fn place(
     checkpoint: &Checkpoint,
     starts: LogStarts,
     translation: Translation,
-    theirs: Option<i64>,
+    theirs: Option<SourceOffset>,
 ) -> Placement {
     let translated = translation.offset.max(starts.source);
     // The group may not have read the records below this offset here: the copy lacked them.
-    let lacking_end = starts.copy.map(|start| start.min(checkpoint.start).min(translated));
+    let lacking_end =
+        starts.copy.map(|start| start.min(checkpoint.start).same_at_source().min(translated));
     let first_unread = theirs.map(|offset| offset.max(starts.source));
     let held_at = first_unread.filter(|offset| lacking_end.is_some_and(|end| *offset < end));
     let offset = held_at.unwrap_or(translated);
     let deleted = (starts.source.min(checkpoint.tail()) - translation.offset).max(0);
-    let first_unread_export = first_unread.unwrap_or(starts.source).max(checkpoint.start);
+    let first_unread_export =
+        first_unread.unwrap_or(starts.source).max(checkpoint.start.same_at_source());
     let has_unread_exports = first_unread_export < checkpoint.exported_end;
     Placement {
         offset,
@@ -75,7 +78,8 @@ pub fn place(
         reads_exported: offset < checkpoint.exported_end,
         skips_exported: has_unread_exports && offset >= checkpoint.exported_end,
         repeats_stranded: checkpoint.first_stranded.is_some_and(|first| {
-            first < translation.offset && translation.offset < checkpoint.start
+            first.same_at_source() < translation.offset
+                && translation.offset < checkpoint.start.same_at_source()
         }),
         repeats_around_retries: translation.repeats_around_retries,
     }
@@ -84,21 +88,27 @@ pub fn place(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::backfill::offsets::{source, standby};
 
     fn placed(starts: LogStarts, offset: i64, theirs: Option<i64>) -> Placement {
-        let checkpoint = Checkpoint { after_last: 121, ..Checkpoint::new(100, 100) };
-        place(&checkpoint, starts, Translation::exact(offset), theirs)
+        let checkpoint =
+            Checkpoint { after_last: source(121), ..Checkpoint::new(standby(100), source(100)) };
+        place(&checkpoint, starts, Translation::exact(source(offset)), theirs.map(source))
     }
 
     #[test]
     fn offset_below_the_sources_start_becomes_that_start() {
-        let found = placed(LogStarts { source: 100, copy: Some(0) }, 50, Some(50));
-        assert_eq!(found, Placement { offset: 100, unavailable: 50, ..Placement::default() });
+        let found =
+            placed(LogStarts { source: source(100), copy: Some(standby(0)) }, 50, Some(50));
+        assert_eq!(
+            found,
+            Placement { offset: source(100), unavailable: 50, ..Placement::default() }
+        );
     }
 
     #[test]
     fn group_is_not_moved_over_records_that_the_copy_lacked() {
-        let starts = LogStarts { source: 10, copy: Some(50) };
+        let starts = LogStarts { source: source(10), copy: Some(standby(50)) };
         let cases = [
             (Some(20), 20, Some(110)),
             (Some(5), 10, Some(110)),
@@ -106,6 +116,7 @@ mod tests {
             (None, 110, None),
         ];
         for (theirs, offset, held_back_from) in cases {
+            let (offset, held_back_from) = (source(offset), held_back_from.map(source));
             let expected = Placement { offset, held_back_from, ..Placement::default() };
             assert_eq!(placed(starts, 110, theirs), expected, "{theirs:?}");
         }
@@ -113,10 +124,12 @@ mod tests {
 
     #[test]
     fn exported_records_are_skipped_only_by_a_group_that_has_not_read_them() {
-        let checkpoint = Checkpoint { exported_end: 60, ..Checkpoint::new(10, 60) };
-        let skips = |offset, theirs| {
-            let starts = LogStarts { source: 0, copy: Some(0) };
-            place(&checkpoint, starts, Translation::exact(offset), theirs).skips_exported
+        let checkpoint =
+            Checkpoint { exported_end: source(60), ..Checkpoint::new(standby(10), source(60)) };
+        let skips = |offset, theirs: Option<i64>| {
+            let starts = LogStarts { source: source(0), copy: Some(standby(0)) };
+            place(&checkpoint, starts, Translation::exact(source(offset)), theirs.map(source))
+                .skips_exported
         };
         assert!(skips(60, None) && skips(65, Some(59)));
         assert!(!skips(4, None) && !skips(65, Some(60)));

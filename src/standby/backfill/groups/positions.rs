@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use client::admin::group::commits::Commits;
 use client::admin::group::origins::StoredOffsets;
-use client::admin::offsets::{OffsetSpec, Offsets};
+use client::admin::offsets::OffsetSpec;
 use client::topic::Isolation;
 use mirror::positions::{Point, Translation};
 use protocol::ids::TopicPartition;
@@ -14,12 +14,12 @@ use protocol::ids::TopicPartition;
 use super::choice::is_progress;
 use super::search::{PendingOffsets, group_patterns};
 use super::translate::{ShiftedOffsets, translate};
-use super::{Group, Obstacle};
+use super::{Group, Obstacle, source_offset_in};
 use crate::backfill::Backfill;
 use crate::backfill::concurrency::concurrently;
 use crate::backfill::error::{Error, Result};
+use crate::backfill::offsets::{SourceOffset, SourceOffsets, StandbyOffset};
 use crate::backfill::options::Cluster;
-use crate::backfill::topics::log_offsets::log_offsets;
 use crate::backfill::topics::partition::Partition;
 
 /// What a swap needs to know about the groups.
@@ -37,7 +37,7 @@ pub struct Positions {
 pub struct PartitionPositions {
     pub translation: Translation,
     /// The offset that the staging log must reach before these positions are valid.
-    pub required_end: i64,
+    pub required_end: SourceOffset,
 }
 
 /// The stored offsets of this cluster's groups.
@@ -65,9 +65,10 @@ impl Backfill<'_> {
     pub(crate) async fn locate(&self, groups: &[Group]) -> Result<()> {
         let lookups = self.partitions.iter().map(async |partition| {
             // A group that has caught up for now may still stop in front of its last records.
-            let last_record = (partition.checkpoint.after_last_at_destination - 1).max(0);
-            let commits = groups.iter().filter_map(|group| group.commits.get(&partition.id));
-            let offsets = commits.map(|commit| commit.offset.min(last_record)).collect();
+            let last_record =
+                (partition.checkpoint.after_last_at_destination - 1).max(StandbyOffset::ZERO);
+            let offsets = groups.iter().filter_map(|group| group.offset_in(&partition.id));
+            let offsets = offsets.map(|offset| offset.min(last_record)).collect();
             let translated = translate(partition, offsets, ShiftedOffsets::LookUp).await;
             translated.map(drop).map_err(|error| error.in_partition(&partition.id))
         });
@@ -84,7 +85,7 @@ impl Backfill<'_> {
         let groups = Box::pin(search).await?;
         let readers = Box::pin(self.readers(&groups, &stored)).await?;
         let source_ends =
-            log_offsets(&self.source, &ids, OffsetSpec::Latest(Isolation::Uncommitted));
+            self.source_log_offsets(&ids, OffsetSpec::Latest(Isolation::Uncommitted));
         let source_ends = source_ends.await.map_err(Error::at_source)?;
         let translations = self.partitions.iter().map(async |partition| {
             let translation = self.translation(partition, &readers, &source_ends).await;
@@ -94,8 +95,8 @@ impl Backfill<'_> {
         // A group that has gone on at the source may have written its results to any partition.
         let has_gone_on = translations.iter().any(|(_, has_gone_on)| *has_gone_on);
         let partitions = ids.iter().zip(translations).map(|(id, (translation, _))| {
-            let results_end = if has_gone_on { source_ends[id] } else { 0 };
-            let required_end = translation.highest_offset().max(results_end);
+            let results_end = if has_gone_on { source_ends[id] } else { SourceOffset::ZERO };
+            let required_end = SourceOffset::new(translation.highest_offset()).max(results_end);
             (id.clone(), PartitionPositions { translation, required_end })
         });
         let unsupported =
@@ -159,22 +160,20 @@ impl Backfill<'_> {
         &self,
         partition: &Partition,
         readers: &[Reader<'_>],
-        source_ends: &Offsets,
+        source_ends: &SourceOffsets,
     ) -> Result<(Translation, bool)> {
         let Partition { id, checkpoint, .. } = partition;
-        let commits = readers.iter().filter_map(|reader| reader.group.commits.get(id));
+        let commits = readers.iter().filter_map(|reader| reader.group.offset_in(id));
         // A group that need not stop is most likely to commit one of the ends next.
         let ends = [checkpoint.after_last_at_destination, checkpoint.next];
-        let offsets = commits.map(|commit| commit.offset).chain(ends).collect();
+        let offsets = commits.chain(ends).collect();
         let translated = translate(partition, offsets, ShiftedOffsets::LookUp).await?;
         // The staging log keeps the records that the source deletes.
-        let point =
-            |old: i64| Point { old, new: translated[&old].offset - translated[&old].deleted };
+        let after_swap = |old: StandbyOffset| translated[&old].offset - translated[&old].deleted;
         let (mut groups, mut has_gone_on) = (Vec::new(), false);
         for reader in readers {
-            if let Some((commit, stored)) = reader.group.commits.get(id).zip(reader.stored.get(id))
-            {
-                let ours = point(commit.offset).new;
+            if let Some((offset, stored)) = reader.group.offset_in(id).zip(reader.stored.get(id)) {
+                let ours = after_swap(offset);
                 let new = reader.resumes_at(
                     partition,
                     ours,
@@ -182,14 +181,18 @@ impl Backfill<'_> {
                     self.options.preferred_offsets,
                 );
                 has_gone_on |= new > ours;
-                groups.push((reader.group.id.as_str(), Point { old: stored.offset, new }));
+                groups.push((
+                    reader.group.id.as_str(),
+                    Point { old: stored.offset, new: new.get() },
+                ));
             }
         }
         // A retried record can have another offset at the source, even between equal ones.
         let equal_end =
             if checkpoint.retried.is_empty() { checkpoint.equal_end } else { checkpoint.start };
-        let points = translated.keys().copied().map(point);
-        Ok((Translation::new(equal_end, points, groups), has_gone_on))
+        let points =
+            translated.keys().map(|&old| Point { old: old.get(), new: after_swap(old).get() });
+        Ok((Translation::new(equal_end.get(), points, groups), has_gone_on))
     }
 }
 
@@ -198,15 +201,16 @@ impl Reader<'_> {
     fn resumes_at(
         &self,
         Partition { id, checkpoint, .. }: &Partition,
-        ours: i64,
-        source_end: i64,
+        ours: SourceOffset,
+        source_end: SourceOffset,
         preferred: Option<Cluster>,
-    ) -> i64 {
-        if let Some(moved) = self.handed_over.and_then(|group| group.moved.get(id)) {
-            return moved.offset.min(ours);
+    ) -> SourceOffset {
+        if let Some(moved) = self.handed_over.and_then(|group| source_offset_in(&group.moved, id))
+        {
+            return moved.min(ours);
         }
         // An offset beyond the source's end follows records that the source has lost.
-        let theirs = self.at_source.get(id).map(|commit| commit.offset);
+        let theirs = source_offset_in(&self.at_source, id);
         let Some(theirs) = theirs.filter(|offset| *offset <= source_end) else { return ours };
         let stored = self.stored[id];
         let has_moved = |offset| checkpoint.known_offsets.has_moved(&self.group.id, offset);
@@ -216,7 +220,7 @@ impl Reader<'_> {
             Cluster::Standby if has_moved(theirs) && !has_moved(ours) => theirs,
             // Such a group has yet to read the records that only the source has.
             Cluster::Standby if !is_progress(stored.origin, stored.offset) => {
-                theirs.max(ours.min(stored.offset))
+                theirs.max(ours.min(StandbyOffset::new(stored.offset).same_at_source()))
             }
             Cluster::Standby => theirs.max(ours),
         }

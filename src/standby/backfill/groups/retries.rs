@@ -4,35 +4,45 @@
 //! has yet to read one of them must resume there, even if it then reads other records again.
 
 use crate::backfill::checkpoint::Checkpoint;
+use crate::backfill::offsets::{SourceOffset, StandbyOffset};
 
 /// Whether the record at this offset here was left out, because the source already had it.
-pub fn contains(checkpoint: &Checkpoint, offset: i64) -> bool {
+pub fn contains(checkpoint: &Checkpoint, offset: StandbyOffset) -> bool {
     let runs = &checkpoint.retried;
     let begun = &runs[..runs.partition_point(|run| run.offset <= offset)];
     begun.last().is_some_and(|run| offset < run.offset + run.count)
 }
 
 /// The offset after the last retried record here.
-pub fn end(checkpoint: &Checkpoint) -> Option<i64> {
+pub fn end(checkpoint: &Checkpoint) -> Option<StandbyOffset> {
     checkpoint.retried.last().map(|run| run.offset + run.count)
 }
 
 /// The lowest offset at the source of any retried record that a group at `offset` has not read.
-pub fn first_unread(checkpoint: &Checkpoint, offset: i64) -> Option<i64> {
+pub fn first_unread(checkpoint: &Checkpoint, offset: StandbyOffset) -> Option<SourceOffset> {
     let unread = checkpoint.retried.iter().filter(|run| offset < run.offset + run.count);
     unread.map(|run| run.source_offset + (offset - run.offset).max(0)).min()
 }
 
 /// Whether a group at `offset` reads a record again if it resumes at `resumed`. `first_backfilled`
 /// is the offset here of the first record that is backfilled.
-pub fn repeats(checkpoint: &Checkpoint, first_backfilled: i64, offset: i64, resumed: i64) -> bool {
+pub fn repeats(
+    checkpoint: &Checkpoint,
+    first_backfilled: StandbyOffset,
+    offset: StandbyOffset,
+    resumed: SourceOffset,
+) -> bool {
     let mut begun = checkpoint.retried.iter().filter(|run| run.offset < offset);
     begun.any(|run| resumed < run.source_offset + run.count.min(offset - run.offset))
         || (first_backfilled < offset && first_unread(checkpoint, offset) == Some(resumed))
 }
 
 /// Whether a group that reads on from `offset` can stop at an offset where it [`repeats`].
-pub fn may_repeat(checkpoint: &Checkpoint, first_backfilled: i64, offset: i64) -> bool {
+pub fn may_repeat(
+    checkpoint: &Checkpoint,
+    first_backfilled: StandbyOffset,
+    offset: StandbyOffset,
+) -> bool {
     let last_records = checkpoint.retried.iter().map(|run| run.offset + run.count - 1);
     last_records.filter(|last| offset <= *last).any(|last| {
         let resumed = first_unread(checkpoint, last);
@@ -44,17 +54,22 @@ pub fn may_repeat(checkpoint: &Checkpoint, first_backfilled: i64, offset: i64) -
 mod tests {
     use super::*;
     use crate::backfill::checkpoint::Retried;
+    use crate::backfill::offsets::{source, standby};
 
     /// Each pair is where two retried records begin here and at the source.
     fn with_runs(runs: &[(i64, i64)]) -> Checkpoint {
         let run =
-            |&(offset, source_offset): &(i64, i64)| Retried { offset, source_offset, count: 2 };
-        Checkpoint { retried: runs.iter().map(run).collect(), ..Checkpoint::new(10, 20) }
+            |&(offset, source_offset): &(i64, i64)| Retried::from([offset, source_offset, 2]);
+        Checkpoint {
+            retried: runs.iter().map(run).collect(),
+            ..Checkpoint::new(standby(10), source(20))
+        }
     }
 
     fn resumes(checkpoint: &Checkpoint, first_backfilled: i64, offset: i64) -> (i64, bool) {
-        let resumed = first_unread(checkpoint, offset).unwrap_or(20);
-        (resumed, repeats(checkpoint, first_backfilled, offset, resumed))
+        let (first_backfilled, offset) = (standby(first_backfilled), standby(offset));
+        let resumed = first_unread(checkpoint, offset).unwrap_or(source(20));
+        (resumed.get(), repeats(checkpoint, first_backfilled, offset, resumed))
     }
 
     #[test]
@@ -62,9 +77,9 @@ mod tests {
         let checkpoint = with_runs(&[(11, 10), (13, 15)]);
         let found = [10, 12, 13, 15].map(|offset| resumes(&checkpoint, 15, offset));
         assert_eq!(found, [10, 11, 15, 20].map(|resumed| (resumed, false)));
-        assert!(!may_repeat(&checkpoint, 15, 0));
+        assert!(!may_repeat(&checkpoint, standby(15), standby(0)));
         assert_eq!(
-            [10, 11, 14, 15].map(|at| contains(&checkpoint, at)),
+            [10, 11, 14, 15].map(|at| contains(&checkpoint, standby(at))),
             [false, true, true, false]
         );
     }
@@ -74,7 +89,10 @@ mod tests {
         let checkpoint = with_runs(&[(11, 10)]);
         let found = [10, 11, 13].map(|offset| resumes(&checkpoint, 10, offset));
         assert_eq!(found, [(10, false), (10, true), (20, false)]);
-        assert_eq!([0, 13].map(|offset| may_repeat(&checkpoint, 10, offset)), [true, false]);
+        assert_eq!(
+            [0, 13].map(|offset| may_repeat(&checkpoint, standby(10), standby(offset))),
+            [true, false]
+        );
     }
 
     #[test]

@@ -5,20 +5,20 @@ use std::time::Duration;
 use client::admin::group::GroupListing;
 use client::admin::group::commits::Commits;
 use client::admin::group::origins::Origins;
-use client::admin::offsets::{OffsetSpec, Offsets};
+use client::admin::offsets::OffsetSpec;
 use client::topic::Isolation;
 use protocol::error_code::ErrorCode;
 use tokio::time::Instant;
 
 use super::choice::{self, CommitTime, Finding, Position};
 use super::conflicts::{self, Reader};
-use super::{Group, Obstacle};
+use super::{Group, Obstacle, source_offset_in};
 use crate::backfill::concurrency::concurrently;
 use crate::backfill::error::{Error, Result};
 use crate::backfill::event::Stage;
+use crate::backfill::offsets::{SourceOffset, SourceOffsets, StandbyOffset};
 use crate::backfill::options::Cluster;
 use crate::backfill::report::{OffsetConflict, Warning};
-use crate::backfill::topics::log_offsets::log_offsets;
 use crate::backfill::topics::partition::Partition;
 use crate::backfill::{Backfill, Blocker};
 
@@ -28,7 +28,7 @@ struct Comparison {
     origins: Origins,
     at_source: Commits,
     /// For a share group, how far it has read at the source, according to its lag there.
-    read_at_source: Offsets,
+    read_at_source: SourceOffsets,
 }
 
 /// A group's offsets in a partition where both clusters have one.
@@ -48,17 +48,18 @@ impl Compared<'_> {
 impl Comparison {
     /// Returns `None` unless the source has an offset that refers to the partition's records.
     fn compare<'a>(&self, group: &'a Group, partition: &'a Partition) -> Option<Compared<'a>> {
-        let Partition { id, topic, checkpoint, failover, .. } = partition;
+        let Partition { id, topic, checkpoint, .. } = partition;
         let known = &checkpoint.known_offsets;
-        let at_source = self.at_source.get(id)?.offset;
+        let at_source = source_offset_in(&self.at_source, id)?;
         let position = Position {
             group: &group.id,
             is_share: group.is_share_group(),
-            on_standby: group.commits.get(id)?.offset,
+            on_standby: group.offset_in(id)?,
             origin: self.origins.get(id).copied().unwrap_or_default(),
             at_source,
-            read_at_source: at_source.max(*self.read_at_source.get(id).unwrap_or(&0)),
-            copy_start: failover.log_start_offset.unwrap_or(-1),
+            read_at_source: at_source
+                .max(*self.read_at_source.get(id).unwrap_or(&SourceOffset::ZERO)),
+            copy_start: partition.start_at_failover().unwrap_or(StandbyOffset::new(-1)),
             divergence: checkpoint.start,
             has_source_lost_records: partition.source_lost_mirrored_records(),
             is_source_in_use: checkpoint.was_source_in_use,
@@ -73,14 +74,14 @@ impl Comparison {
     /// might skip to the end of the log.
     fn note_missing(&self, group: &mut Group, partitions: &[Partition]) {
         for Partition { id, topic, checkpoint, .. } in partitions {
-            let Some(ours) = group.commits.get(id) else { continue };
+            let Some(ours) = group.offset_in(id) else { continue };
             let is_missing = !self.at_source.contains_key(id);
             group.is_ahead_of_source |= is_missing;
             if is_missing
                 && self.origins.get(id).is_some_and(|origin| origin.is_copy())
                 && (!topic.is_lost || checkpoint.known_offsets.is_restored())
             {
-                group.forgotten.insert(id.clone(), ours.offset);
+                group.forgotten.insert(id.clone(), ours.same_at_source());
             }
         }
     }
@@ -169,9 +170,8 @@ impl Backfill<'_> {
             let skips = self.partitions.iter().any(|partition| {
                 !partition.is_stored
                     && known.is_none_or(|group| !group.commits.contains_key(&partition.id))
-                    && theirs
-                        .get(&partition.id)
-                        .is_some_and(|it| it.offset > partition.checkpoint.origin)
+                    && source_offset_in(&theirs, &partition.id)
+                        .is_some_and(|offset| offset > partition.checkpoint.origin)
             });
             Ok(skips.then_some(id))
         });
@@ -209,15 +209,15 @@ impl Backfill<'_> {
     async fn read_comparison(&self, group: &Group) -> Result<Comparison> {
         let origins = self.destination_groups.get(&group.id, &group.group_type).origins().await?;
         let at_source = self.offsets_at_source(group).await?;
-        let mut read_at_source = Offsets::new();
+        let mut read_at_source = SourceOffsets::new();
         if group.is_share_group() && !at_source.is_empty() {
             let mut lags =
                 self.group_at_source(group).share_lags().await.map_err(Error::at_source)?;
             lags.retain(|id, _| group.commits.contains_key(id));
             let ids = Vec::from_iter(lags.keys().cloned());
-            let ends = log_offsets(&self.source, &ids, OffsetSpec::Latest(Isolation::Uncommitted));
+            let ends = self.source_log_offsets(&ids, OffsetSpec::Latest(Isolation::Uncommitted));
             let ends = ends.await.map_err(Error::at_source)?;
-            read_at_source.extend(lags.iter().map(|(id, lag)| (id.clone(), ends[id] - lag)));
+            read_at_source.extend(lags.iter().map(|(id, lag)| (id.clone(), ends[id] - *lag)));
         }
         Ok(Comparison { origins, at_source, read_at_source })
     }
@@ -233,13 +233,13 @@ impl Backfill<'_> {
     fn note_offsets_before_first_backfill(&mut self, comparisons: &[Comparison]) {
         for partition in self.partitions.iter_mut().filter(|partition| !partition.is_stored) {
             let intact_end = if partition.source_lost_mirrored_records() {
-                partition.checkpoint.start
+                partition.checkpoint.start.same_at_source()
             } else {
                 partition.checkpoint.origin
             };
             for comparison in comparisons {
-                if let Some(commit) = comparison.at_source.get(&partition.id) {
-                    partition.checkpoint.known_offsets.note_first_seen(commit.offset, intact_end);
+                if let Some(offset) = source_offset_in(&comparison.at_source, &partition.id) {
+                    partition.checkpoint.known_offsets.note_first_seen(offset, intact_end);
                 }
             }
         }
@@ -256,14 +256,15 @@ fn apply(group: &mut Group, compared: &Compared<'_>, cluster: Cluster) {
     let &Position { on_standby, at_source, .. } = position;
     if cluster == Cluster::Source {
         group.left_alone.insert(id.clone());
-        group.stays_before_second_copies |= checkpoint
-            .first_stranded
-            .is_some_and(|first| first < at_source && at_source <= checkpoint.origin);
+        group.stays_before_second_copies |= checkpoint.first_stranded.is_some_and(|first| {
+            first.same_at_source() < at_source && at_source <= checkpoint.origin
+        });
     }
     if let Finding::Forgotten(copied) = finding {
         group.forgotten.insert(id.clone(), *copied);
     }
-    group.is_ahead_of_source |= cluster == Cluster::Standby && at_source != on_standby;
+    group.is_ahead_of_source |=
+        cluster == Cluster::Standby && at_source != on_standby.same_at_source();
 }
 
 /// Whether a group that runs at the source must leave it after all, because its offset there is

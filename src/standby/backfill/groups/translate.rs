@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Range, RangeInclusive};
 
-use client::topic::{Isolation, PartitionReader};
+use client::topic::Isolation;
 use protocol::record::Record;
 
 use super::counts::{Counts, Position};
@@ -17,6 +17,7 @@ use super::retries;
 use crate::backfill::checkpoint::{Checkpoint, SEQUENCES, records_between};
 use crate::backfill::concurrency::concurrently;
 use crate::backfill::error::{Error, Result};
+use crate::backfill::offsets::{SourceOffset, StandbyOffset};
 use crate::backfill::records::Chunks;
 use crate::backfill::rereading::despite_deletions;
 use crate::backfill::topics::partition::Partition;
@@ -39,9 +40,9 @@ pub struct Lookups {
     /// The checkpoint at the last translation.
     checkpoint: Checkpoint,
     /// The highest offset that is known to have a record between it and the divergence.
-    highest_behind: Option<i64>,
+    highest_behind: Option<StandbyOffset>,
     counts: Counts,
-    found: BTreeMap<i64, Translation>,
+    found: BTreeMap<StandbyOffset, Translation>,
 }
 
 impl Lookups {
@@ -77,28 +78,31 @@ struct Candidates {
 /// Translates committed offsets of one partition.
 pub async fn translate(
     partition: &Partition,
-    offsets: BTreeSet<i64>,
+    offsets: BTreeSet<StandbyOffset>,
     shifted: ShiftedOffsets,
-) -> Result<BTreeMap<i64, Translation>> {
+) -> Result<BTreeMap<StandbyOffset, Translation>> {
     despite_deletions(async || try_translate(partition, offsets.clone(), shifted).await).await
 }
 
 async fn try_translate(
     partition: &Partition,
-    offsets: BTreeSet<i64>,
+    offsets: BTreeSet<StandbyOffset>,
     shifted: ShiftedOffsets,
-) -> Result<BTreeMap<i64, Translation>> {
+) -> Result<BTreeMap<StandbyOffset, Translation>> {
     let checkpoint = &partition.checkpoint;
-    let highest = partition.newer_records_start().unwrap_or(i64::MAX);
-    if highest == checkpoint.start {
+    let highest = partition.newer_records_start().unwrap_or(SourceOffset::MAX);
+    if highest == checkpoint.start.same_at_source() {
         // No offset shows whether a group has read those records, or the lost ones in their place.
-        let before_both = |offset: i64| (offset, Translation::exact(offset.min(checkpoint.start)));
+        let before_both = |offset: StandbyOffset| {
+            (offset, Translation::exact(offset.min(checkpoint.start).same_at_source()))
+        };
         return Ok(offsets.into_iter().map(before_both).collect());
     }
     let mut lookups = partition.lookups.take().advance_to(checkpoint);
     let caught_up = lowest_caught_up(partition, &offsets, &mut lookups).await?;
-    let effective =
-        |offset: i64| if offset < caught_up { offset } else { offset.max(checkpoint.start) };
+    let effective = |offset: StandbyOffset| {
+        if offset < caught_up { offset } else { offset.max(checkpoint.start) }
+    };
     let estimate = (shifted == ShiftedOffsets::Estimate).then(|| checkpoint.tail());
     let mut translations = BTreeMap::new();
     let mut to_look_up = BTreeSet::new();
@@ -125,7 +129,7 @@ async fn try_translate(
 /// Moves each group in front of the source's copies of the retried records that it has not read.
 async fn lower_to_retries(
     partition: &Partition,
-    translations: &mut BTreeMap<i64, Translation>,
+    translations: &mut BTreeMap<StandbyOffset, Translation>,
     shifted: ShiftedOffsets,
 ) -> Result<()> {
     let checkpoint = &partition.checkpoint;
@@ -148,7 +152,7 @@ async fn lower_to_retries(
 }
 
 /// The lowest offset here that may have a record to backfill, but at most `end`.
-async fn first_backfilled(partition: &Partition, end: i64) -> Result<i64> {
+async fn first_backfilled(partition: &Partition, end: StandbyOffset) -> Result<StandbyOffset> {
     let Partition { topic, checkpoint, .. } = partition;
     if let Some(stranded) = checkpoint.first_stranded {
         return Ok(stranded);
@@ -167,18 +171,17 @@ async fn first_backfilled(partition: &Partition, end: i64) -> Result<i64> {
 /// and the second copies of stranded records.
 async fn lowest_caught_up(
     partition: &Partition,
-    offsets: &BTreeSet<i64>,
+    offsets: &BTreeSet<StandbyOffset>,
     lookups: &mut Lookups,
-) -> Result<i64> {
+) -> Result<StandbyOffset> {
     let destination = &partition.topic.destination;
     let index = partition.index();
     let mut caught_up = partition.checkpoint.start;
-    if partition.checkpoint.exported_end == 0 && partition.checkpoint.first_stranded.is_none() {
+    if !partition.checkpoint.has_exported() && partition.checkpoint.first_stranded.is_none() {
         return Ok(caught_up);
     }
     for &offset in offsets.range(..partition.checkpoint.start).rev() {
-        let unread =
-            PartitionReader::new(destination, index, offset..caught_up, Isolation::Committed);
+        let unread = destination.reader(index, offset..caught_up, Isolation::Committed);
         if Some(offset) <= lookups.highest_behind
             || offset < destination.start(index).await?
             || unread.with_fetch_bytes(FETCH_BYTES).next().await?.is_some()
@@ -198,9 +201,9 @@ async fn lowest_caught_up(
 /// Translates offsets by reading both logs.
 async fn look_up(
     partition: &Partition,
-    offsets: BTreeSet<i64>,
+    offsets: BTreeSet<StandbyOffset>,
     counts: &mut Counts,
-) -> Result<Vec<(i64, Translation)>> {
+) -> Result<Vec<(StandbyOffset, Translation)>> {
     let topic = &partition.topic;
     let Some(&lowest) = offsets.first() else { return Ok(Vec::new()) };
     // Only a count of all shifted records shows whether compaction has removed some since.
@@ -223,17 +226,17 @@ async fn look_up(
 }
 
 /// How many of these offsets have neither a record nor a marker here any more.
-pub async fn removed_offsets(partition: &Partition, offsets: Range<i64>) -> Result<i64> {
+pub async fn removed_offsets(partition: &Partition, offsets: Range<StandbyOffset>) -> Result<i64> {
     let destination = &partition.topic.destination;
     let index = partition.index();
     let kept = offsets.start.max(destination.start(index).await?)..offsets.end;
-    let mut reader =
-        PartitionReader::new(destination, index, kept.clone(), Isolation::Uncommitted)
-            .with_fetch_bytes(FETCH_BYTES);
+    let mut reader = destination
+        .reader(index, kept.clone(), Isolation::Uncommitted)
+        .with_fetch_bytes(FETCH_BYTES);
     let mut removed = offsets.end - offsets.start;
     while let Some(batch) = reader.next().await? {
         for record in batch.records()? {
-            if kept.contains(&record?.offset.0) {
+            if kept.contains(&record?.offset.into()) {
                 removed -= 1;
             }
         }
@@ -244,7 +247,7 @@ pub async fn removed_offsets(partition: &Partition, offsets: Range<i64>) -> Resu
 /// A partition's log at the source, in which backfilled records are searched for.
 struct SourceLog<'a> {
     partition: &'a Partition,
-    log_start: i64,
+    log_start: SourceOffset,
 }
 
 impl SourceLog<'_> {
@@ -258,7 +261,7 @@ impl SourceLog<'_> {
         };
         let lowest = if self.partition.topic.is_compacted {
             // Compaction may have removed later records, but at most one for each offset.
-            let offsets_left = checkpoint.next - record.offset.0;
+            let offsets_left = checkpoint.next - StandbyOffset::from(record.offset);
             let known_before = checkpoint.records_below_equal_end() + position.records_before;
             known_before.max(checkpoint.records - offsets_left)
         } else {
@@ -277,8 +280,8 @@ impl SourceLog<'_> {
             return Ok(next.translation);
         }
         let next_record = position.next_record.as_ref();
-        let end =
-            next_record.map_or(checkpoint.after_last_at_destination, |record| record.offset.0);
+        let end = next_record
+            .map_or(checkpoint.after_last_at_destination, |record| record.offset.into());
         let removed = removed_offsets(self.partition, position.offset..end).await?;
         if removed == 0 {
             return Ok(next.translation);
@@ -299,8 +302,7 @@ impl SourceLog<'_> {
         let lowest = *numbers.start();
         let is_number_known = lowest == *numbers.end();
         // The record cannot be below this offset, because each earlier record takes an offset.
-        let first_shifted = checkpoint.equal_end.max(checkpoint.origin);
-        let from = first_shifted + (lowest - checkpoint.equal_records);
+        let from = checkpoint.first_shifted() + (lowest - checkpoint.equal_records);
         // If the source has nothing else among the backfilled records, there is no need to search.
         let is_dense = checkpoint.after_last - from == checkpoint.records - lowest;
         if is_dense && is_number_known && from >= self.log_start {
@@ -319,7 +321,7 @@ impl SourceLog<'_> {
                 number: checkpoint.records,
                 translation: Translation::exact(checkpoint.after_last),
             },
-            None => return Err(Error::BackfilledRecordsMissing { from }),
+            None => return Err(Error::BackfilledRecordsMissing { from: from.get() }),
         };
         let translation = Translation {
             is_exact: is_number_known,
@@ -332,13 +334,15 @@ impl SourceLog<'_> {
     /// Reads the backfilled records at `offsets`, up to the last of `numbers`.
     async fn search(
         &self,
-        offsets: Range<i64>,
+        offsets: Range<SourceOffset>,
         numbers: RangeInclusive<i64>,
         wanted: Option<&Record>,
     ) -> Result<Candidates> {
         let Partition { topic, checkpoint, .. } = self.partition;
         let index = self.partition.index();
-        let mut reader = PartitionReader::new(&topic.source, index, offsets, Isolation::Committed)
+        let mut reader = topic
+            .source
+            .reader(index, offsets, Isolation::Committed)
             .with_fetch_bytes(FETCH_BYTES);
         let mut candidates = Candidates::default();
         while let Some(batch) = reader.next().await? {
@@ -352,7 +356,7 @@ impl SourceLog<'_> {
             for record in batch.records()? {
                 let record = record?;
                 let number = base_number + (record.offset.0 - header.base_offset.0);
-                let translation = Translation::exact(record.offset.0);
+                let translation = Translation::exact(record.offset.into());
                 if number >= *numbers.start() {
                     candidates.first.get_or_insert(BackfilledRecord { number, translation });
                 }

@@ -6,13 +6,14 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::ops::Range;
 use std::rc::Rc;
 
-use client::topic::{Isolation, PartitionReader};
+use client::topic::Isolation;
 use protocol::record::Record;
 
 use crate::backfill::checkpoint::rewind::IntactRecords;
 use crate::backfill::checkpoint::{SEQUENCES, records_between};
 use crate::backfill::error::{Error, Result};
 use crate::backfill::groups::translate::removed_offsets;
+use crate::backfill::offsets::{LogOffset, SourceOffset, StandbyOffset};
 use crate::backfill::plan::stranded;
 use crate::backfill::records::{LocalRecord, content_hash};
 use crate::backfill::topics::partition::Partition;
@@ -24,14 +25,18 @@ const FETCH_BYTES: i32 = 1 << 20;
 
 /// The backfilled records that the source, whose log ends at `end`, has kept or has deleted
 /// itself; `None` if there are none.
-pub async fn intact_records(partition: &mut Partition, end: i64) -> Result<Option<IntactRecords>> {
+pub async fn intact_records(
+    partition: &mut Partition,
+    end: SourceOffset,
+) -> Result<Option<IntactRecords>> {
     let (source, index) = (&partition.topic.source, partition.index());
     let checkpoint = &mut partition.checkpoint;
     // A snapshot may be older than the partition.
-    let log_start = if end > 0 { source.start(index).await? } else { 0 };
+    let log_start =
+        if end > SourceOffset::ZERO { source.start(index).await? } else { SourceOffset::ZERO };
     for offsets in steps_back(checkpoint.origin.max(log_start)..end) {
-        let mut reader = PartitionReader::new(source, index, offsets, Isolation::Uncommitted)
-            .with_fetch_bytes(FETCH_BYTES);
+        let mut reader =
+            source.reader(index, offsets, Isolation::Uncommitted).with_fetch_bytes(FETCH_BYTES);
         let mut last = None;
         while let Some(batch) = reader.next().await? {
             last = Some(batch.header).filter(|header| checkpoint.is_backfilled(header)).or(last);
@@ -43,11 +48,11 @@ pub async fn intact_records(partition: &mut Partition, end: i64) -> Result<Optio
         if !(1..checkpoint.records).contains(&count) {
             return Err(Error::RecordsOutOfOrder);
         }
-        return Ok(Some(IntactRecords { count, source_end: last.next_offset().0 }));
+        return Ok(Some(IntactRecords { count, source_end: last.next_offset().into() }));
     }
     // No sequence is left to tell, so every offset from the log's start on counts as a record.
     let source_end = log_start.min(checkpoint.after_last);
-    let count = if source_end <= checkpoint.equal_end {
+    let count = if source_end <= checkpoint.equal_end.same_at_source() {
         checkpoint.equal_records.min(source_end - checkpoint.origin)
     } else {
         checkpoint.equal_records.max(checkpoint.records - (checkpoint.after_last - source_end))
@@ -59,14 +64,17 @@ pub async fn intact_records(partition: &mut Partition, end: i64) -> Result<Optio
 }
 
 /// The offset here from which records have to be backfilled again.
-pub async fn first_lost(partition: &mut Partition, intact: IntactRecords) -> Result<i64> {
+pub async fn first_lost(
+    partition: &mut Partition,
+    intact: IntactRecords,
+) -> Result<StandbyOffset> {
     let checkpoint = &partition.checkpoint;
     let first = checkpoint.first_stranded.unwrap_or(checkpoint.start);
     if intact.count == 0 {
         return Ok(first);
     }
     if intact.count <= checkpoint.equal_records {
-        return Ok(intact.source_end.min(checkpoint.equal_end));
+        return Ok(intact.source_end.same_on_standby().min(checkpoint.equal_end));
     }
     let mut offsets = checkpoint.equal_end.min(checkpoint.next)..checkpoint.next;
     if intact.count < checkpoint.stranded_records {
@@ -87,9 +95,9 @@ pub async fn first_lost(partition: &mut Partition, intact: IntactRecords) -> Res
 /// Where the last `count` backfilled records at these offsets begin; `None` if there are fewer.
 async fn count_back(
     partition: &Partition,
-    offsets: Range<i64>,
+    offsets: Range<StandbyOffset>,
     count: usize,
-) -> Result<Option<i64>> {
+) -> Result<Option<StandbyOffset>> {
     let mut remaining = count;
     for step in steps_back(offsets) {
         let (mut chunks, mut found) = (partition.chunks(step.clone()), Vec::new());
@@ -108,9 +116,9 @@ async fn count_back(
 /// first records at `offsets` that the source has kept, if there are any.
 async fn end_of_kept(
     partition: &Partition,
-    offsets: Range<i64>,
+    offsets: Range<StandbyOffset>,
     intact: IntactRecords,
-) -> Result<Option<i64>> {
+) -> Result<Option<StandbyOffset>> {
     let Partition { topic, checkpoint, .. } = partition;
     let removed = usize::try_from(removed_offsets(partition, offsets.clone()).await?.max(0))?;
     let (mut chunks, mut candidates) = (partition.chunks(offsets), Vec::new());
@@ -126,13 +134,8 @@ async fn end_of_kept(
     }
     let keys = BTreeSet::from_iter(candidates.iter().map(|record| record.key));
     let index = partition.index();
-    let start = topic.source.start(index).await?.max(checkpoint.origin).max(checkpoint.equal_end);
-    let mut reader = PartitionReader::new(
-        &topic.source,
-        index,
-        start..intact.source_end,
-        Isolation::Uncommitted,
-    );
+    let start = topic.source.start(index).await?.max(checkpoint.first_shifted());
+    let mut reader = topic.source.reader(index, start..intact.source_end, Isolation::Uncommitted);
     let mut at_source = BTreeMap::new();
     while let Some(batch) = reader.next().await? {
         for record in batch.records()?.take_while(|_| checkpoint.is_backfilled(&batch.header)) {
@@ -147,7 +150,7 @@ async fn end_of_kept(
 
 /// The hashes of a record in a compacted topic.
 struct KeyedRecord {
-    offset: i64,
+    offset: StandbyOffset,
     key: u64,
     content: u64,
 }
@@ -155,7 +158,7 @@ struct KeyedRecord {
 impl KeyedRecord {
     fn of(record: &Record, has_append_time: bool) -> KeyedRecord {
         KeyedRecord {
-            offset: record.offset.0,
+            offset: record.offset.into(),
             key: BuildHasherDefault::<DefaultHasher>::default().hash_one(&record.key),
             content: content_hash(record, has_append_time),
         }
@@ -164,7 +167,10 @@ impl KeyedRecord {
 
 /// The end of the longest prefix of `records` that leaves each of its keys with the content that
 /// the source has last. Skipping that prefix is safe even if a key has identical records.
-fn end_of_equal_state(records: &[KeyedRecord], at_source: &BTreeMap<u64, u64>) -> Option<i64> {
+fn end_of_equal_state(
+    records: &[KeyedRecord],
+    at_source: &BTreeMap<u64, u64>,
+) -> Option<StandbyOffset> {
     let (mut different_keys, mut end) = (BTreeSet::new(), None);
     for record in records {
         if at_source.get(&record.key) == Some(&record.content) {
@@ -180,8 +186,10 @@ fn end_of_equal_state(records: &[KeyedRecord], at_source: &BTreeMap<u64, u64>) -
 }
 
 /// Divides offsets into ranges of growing length, from the last offset back to the first.
-fn steps_back(offsets: Range<i64>) -> impl Iterator<Item = Range<i64>> {
-    let before = move |end: i64, length: i64| {
+fn steps_back<const ON_STANDBY: bool>(
+    offsets: Range<LogOffset<ON_STANDBY>>,
+) -> impl Iterator<Item = Range<LogOffset<ON_STANDBY>>> {
+    let before = move |end: LogOffset<ON_STANDBY>, length: i64| {
         (offsets.start < end).then(|| offsets.start.max(end - length.min(STEP_MAX))..end)
     };
     let last = before(offsets.end, 1);
@@ -193,22 +201,24 @@ fn steps_back(offsets: Range<i64>) -> impl Iterator<Item = Range<i64>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::backfill::offsets::{source, standby, untyped};
 
     #[test]
     fn steps_back_cover_each_offset_once() {
-        assert_eq!(Vec::from_iter(steps_back(5..100)), [99..100, 83..99, 5..83]);
-        assert_eq!(steps_back(5..5).count(), 0);
+        let steps = steps_back(source(5)..source(100));
+        assert_eq!(Vec::from_iter(steps.map(untyped)), [99..100, 83..99, 5..83]);
+        assert_eq!(steps_back(source(5)..source(5)).count(), 0);
     }
 
     #[test]
     fn records_are_skipped_only_while_their_keys_end_with_the_sources_content() {
         let records = [(1, 10), (2, 20), (1, 11), (1, 10), (3, 30)];
         let record = |(offset, (key, content))| KeyedRecord { offset, key, content };
-        let records = Vec::from_iter((0..).zip(records).map(record));
+        let records = Vec::from_iter((0..).map(standby).zip(records).map(record));
         let end =
             |last: &[(u64, u64)]| end_of_equal_state(&records, &last.iter().copied().collect());
         assert_eq!(end(&[]), None);
-        assert_eq!(end(&[(1, 10)]), Some(1));
-        assert_eq!(end(&[(1, 11), (2, 20)]), Some(3), "the second 10 is lost");
+        assert_eq!(end(&[(1, 10)]), Some(standby(1)));
+        assert_eq!(end(&[(1, 11), (2, 20)]), Some(standby(3)), "the second 10 is lost");
     }
 }

@@ -2,39 +2,45 @@
 //! upper limit, because a source that is restored from a snapshot uses them again. The records
 //! decide.
 
-use client::topic::{Isolation, PartitionReader};
+use client::topic::Isolation;
 use mirror::overlap::{self, Conclusion, Overlap, Probe, Sample, Search};
-use protocol::ids::Offset;
 
 use crate::backfill::error::Result;
+use crate::backfill::offsets::{SourceOffset, StandbyOffset};
 use crate::backfill::topics::partition::Partition;
 
 /// The first batch decides, unless compaction has removed its records from one of the logs.
 const FETCH_BYTES: i32 = 64 << 10;
 
 /// The offset up to which the source, which ends at `source_end`, still has what was mirrored.
-pub async fn find(partition: &Partition, source_end: i64) -> Result<i64> {
+pub async fn find(partition: &Partition, source_end: SourceOffset) -> Result<StandbyOffset> {
     let (topic, index) = (&partition.topic, partition.index());
-    let end = partition.mirrored_end.min(source_end);
-    let Some(epoch) = partition.last_mirrored_epoch.filter(|_| end > 0) else { return Ok(end) };
+    let end = partition.mirrored_end.min(source_end.same_on_standby());
+    let Some(epoch) = partition.last_mirrored_epoch.filter(|_| end > StandbyOffset::ZERO) else {
+        return Ok(end);
+    };
     let (end, our_start, their_start) = tokio::join!(
         Box::pin(end_of_common_epochs(partition, epoch, end)),
         Box::pin(topic.destination.start(index)),
         Box::pin(topic.source.start(index))
     );
-    let (start, end) = (our_start?.max(their_start?), end?);
-    let mut search = Search::new(Offset(start)..Offset(end));
+    let (start, end) = (our_start?.max(their_start?.same_on_standby()), end?);
+    let mut search = Search::new(start.into()..end.into());
     while let Some(probe) = search.probe() {
         search.record(Some(Box::pin(compare(partition, probe)).await?));
     }
     Ok(match search.conclusion() {
         Conclusion::Same | Conclusion::Deleted => end,
-        Conclusion::Different { common_end } => common_end.map_or(start, |end| end.0),
+        Conclusion::Different { common_end } => common_end.map_or(start, StandbyOffset::from),
     })
 }
 
 /// Lowers `end` to the end of the newest leader epoch, from `epoch` down, that both logs have.
-async fn end_of_common_epochs(partition: &Partition, mut epoch: i32, mut end: i64) -> Result<i64> {
+async fn end_of_common_epochs(
+    partition: &Partition,
+    mut epoch: i32,
+    mut end: StandbyOffset,
+) -> Result<StandbyOffset> {
     let (topic, index) = (&partition.topic, partition.index());
     // This cluster may have lost mirrored records too, and have written others in their place.
     if epoch >= 0
@@ -43,12 +49,12 @@ async fn end_of_common_epochs(partition: &Partition, mut epoch: i32, mut end: i6
         end = end.min(our_end);
     }
     // A broker may respond with the epoch -1 if it has no earlier one.
-    while epoch >= 0 && end > 0 {
+    while epoch >= 0 && end > StandbyOffset::ZERO {
         // The source may have deleted the epoch, or not have reached it again since a restore.
         let Some((their_epoch, their_end)) = topic.source.epoch_end(index, epoch).await? else {
             break;
         };
-        end = end.min(their_end);
+        end = end.min(their_end.same_on_standby());
         if their_epoch >= epoch {
             break;
         }
@@ -65,13 +71,10 @@ async fn end_of_common_epochs(partition: &Partition, mut epoch: i32, mut end: i6
 /// Compares the first batches from the probe's offset on that have an offset in common.
 async fn compare(partition: &Partition, probe: Probe) -> Result<Sample> {
     let (topic, index, end) = (&partition.topic, partition.index(), probe.offsets.end);
-    let mut reader = PartitionReader::new(
-        &topic.destination,
-        index,
-        probe.from.0..end.0,
-        Isolation::Uncommitted,
-    )
-    .with_fetch_bytes(FETCH_BYTES);
+    let mut reader = topic
+        .destination
+        .reader(index, probe.from.into()..end.into(), Isolation::Uncommitted)
+        .with_fetch_bytes(FETCH_BYTES);
     let mut sample = Sample { overlap: Overlap::Nothing, first_batch: None };
     let mut next = probe.from;
     while let Some(ours) = reader.next().await? {
@@ -79,7 +82,8 @@ async fn compare(partition: &Partition, probe: Probe) -> Result<Sample> {
         next = next.max(offsets.start);
         sample.first_batch.get_or_insert(offsets.clone());
         while next < offsets.end {
-            let Some(theirs) = topic.source.first_batch(index, next.0..end.0).await? else {
+            let Some(theirs) = topic.source.first_batch(index, next.into()..end.into()).await?
+            else {
                 return Ok(sample);
             };
             sample.overlap = overlap::compare(&theirs, &ours, end)?;

@@ -2,9 +2,8 @@
 //! repeated run can recognize the file of an earlier one.
 
 use client::admin::Admin;
-use client::admin::offsets::Offsets;
 use client::admin::transactions::OpenTransaction;
-use client::topic::{Isolation, PartitionReader};
+use client::topic::Isolation;
 use mirror::MirroringState;
 use operations::admin::MirrorAdmin;
 use operations::export::sink::{OpenSink, Sink};
@@ -20,6 +19,7 @@ use crate::backfill::Backfill;
 use crate::backfill::concurrency::{CONCURRENCY, concurrently};
 use crate::backfill::error::Result;
 use crate::backfill::event::Stage;
+use crate::backfill::offsets::{SourceOffsets, StandbyOffset, untyped};
 use crate::backfill::options::Options;
 use crate::backfill::padding::is_padding;
 use crate::backfill::topics;
@@ -72,7 +72,7 @@ pub async fn export_standby_records(
     for partition in &backfill.partitions {
         let (topic, index) = (&partition.topic.destination, partition.index());
         let offsets = partition.checkpoint.next..topic.end(index, Isolation::Uncommitted).await?;
-        let tail = Box::pin(Tail::open(topic, index, offsets)).await?;
+        let tail = Box::pin(Tail::open(topic, index, untyped(offsets))).await?;
         exported.records += Box::pin(tail.save(|_, _| true, sink.as_mut())).await?;
         if topic.unstable_tail(index).is_some() {
             exported.open_transaction = Some(partition.id.clone());
@@ -104,8 +104,9 @@ async fn export_options(
 pub async fn save_open_transactions(partition: &Partition, sink: &mut dyn Sink) -> Result<u64> {
     let (topic, index) = (&partition.topic.destination, partition.index());
     let Some(tail) = topic.unstable_tail(index) else { return Ok(0) };
-    let offsets = tail.start.max(partition.checkpoint.start)..partition.mirrored_end;
-    let mut reader = PartitionReader::new(topic, index, offsets, Isolation::Uncommitted);
+    let offsets =
+        StandbyOffset::new(tail.start).max(partition.checkpoint.start)..partition.mirrored_end;
+    let mut reader = topic.reader(index, offsets, Isolation::Uncommitted);
     let mut records = 0;
     while let Some(batch) = reader.next().await? {
         if tail.open.contains(&batch.header.base_offset.0) {
@@ -140,11 +141,16 @@ impl Backfill<'_> {
         Ok(Exported { records, open_transaction: ends.open_transaction(&[]) })
     }
 
-    async fn export_since_divergence(&self, ends: &Offsets, sink: &mut dyn Sink) -> Result<u64> {
+    async fn export_since_divergence(
+        &self,
+        ends: &SourceOffsets,
+        sink: &mut dyn Sink,
+    ) -> Result<u64> {
         let mut records = 0;
         for partitions in self.partitions.chunks(CONCURRENCY) {
             let tails = partitions.iter().map(async |partition| {
-                let offsets = partition.checkpoint.start..ends[&partition.id];
+                let offsets =
+                    untyped(partition.checkpoint.start.same_at_source()..ends[&partition.id]);
                 let tail = Tail::open(&partition.topic.source, partition.index(), offsets).await?;
                 Ok(tail.without(partition.checkpoint.retried_at_source()))
             });
@@ -169,7 +175,7 @@ impl Backfill<'_> {
                 topic.source.listed_partitions().iter().skip(topic.destination_partitions())
             {
                 let end = topic.source.end(added, Isolation::Uncommitted).await?;
-                let whole_log = Tail::open(&topic.source, added, 0..end).await?;
+                let whole_log = Tail::open(&topic.source, added, 0..end.get()).await?;
                 records += whole_log.save(|_, _| true, sink).await?;
             }
         }
@@ -219,7 +225,8 @@ impl Backfill<'_> {
                     && !spanning.has_committed(batch)
                     && !spanning.has_ended_below(batch, *mirrored_end)
             };
-            let tail = Box::pin(Tail::open(&topic.source, partition.index(), first..end)).await?;
+            let tail =
+                Box::pin(Tail::open(&topic.source, partition.index(), first..end.get())).await?;
             records += Box::pin(tail.save(|_, batch| is_in_doubt(batch), sink)).await?;
         }
         Ok(records)

@@ -5,12 +5,14 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use client::admin::transactions::OpenTransaction;
-use client::topic::{Isolation, PartitionReader, Topic};
+use client::topic::Isolation;
 use operations::export::lost::LostRecords;
 use protocol::batch::{BatchHeader, RecordBatch};
 
 use crate::backfill::error::Result;
+use crate::backfill::offsets::{LogOffset, SourceOffset};
 use crate::backfill::options::Cluster;
+use crate::backfill::topics::logs::Logs;
 use crate::backfill::topics::partition::Partition;
 
 /// A transaction that only one cluster has committed in a partition.
@@ -29,7 +31,7 @@ pub async fn compare(
     hanging: &[OpenTransaction],
 ) -> Result<Vec<Disagreement>> {
     let Partition { id, topic, spanning, checkpoint, .. } = partition;
-    if at_source.range.start > checkpoint.start {
+    if SourceOffset::new(at_source.range.start) > checkpoint.start.same_at_source() {
         // The source has deleted the markers that would tell.
         return Ok(Vec::new());
     }
@@ -44,7 +46,9 @@ pub async fn compare(
             && at_source.is_committed(batch)
             && !spanning.has_committed(batch)
     };
-    let (index, before_divergence) = (partition.index(), at_source.range.start..checkpoint.start);
+    let index = partition.index();
+    let before_divergence =
+        SourceOffset::new(at_source.range.start)..checkpoint.start.same_at_source();
     let ours = first_offsets(&topic.destination, index, spanning.offsets(), only_ours).await?;
     let theirs = first_offsets(&topic.source, index, before_divergence, only_theirs).await?;
     let mut found = Vec::new();
@@ -57,13 +61,13 @@ pub async fn compare(
 }
 
 /// For each producer id, the first of its transactional batches at `offsets` that is wanted.
-async fn first_offsets(
-    topic: &Topic,
+async fn first_offsets<const ON_STANDBY: bool>(
+    topic: &Logs<ON_STANDBY>,
     index: i32,
-    offsets: Range<i64>,
+    offsets: Range<LogOffset<ON_STANDBY>>,
     is_wanted: impl Fn(&BatchHeader) -> bool,
 ) -> Result<BTreeMap<i64, i64>> {
-    let mut reader = PartitionReader::new(topic, index, offsets, Isolation::Uncommitted);
+    let mut reader = topic.reader(index, offsets, Isolation::Uncommitted);
     let mut found = BTreeMap::new();
     while let Some(RecordBatch { header, .. }) = reader.next().await? {
         if header.is_transactional() && is_wanted(&header) {

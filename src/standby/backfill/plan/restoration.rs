@@ -8,13 +8,14 @@ use client::admin::offsets::topic_names;
 use crate::backfill::checkpoint::rewind::Fingerprint;
 use crate::backfill::checkpoint::{Fillers, Shift};
 use crate::backfill::error::Result;
+use crate::backfill::offsets::{SourceOffset, StandbyOffset};
 use crate::backfill::padding::{self, Content};
 use crate::backfill::records::steps;
 use crate::backfill::topics::partition::{Partition, RestorationObstacle};
 use crate::backfill::{Blocker, Permission};
 
 /// Whether the padding must be planned again: it is unfinished, or the log here now begins later.
-pub async fn must_begin_again(partition: &Partition, source_end: i64) -> Result<bool> {
+pub async fn must_begin_again(partition: &Partition, source_end: SourceOffset) -> Result<bool> {
     let Partition { topic, checkpoint, .. } = partition;
     Ok(checkpoint.pending_padding.is_some()
         || (checkpoint.has_sent_only_padding()
@@ -27,23 +28,26 @@ pub async fn must_begin_again(partition: &Partition, source_end: i64) -> Result<
 /// records too, together with the brokers' disks.
 pub async fn begin(partition: &mut Partition, seen: Fingerprint) -> Result<bool> {
     let (topic, index) = (&partition.topic, partition.index());
-    if !topic.is_lost && seen.end > 0 && partition.checkpoint.restored_from.is_none() {
+    if !topic.is_lost
+        && seen.end > SourceOffset::ZERO
+        && partition.checkpoint.restored_from.is_none()
+    {
         return Ok(false);
     }
     let content = Box::pin(padding::content_below(partition, seen.end)).await?;
     let has_records = matches!(content, Content::Records | Content::Mixed);
     let log_start = topic.destination.start(index).await?;
     let needs_padding = !has_records
-        && seen.end < log_start
+        && seen.end < log_start.same_at_source()
         && topic.accepts_padding()
         && topic.fillers != Fillers::Never(Shift::Requested);
     let pads = needs_padding && topic.source.may_delete_records().await?;
-    let is_comparable = content == Content::Records || (seen.end == 0 && !pads);
+    let is_comparable = content == Content::Records || (seen.end == SourceOffset::ZERO && !pads);
     if !topic.is_lost && is_comparable {
         return Ok(false);
     }
     let checkpoint = &mut partition.checkpoint;
-    checkpoint.restart(0, seen);
+    checkpoint.restart(StandbyOffset::ZERO, seen);
     checkpoint.restore_from(log_start);
     if !topic.is_lost {
         checkpoint.expired = (log_start - partition.mirrored_end).max(0);
@@ -54,14 +58,14 @@ pub async fn begin(partition: &mut Partition, seen: Fingerprint) -> Result<bool>
     }
     checkpoint.source_end = seen.end;
     if pads {
-        checkpoint.pending_padding = Some(log_start);
-        partition.totals.padding = log_start - seen.end;
+        checkpoint.pending_padding = Some(log_start.same_at_source());
+        partition.totals.padding = log_start.same_at_source() - seen.end;
     } else if content == Content::Padding {
         // An earlier run's padding is only deleted.
         checkpoint.pending_padding = Some(seen.end);
     }
     // The offsets of a topic that the source never had may shift, as after any other deletion.
-    if needs_padding && !pads && partition.mirrored_end > 0 {
+    if needs_padding && !pads && partition.mirrored_end > StandbyOffset::ZERO {
         partition.obstacle = Some(RestorationObstacle::DeletionDenied);
     }
     Ok(true)

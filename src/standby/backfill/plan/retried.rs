@@ -7,13 +7,15 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use client::topic::{Isolation, PartitionReader, ReadSlot};
+use client::topic::{Isolation, ReadSlot};
 use protocol::batch::{BatchHeader, RecordBatch};
+use protocol::ids::Offset;
 use protocol::record::Record;
 
 use crate::backfill::checkpoint::{Checkpoint, Retried, SEQUENCES};
 use crate::backfill::error::{Error, Result};
 use crate::backfill::groups::retries;
+use crate::backfill::offsets::{SourceOffset, StandbyOffset};
 use crate::backfill::records::content_hash;
 use crate::backfill::topics::partition::Partition;
 use crate::backfill::topics::topic_pair::TopicPair;
@@ -27,7 +29,7 @@ const BATCHES_MAX: usize = 32;
 #[derive(Default)]
 pub struct RetrySearch {
     /// The next offset to examine here. It begins at the divergence.
-    next: i64,
+    next: StandbyOffset,
     has_append_time: bool,
     is_compacted: bool,
     /// The batches of each producer id that has written nothing but retries here so far.
@@ -38,11 +40,11 @@ pub struct RetrySearch {
 struct OriginalBatch {
     header: BatchHeader,
     /// The offset and the hash of each record that has not been found here.
-    records: VecDeque<(i64, u64)>,
+    records: VecDeque<(SourceOffset, u64)>,
 }
 
 impl RetrySearch {
-    pub fn new(divergence: i64, topic: &TopicPair) -> RetrySearch {
+    pub fn new(divergence: StandbyOffset, topic: &TopicPair) -> RetrySearch {
         RetrySearch {
             next: divergence,
             has_append_time: topic.has_append_time,
@@ -59,11 +61,14 @@ impl RetrySearch {
     /// Takes the next batch of the source. A damaged one matches nothing, and fails the export.
     pub fn add_original(&mut self, batch: &RecordBatch) {
         let header = batch.header;
-        if header.base_offset.0 < self.next || !is_idempotent(&header) {
+        if SourceOffset::from(header.base_offset) < self.next.same_at_source()
+            || !is_idempotent(&header)
+        {
             return;
         }
         let records = batch.records().into_iter().flatten().map_while(|record| record.ok());
-        let records = records.map(|it| (it.offset.0, content_hash(&it, self.has_append_time)));
+        let records =
+            records.map(|it| (it.offset.into(), content_hash(&it, self.has_append_time)));
         let batches = self.originals.entry(header.producer_id.0).or_default();
         batches.push_back(OriginalBatch { header, records: records.collect() });
         if batches.len() > BATCHES_MAX {
@@ -74,7 +79,7 @@ impl RetrySearch {
     /// Takes the next batch of this cluster, and adds its retries to the checkpoint.
     fn examine(&mut self, batch: &RecordBatch, checkpoint: &mut Checkpoint) -> Result<()> {
         let header = &batch.header;
-        self.next = header.next_offset().0;
+        self.next = header.next_offset().into();
         let Some(mut originals) = self.originals.remove(&header.producer_id.0) else {
             return Ok(());
         };
@@ -83,7 +88,7 @@ impl RetrySearch {
             let Some(source_offset) = self.take_original(&mut originals, header, &record) else {
                 return Ok(());
             };
-            if self.is_compacted || !leave_out(checkpoint, record.offset.0, source_offset) {
+            if self.is_compacted || !leave_out(checkpoint, record.offset.into(), source_offset) {
                 self.records_copied += 1;
             }
         }
@@ -99,13 +104,14 @@ impl RetrySearch {
         originals: &mut VecDeque<OriginalBatch>,
         header: &BatchHeader,
         record: &Record,
-    ) -> Option<i64> {
+    ) -> Option<SourceOffset> {
         let wanted =
-            (sequence_at(header, record.offset.0), content_hash(record, self.has_append_time));
+            (sequence_at(header, record.offset), content_hash(record, self.has_append_time));
         while let Some(original) = originals.front_mut().filter(|_| is_idempotent(header)) {
             let is_same_epoch = original.header.producer_epoch == header.producer_epoch;
             while let Some((offset, hash)) = original.records.pop_front() {
-                if is_same_epoch && (sequence_at(&original.header, offset), hash) == wanted {
+                if is_same_epoch && (sequence_at(&original.header, offset.into()), hash) == wanted
+                {
                     return Some(offset);
                 }
             }
@@ -116,7 +122,7 @@ impl RetrySearch {
 }
 
 /// Continues the partition's search up to `end`. No record may be announced before it is examined.
-pub async fn search(partition: &mut Partition, end: i64, slot: &ReadSlot) -> Result<()> {
+pub async fn search(partition: &mut Partition, end: StandbyOffset, slot: &ReadSlot) -> Result<()> {
     let index = partition.index();
     let Partition { topic, retries, checkpoint, .. } = partition;
     if retries.originals.is_empty() || end <= retries.next {
@@ -124,8 +130,7 @@ pub async fn search(partition: &mut Partition, end: i64, slot: &ReadSlot) -> Res
     }
     let offsets = retries.next.max(topic.destination.start(index).await?)..end;
     let mut reader =
-        PartitionReader::new(&topic.destination, index, offsets, Isolation::Uncommitted)
-            .with_slot(slot);
+        topic.destination.reader(index, offsets, Isolation::Uncommitted).with_slot(slot);
     while !retries.originals.is_empty()
         && let Some(batch) = reader.next().await?
     {
@@ -133,7 +138,7 @@ pub async fn search(partition: &mut Partition, end: i64, slot: &ReadSlot) -> Res
         retries.examine(&batch, checkpoint)?;
         // If this cluster lost these records, others at their offsets must not be left out.
         if retries::end(checkpoint) != left_out_end
-            && checkpoint.read.is_none_or(|read| read.end < retries.next)
+            && checkpoint.read.is_none_or(|read| StandbyOffset::new(read.end) < retries.next)
         {
             if let Some(read) = checkpoint.read
                 && !topic.destination.has_kept(index, read).await?
@@ -147,7 +152,11 @@ pub async fn search(partition: &mut Partition, end: i64, slot: &ReadSlot) -> Res
 }
 
 /// Adds a record to the checkpoint's retried ones if it can, and returns whether it is among them.
-fn leave_out(checkpoint: &mut Checkpoint, offset: i64, source_offset: i64) -> bool {
+fn leave_out(
+    checkpoint: &mut Checkpoint,
+    offset: StandbyOffset,
+    source_offset: SourceOffset,
+) -> bool {
     // Records are numbered once they are announced, so an earlier decision must stand.
     let announced_end = checkpoint.planned.back().map_or(checkpoint.next, |(_, end)| *end);
     if offset < announced_end || Some(offset) < retries::end(checkpoint) {
@@ -171,16 +180,17 @@ fn is_idempotent(batch: &BatchHeader) -> bool {
     batch.has_producer_id() && !batch.is_transactional() && !batch.is_control()
 }
 
-fn sequence_at(batch: &BatchHeader, offset: i64) -> i64 {
-    (i64::from(batch.base_sequence.0) + (offset - batch.base_offset.0)) % SEQUENCES
+fn sequence_at(batch: &BatchHeader, offset: Offset) -> i64 {
+    (i64::from(batch.base_sequence.0) + (offset.0 - batch.base_offset.0)) % SEQUENCES
 }
 
 #[cfg(test)]
 mod tests {
     use protocol::batch::BatchBuilder;
-    use protocol::ids::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
+    use protocol::ids::{ProducerEpoch, ProducerId, Sequence, TimestampMs};
 
     use super::*;
+    use crate::backfill::offsets::{source, standby};
 
     /// Has a record for each letter.
     fn batch(offset: i64, producer: i64, sequence: i32, values: &str) -> BatchBuilder {
@@ -246,7 +256,7 @@ mod tests {
         let both = [batch(0, 1, 0, "ab")];
         for (is_compacted, announced) in [(true, 0..0), (false, 0..2)] {
             let mut checkpoint = Checkpoint::default();
-            checkpoint.plan(announced);
+            checkpoint.plan(announced.map(standby));
             let search = RetrySearch { is_compacted, ..RetrySearch::default() };
             assert_eq!(compare(search, &mut checkpoint, &both, &both), 2);
             assert_eq!(checkpoint.retried, []);
@@ -257,10 +267,10 @@ mod tests {
     fn fullest_checkpoint_stays_within_the_controllers_limit() {
         const START: i64 = 1_000_000_000_000;
         let both = Vec::from_iter((0..200).map(|id| batch(START + 2 * id, id, 0, "a")));
-        let mut checkpoint = Checkpoint::new(START, START);
+        let mut checkpoint = Checkpoint::new(standby(START), source(START));
         assert_eq!(compare(RetrySearch::default(), &mut checkpoint, &both, &both), 72);
-        checkpoint.plan((0..=128).map(|gap| START + 2 * gap));
-        checkpoint.known_offsets.note_moved((0..1_000).map(|offset| ("group", offset)));
+        checkpoint.plan((0..=128).map(|gap| standby(START + 2 * gap)));
+        checkpoint.known_offsets.note_moved((0..1_000).map(|offset| ("group", source(offset))));
         assert!(serde_json::to_string(&checkpoint).unwrap().len() < 15 << 10);
     }
 }

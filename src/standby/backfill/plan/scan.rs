@@ -1,7 +1,7 @@
 //! Finds what the source's log has beyond a checkpoint. Nothing here writes to either cluster.
 
 use client::admin::transactions::OpenTransaction;
-use client::topic::{Isolation, PartitionReader};
+use client::topic::Isolation;
 use operations::export::lost::LostRecords;
 use operations::export::sink::{Discard, Sink};
 use operations::export::tail::Tail;
@@ -9,6 +9,7 @@ use protocol::batch::{BatchHeader, RecordBatch};
 
 use crate::backfill::checkpoint::Checkpoint;
 use crate::backfill::error::{Error, Result};
+use crate::backfill::offsets::{SourceOffset, untyped};
 use crate::backfill::topics::partition::Partition;
 use crate::backfill::{losses, padding};
 
@@ -39,7 +40,7 @@ pub async fn reconcile(partition: &mut Partition) -> Result<()> {
 /// aborted.
 pub async fn scan_source(
     partition: &Partition,
-    end: i64,
+    end: SourceOffset,
     hanging: &[OpenTransaction],
 ) -> Result<SourceScan> {
     let tail = source_tail(partition, end).await?;
@@ -47,11 +48,11 @@ pub async fn scan_source(
 }
 
 /// Opens the source's log from the checkpoint to `end`.
-pub async fn source_tail(partition: &Partition, end: i64) -> Result<Tail<'_>> {
+pub async fn source_tail(partition: &Partition, end: SourceOffset) -> Result<Tail<'_>> {
     if end < partition.checkpoint.source_end || !losses::has_verified_epoch(partition).await? {
         return Err(Error::SourceLostRecords);
     }
-    let offsets = partition.checkpoint.first_unconfirmed()..end;
+    let offsets = untyped(partition.checkpoint.first_unconfirmed()..end);
     let tail = Tail::open(&partition.topic.source, partition.index(), offsets).await?;
     Ok(tail.without(partition.checkpoint.retried_at_source()))
 }
@@ -64,11 +65,11 @@ pub async fn scan_tail(
     sink: &mut dyn Sink,
 ) -> Result<SourceScan> {
     let mut checkpoint = partition.checkpoint.clone();
-    let source_end = tail.end();
+    let source_end = SourceOffset::new(tail.end());
     // If the source has deleted unconfirmed writes, nothing shows that they arrived, and they are
     // repeated. A staging log that has copied them would then have them twice.
     checkpoint.is_staging_stale |=
-        !checkpoint.planned.is_empty() && tail.has_deleted(checkpoint.source_end);
+        !checkpoint.planned.is_empty() && tail.has_deleted(checkpoint.source_end.get());
     let mut records_found = 0;
     let mut newest_foreign_ms = None;
     let is_foreign = |_: &LostRecords, batch: &BatchHeader| {
@@ -76,7 +77,8 @@ pub async fn scan_tail(
         if is_backfilled {
             records_found += batch.next_offset().0 - batch.base_offset.0;
         }
-        let is_padding = padding::is_padding(batch) && batch.base_offset.0 < checkpoint.origin;
+        let is_padding = padding::is_padding(batch)
+            && SourceOffset::from(batch.base_offset) < checkpoint.origin;
         let is_foreign = !is_backfilled
             && !is_padding
             && !partition.spanning.has_committed(batch)
@@ -101,12 +103,12 @@ async fn check_skipped_sequences(partition: &Partition, advanced: &Checkpoint) -
     let source = &partition.topic.source;
     let first = partition.checkpoint.source_end;
     let retained = source.start(partition.index()).await?.max(first)..advanced.after_last;
-    let mut reader =
-        PartitionReader::new(source, partition.index(), retained, Isolation::Uncommitted);
+    let mut reader = source.reader(partition.index(), retained, Isolation::Uncommitted);
     let mut offsets_available = advanced.after_last - first;
     while let Some(RecordBatch { header, .. }) = reader.next().await? {
         if !advanced.is_backfilled(&header) {
-            offsets_available -= header.next_offset().0 - header.base_offset.0.max(first);
+            offsets_available -= SourceOffset::from(header.next_offset())
+                - SourceOffset::from(header.base_offset).max(first);
         }
     }
     if offsets_available < advanced.records - partition.checkpoint.records {

@@ -8,17 +8,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use client::topic::{Isolation, PartitionReader};
+use client::topic::Isolation;
 use operations::export::lost::LostRecords;
 use protocol::batch::BatchHeader;
 
 use crate::backfill::error::Result;
+use crate::backfill::offsets::{SourceOffset, StandbyOffset, untyped};
 use crate::backfill::topics::partition::Partition;
 
 /// How this cluster has ended the transactions that were open where the logs diverge.
 #[derive(Default)]
 pub struct SpanningTransactions {
-    divergence: i64,
+    divergence: StandbyOffset,
     outcomes: Outcomes,
     /// Whether records of a committed one have been deleted here since the failover.
     pub has_deleted_records: bool,
@@ -46,13 +47,13 @@ impl SpanningTransactions {
         let Some(stop_end) = stop_end.filter(|end| *end > divergence) else {
             return Ok(SpanningTransactions { divergence, ..Self::default() });
         };
-        let offsets = divergence..stop_end;
+        let offsets = untyped(divergence..stop_end);
         let finding =
             LostRecords::find(&partition.topic.destination, partition.index(), offsets, |_| {});
         let tail = Box::pin(finding).await?;
-        let first_read = tail.range.start;
+        let first_read = StandbyOffset::new(tail.range.start);
         let has_deleted_records =
-            partition.failover.log_start_offset.is_none_or(|start| first_read > start)
+            partition.start_at_failover().is_none_or(|start| first_read > start)
                 && tail.may_begin_earlier();
         let ended_at_stop = forwards_transactions && !partition.source_lost_mirrored_records();
         let outcomes = if first_read > divergence && ended_at_stop {
@@ -66,7 +67,7 @@ impl SpanningTransactions {
     /// Whether this batch was mirrored, and this cluster has committed it after the logs diverged.
     /// A batch of the source must belong to a transaction that had not ended by then.
     pub fn has_committed(&self, batch: &BatchHeader) -> bool {
-        batch.next_offset().0 <= self.divergence
+        StandbyOffset::from(batch.next_offset()) <= self.divergence
             && match &self.outcomes {
                 Outcomes::NoneCommitted => false,
                 Outcomes::Markers(tail) => {
@@ -77,16 +78,16 @@ impl SpanningTransactions {
     }
 
     /// Whether this batch was mirrored, and this cluster has its marker below `end`.
-    pub fn has_ended_below(&self, batch: &BatchHeader, end: i64) -> bool {
+    pub fn has_ended_below(&self, batch: &BatchHeader, end: StandbyOffset) -> bool {
         let Outcomes::Markers(tail) = &self.outcomes else { return false };
-        batch.next_offset().0 <= self.divergence
-            && tail.marker_of(batch).is_some_and(|(offset, _)| offset < end)
+        StandbyOffset::from(batch.next_offset()) <= self.divergence
+            && tail.marker_of(batch).is_some_and(|(offset, _)| StandbyOffset::new(offset) < end)
     }
 
     /// A range that includes all batches of the committed ones that this cluster still has.
-    pub fn offsets(&self) -> Range<i64> {
+    pub fn offsets(&self) -> Range<StandbyOffset> {
         match &self.outcomes {
-            Outcomes::Markers(tail) => tail.range.start..self.divergence,
+            Outcomes::Markers(tail) => StandbyOffset::new(tail.range.start)..self.divergence,
             Outcomes::NoneCommitted | Outcomes::CommittedExcept(_) => Range::default(),
         }
     }
@@ -97,9 +98,9 @@ impl SpanningTransactions {
 /// stranded.
 pub async fn find(
     partition: &Partition,
-    from: i64,
-    source_stable_end: i64,
-) -> Result<BTreeSet<i64>> {
+    from: StandbyOffset,
+    source_stable_end: SourceOffset,
+) -> Result<BTreeSet<StandbyOffset>> {
     let mut stranded = Box::pin(committed_at_destination(partition, from)).await?;
     let (Some(&first), Some(&last)) = (stranded.first(), stranded.last()) else {
         return Ok(stranded);
@@ -108,36 +109,36 @@ pub async fn find(
     let source_start = source.start(index).await?;
     if partition.source_lost_mirrored_records() {
         // A source usually writes a lost marker again, so it may have served what it has deleted.
-        stranded = stranded.split_off(&source_start);
+        stranded = stranded.split_off(&source_start.same_on_standby());
     }
-    let readable = first.max(source_start)..source_stable_end.min(last + 1);
-    let mut visible = PartitionReader::new(source, index, readable, Isolation::Committed);
+    let readable =
+        first.same_at_source().max(source_start)..source_stable_end.min(last.same_at_source() + 1);
+    let mut visible = source.reader(index, readable, Isolation::Committed);
     while let Some(batch) = visible.next().await? {
         for record in batch.records()? {
-            stranded.remove(&record?.offset.0);
+            stranded.remove(&SourceOffset::from(record?.offset).same_on_standby());
         }
     }
     Ok(stranded)
 }
 
-async fn committed_at_destination(partition: &Partition, from: i64) -> Result<BTreeSet<i64>> {
+async fn committed_at_destination(
+    partition: &Partition,
+    from: StandbyOffset,
+) -> Result<BTreeSet<StandbyOffset>> {
     let Partition { topic, spanning, .. } = partition;
     let mut offsets = spanning.offsets();
     offsets.start = offsets.start.max(from);
-    let mut reader = PartitionReader::new(
-        &topic.destination,
-        partition.index(),
-        offsets.clone(),
-        Isolation::Committed,
-    );
+    let mut reader =
+        topic.destination.reader(partition.index(), offsets.clone(), Isolation::Committed);
     let mut candidates = Candidates::default();
     while let Some(batch) = reader.next().await? {
         let is_spanning = spanning.has_committed(&batch.header);
         for record in batch.records()? {
             let record = record?;
             let key = record.key.as_deref().filter(|_| topic.is_compacted);
-            if offsets.contains(&record.offset.0) {
-                candidates.add(record.offset.0, key, is_spanning);
+            if offsets.contains(&record.offset.into()) {
+                candidates.add(record.offset.into(), key, is_spanning);
             }
         }
     }
@@ -148,13 +149,13 @@ async fn committed_at_destination(partition: &Partition, from: i64) -> Result<BT
 /// record would put its old value behind the newer one.
 #[derive(Default)]
 struct Candidates {
-    offsets: BTreeSet<i64>,
-    by_key: BTreeMap<Vec<u8>, i64>,
+    offsets: BTreeSet<StandbyOffset>,
+    by_key: BTreeMap<Vec<u8>, StandbyOffset>,
 }
 
 impl Candidates {
     /// Takes the next committed record of the log. `key` is `None` unless the topic is compacted.
-    fn add(&mut self, offset: i64, key: Option<&[u8]>, is_spanning: bool) {
+    fn add(&mut self, offset: StandbyOffset, key: Option<&[u8]>, is_spanning: bool) {
         if let Some(replaced) = key.and_then(|key| self.by_key.remove(key)) {
             self.offsets.remove(&replaced);
         }
@@ -168,6 +169,7 @@ impl Candidates {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::backfill::offsets::standby;
 
     #[test]
     fn later_record_with_the_same_key_replaces_a_candidate() {
@@ -175,9 +177,16 @@ mod tests {
         for (is_compacted, expected) in [(true, vec![1, 5]), (false, vec![1, 2, 3, 5])] {
             let mut candidates = Candidates::default();
             for (offset, (key, is_spanning)) in (0..).zip(log) {
-                candidates.add(offset, is_compacted.then_some(key.as_bytes()), is_spanning);
+                candidates.add(
+                    standby(offset),
+                    is_compacted.then_some(key.as_bytes()),
+                    is_spanning,
+                );
             }
-            assert_eq!(Vec::from_iter(candidates.offsets), expected);
+            assert_eq!(
+                Vec::from_iter(candidates.offsets.into_iter().map(StandbyOffset::get)),
+                expected
+            );
         }
     }
 }

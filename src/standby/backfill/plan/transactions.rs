@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use client::admin::offsets::{OffsetSpec, Offsets};
+use client::admin::offsets::OffsetSpec;
 use client::admin::transactions::{HangingTransactions, OpenTransaction};
 use client::topic::Isolation;
 use mirror::keys::coordinator_of;
@@ -14,8 +14,8 @@ use tokio::time::Instant;
 
 use crate::backfill::error::{Error, Result};
 use crate::backfill::event::Event;
+use crate::backfill::offsets::{SourceOffset, SourceOffsets};
 use crate::backfill::report::Warning;
-use crate::backfill::topics::log_offsets::log_offsets;
 use crate::backfill::{Backfill, Blocker, OFFSETS_TOPIC, Permission};
 
 /// Kafka's default `transaction.timeout.ms`, plus time for the coordinator to abort.
@@ -30,18 +30,18 @@ const NOTICE_PERIOD: Duration = Duration::from_secs(15);
 /// Where the source's logs end.
 pub struct SourceEnds {
     /// A partition that the source does not have yet ends at 0.
-    pub offsets: Offsets,
+    pub offsets: SourceOffsets,
     /// The last stable offsets of the partitions that the source has.
-    pub stable: Offsets,
+    pub stable: SourceOffsets,
 }
 
 impl SourceEnds {
     /// A partition whose first open transaction is none of the `hanging` ones.
     pub fn open_transaction(&self, hanging: &[OpenTransaction]) -> Option<TopicPartition> {
         let hangs = |id: &TopicPartition| {
-            hanging
-                .iter()
-                .any(|open| open.partition == *id && open.first_offset <= self.stable[id])
+            hanging.iter().any(|open| {
+                open.partition == *id && SourceOffset::new(open.first_offset) <= self.stable[id]
+            })
         };
         self.unstable().find(|id| !hangs(id)).cloned()
     }
@@ -72,12 +72,12 @@ impl Backfill<'_> {
             partition.existed_at_source() || partition.topic.source.has_leader(partition.index())
         });
         let ids = Vec::from_iter(existing.map(|partition| partition.id.clone()));
-        let latest = |isolation| log_offsets(&self.source, &ids, OffsetSpec::Latest(isolation));
+        let latest = |isolation| self.source_log_offsets(&ids, OffsetSpec::Latest(isolation));
         let mut offsets = latest(Isolation::Uncommitted).await.map_err(Error::at_source)?;
         let mut stable = latest(Isolation::Committed).await.map_err(Error::at_source)?;
         stable.retain(|id, _| offsets.contains_key(id));
         for partition in &self.partitions {
-            offsets.entry(partition.id.clone()).or_insert(0);
+            offsets.entry(partition.id.clone()).or_default();
         }
         Ok(SourceEnds { offsets, stable })
     }

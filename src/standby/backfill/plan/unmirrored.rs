@@ -1,7 +1,7 @@
 //! Finds the topics that a backfill would leave behind. An application's position says that its
 //! output has been written, so the position must not reach the source without that output.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use client::admin::Admin;
 use client::admin::offsets::{OffsetSpec, topic_names};
@@ -14,18 +14,17 @@ use protocol::ids::TopicPartition;
 use crate::backfill::Backfill;
 use crate::backfill::Blocker;
 use crate::backfill::error::{Error, Result};
+use crate::backfill::offsets::{StandbyOffset, StandbyOffsets};
 use crate::backfill::report::Warning;
 
 /// The stopped partitions among `all` that are not `selected`, each with the end of its log at the
 /// failover.
-pub fn unselected(
-    all: &[PartitionRow],
-    selected: &[PartitionRow],
-) -> BTreeMap<TopicPartition, i64> {
+pub fn unselected(all: &[PartitionRow], selected: &[PartitionRow]) -> StandbyOffsets {
     let selected = BTreeSet::from_iter(selected.iter().map(|row| &row.topic));
     let others =
         all.iter().filter(|row| row.is(MirroringState::Stopped) && !selected.contains(&row.topic));
-    let end = |row: &PartitionRow| row.stop.failover.log_end_offset.unwrap_or(0);
+    let end =
+        |row: &PartitionRow| StandbyOffset::new(row.stop.failover.log_end_offset.unwrap_or(0));
     others.map(|row| (TopicPartition::new(row.topic.as_str(), row.partition), end(row))).collect()
 }
 
@@ -91,7 +90,9 @@ impl Backfill<'_> {
         }
         let ends =
             self.destination.offsets(&ids, OffsetSpec::Latest(Isolation::Uncommitted)).await?;
-        ids.retain(|id| ends.get(id).is_none_or(|end| *end > self.unselected[id]));
+        ids.retain(|id| {
+            ends.get(id).is_none_or(|end| StandbyOffset::new(*end) > self.unselected[id])
+        });
         Ok(topic_names(&ids))
     }
 

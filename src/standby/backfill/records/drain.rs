@@ -104,7 +104,7 @@ impl Backfill<'_> {
         for row in rows.iter().filter(|row| topics.contains(row.topic.as_str())) {
             let id = TopicPartition::new(&row.topic, row.partition);
             let Some(partition) = known.get(&id) else { return Err(Error::PartitionAdded(id)) };
-            if row.destination.end_offset != Some(partition.checkpoint.next)
+            if row.destination.end_offset != Some(partition.checkpoint.next.get())
                 || row.backfill != Some(partition.phase)
             {
                 unsettled.push(id);

@@ -9,6 +9,7 @@ use super::BatchSize;
 use super::meter::Meter;
 use crate::backfill::checkpoint::Fillers;
 use crate::backfill::error::{Error, Result};
+use crate::backfill::offsets::StandbyOffset;
 use crate::backfill::topics::partition::{Partition, Totals};
 
 /// A dry run reads at least this many bytes or records of a log before it extrapolates.
@@ -28,7 +29,7 @@ const PROBES: usize = 3;
 
 /// Whether a dry run that has read from the offset `first` knows enough about the log below `end`.
 /// A whole log may take hours to read, which is needed only to see whether its offsets shift.
-pub fn has_enough(partition: &Partition, first: i64, end: i64) -> bool {
+pub fn has_enough(partition: &Partition, first: StandbyOffset, end: StandbyOffset) -> bool {
     let Partition { topic, checkpoint, totals, .. } = partition;
     topic.is_lost
         && (checkpoint.shift.is_some() || partition.fillers() == Fillers::Always)
@@ -39,8 +40,8 @@ pub fn has_enough(partition: &Partition, first: i64, end: i64) -> bool {
 /// Advances to `end`, as if the rest of the log were like the part from `first` that was read.
 pub fn extrapolate(
     partition: &mut Partition,
-    first: i64,
-    end: i64,
+    first: StandbyOffset,
+    end: StandbyOffset,
     meter: &Meter<'_>,
 ) -> Result<()> {
     let rest = partition.backlog(end);

@@ -1,6 +1,6 @@
 //! Makes one pass over all partitions, up to the offsets that are committed when it begins.
 
-use client::admin::offsets::{OffsetSpec, Offsets};
+use client::admin::offsets::OffsetSpec;
 use client::topic::Isolation;
 use futures_util::FutureExt;
 
@@ -11,9 +11,9 @@ use crate::backfill::Backfill;
 use crate::backfill::concurrency::concurrently;
 use crate::backfill::error::{Error, Result};
 use crate::backfill::event::Stage;
+use crate::backfill::offsets::StandbyOffsets;
 use crate::backfill::plan::scan::reconcile;
 use crate::backfill::rereading::despite_deletions;
-use crate::backfill::topics::log_offsets::log_offsets;
 use crate::backfill::topics::partition::Partition;
 
 /// A run gives up if the source loses records in more passes than this in a row.
@@ -84,8 +84,7 @@ impl Backfill<'_> {
     /// Notices another writer or a loss at the source, even where there was nothing to backfill.
     async fn check_for_other_writers(&mut self) -> Result<()> {
         let latest = OffsetSpec::Latest(Isolation::Uncommitted);
-        let ends =
-            log_offsets(&self.source, &self.ids(), latest).await.map_err(Error::at_source)?;
+        let ends = self.source_log_offsets(&self.ids(), latest).await.map_err(Error::at_source)?;
         let store = &self.store;
         let partitions = self.partitions.iter_mut();
         let changed =
@@ -116,13 +115,13 @@ impl Backfill<'_> {
         Ok(())
     }
 
-    async fn committed_ends(&self) -> Result<Offsets> {
+    async fn committed_ends(&self) -> Result<StandbyOffsets> {
         let stable = OffsetSpec::Latest(Isolation::Committed);
-        let ends = log_offsets(&self.destination, &self.ids(), stable).await?;
+        let ends = self.standby_log_offsets(stable).await?;
         Ok(self.partitions.iter().map(|it| (it.id.clone(), it.copy_end(ends[&it.id]))).collect())
     }
 
-    fn backlog(&self, ends: &Offsets) -> i64 {
+    fn backlog(&self, ends: &StandbyOffsets) -> i64 {
         self.partitions.iter().map(|partition| partition.backlog(ends[&partition.id])).sum()
     }
 }

@@ -10,6 +10,7 @@ use super::estimate;
 use super::meter::Meter;
 use crate::backfill::checkpoint::Unconfirmed;
 use crate::backfill::error::Result;
+use crate::backfill::offsets::StandbyOffset;
 use crate::backfill::plan::retried;
 use crate::backfill::records::{self, BatchSize, Chunks, LocalRecord};
 use crate::backfill::topics::partition::Partition;
@@ -30,7 +31,7 @@ pub enum WriteStep<'a> {
     /// Wait until the checkpoint includes all writes, because the next step depends on them.
     Confirm,
     /// Advance to this offset, below which no committed record is left.
-    SkipTo(i64),
+    SkipTo(StandbyOffset),
 }
 
 #[derive(Clone, Copy)]
@@ -40,13 +41,13 @@ enum State {
     /// All records are backfilled, but the source's log may still be shorter than the local one.
     AfterRecords,
     /// Fillers are appended until the source's log ends at `target`.
-    FillingEnd { target: i64 },
+    FillingEnd { target: StandbyOffset },
 }
 
 /// The steps that backfill the committed records below an offset.
 pub struct Steps {
     state: State,
-    end: i64,
+    end: StandbyOffset,
     chunks: Chunks,
     /// The chunk being backfilled, whose offsets the checkpoint has announced.
     chunk: Vec<LocalRecord>,
@@ -54,7 +55,11 @@ pub struct Steps {
 
 impl Steps {
     /// Begins at the partition's checkpoint, or at the start of its log if that is later.
-    pub async fn open(partition: &mut Partition, end: i64, slot: &ReadSlot) -> Result<Steps> {
+    pub async fn open(
+        partition: &mut Partition,
+        end: StandbyOffset,
+        slot: &ReadSlot,
+    ) -> Result<Steps> {
         if partition.backlog(end) > READ_SLOT_THRESHOLD {
             // Wait for the slot first, because the log's start may move during this wait.
             slot.acquire().await;
@@ -148,9 +153,12 @@ impl Steps {
     /// failover, the failover's own control records get no fillers.
     fn begin_filling_end(&mut self, partition: &mut Partition) -> Option<WriteStep<'static>> {
         let next = partition.checkpoint.next;
-        let was_written = partition.failover.log_end_offset.is_none_or(|end| next > end);
+        let was_written =
+            partition.failover.log_end_offset.is_none_or(|end| next > StandbyOffset::new(end));
         let target = if was_written { next } else { next.min(partition.mirrored_end) };
-        if target > partition.checkpoint.source_end && partition.fillers_before(target) > 0 {
+        if target.same_at_source() > partition.checkpoint.source_end
+            && partition.fillers_before(target) > 0
+        {
             self.state = State::FillingEnd { target };
             return Some(WriteStep::SaveCheckpoint);
         }
@@ -159,14 +167,14 @@ impl Steps {
 }
 
 /// The next batch of fillers, or `None` if the source needs no more below `offset`.
-fn fill_towards(partition: &mut Partition, offset: i64) -> Option<WriteStep<'static>> {
+fn fill_towards(partition: &mut Partition, offset: StandbyOffset) -> Option<WriteStep<'static>> {
     let count = partition.fillers_before(offset).min(FILLERS_MAX);
     (count > 0).then_some(WriteStep::Fill(count))
 }
 
 /// Whether the steps up to `end` would write a record. The backlog does not tell, because it
 /// includes control records, such as the one that a stop appends.
-pub async fn has_records(partition: &Partition, end: i64) -> Result<bool> {
+pub async fn has_records(partition: &Partition, end: StandbyOffset) -> Result<bool> {
     let log_start = partition.topic.destination.start(partition.index()).await?;
     let offsets = partition.checkpoint.next.max(log_start)..end;
     if offsets.is_empty() {
@@ -176,7 +184,11 @@ pub async fn has_records(partition: &Partition, end: i64) -> Result<bool> {
 }
 
 /// Advances the partition in memory to `end`, as if every step had succeeded.
-pub async fn count(partition: &mut Partition, end: i64, meter: &Meter<'_>) -> Result<()> {
+pub async fn count(
+    partition: &mut Partition,
+    end: StandbyOffset,
+    meter: &Meter<'_>,
+) -> Result<()> {
     let slot = partition.topic.destination.read_slot();
     let mut steps = Steps::open(partition, end, &slot).await?;
     let first = partition.checkpoint.next;

@@ -14,6 +14,7 @@ use super::BatchSize;
 use super::meter::Meter;
 use crate::backfill::checkpoint::Unconfirmed;
 use crate::backfill::error::{Error, Result};
+use crate::backfill::offsets::SourceOffset;
 use crate::backfill::plan::scan::reconcile;
 use crate::backfill::topics::partition::Partition;
 
@@ -150,8 +151,12 @@ impl<'a> Window<'a> {
         Ok(())
     }
 
-    async fn receive(&mut self, write: Write, partition: &mut Partition) -> Result<Option<i64>> {
-        let result = self.pipeline.receive().await;
+    async fn receive(
+        &mut self,
+        write: Write,
+        partition: &mut Partition,
+    ) -> Result<Option<SourceOffset>> {
+        let result = self.pipeline.receive().await.map(|base| base.map(SourceOffset::new));
         match write {
             Write::Fillers(count) => {
                 result.inspect(|_| partition.totals.fillers += count).map_err(Error::WriteFillers)

@@ -13,6 +13,7 @@ use super::window::Window;
 use crate::backfill::checkpoint::store::Store;
 use crate::backfill::error::{Error, Result};
 use crate::backfill::losses;
+use crate::backfill::offsets::{SourceOffset, StandbyOffset};
 use crate::backfill::plan::scan;
 use crate::backfill::records::{self, BatchSize, LocalRecord};
 use crate::backfill::topics::partition::Partition;
@@ -30,19 +31,19 @@ pub struct Writer<'a> {
 /// How far a failed attempt had come. A writer gives up if that stays the same for too long.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct FailurePoint {
-    source_end: i64,
+    source_end: SourceOffset,
     /// Getting the slot is progress too, so that the wait for it does not use up the time limit.
     has_slot: bool,
 }
 
 impl Writer<'_> {
     /// Backfills the committed records below `end`, and verifies that the source has them.
-    pub async fn backfill(mut self, end: i64) -> Result<()> {
+    pub async fn backfill(mut self, end: StandbyOffset) -> Result<()> {
         self.backfill_with_retries(end).await?;
         Box::pin(losses::verify(self.partition)).await
     }
 
-    async fn backfill_with_retries(&mut self, end: i64) -> Result<()> {
+    async fn backfill_with_retries(&mut self, end: StandbyOffset) -> Result<()> {
         // The slot is kept across retries. That cannot deadlock: readers of the source have their
         // own slots, and never wait for one of this cluster's while they hold one.
         let slot = self.partition.topic.destination.read_slot();
@@ -79,7 +80,7 @@ impl Writer<'_> {
         }
     }
 
-    async fn attempt(&mut self, end: i64, slot: &ReadSlot) -> Result<()> {
+    async fn attempt(&mut self, end: StandbyOffset, slot: &ReadSlot) -> Result<()> {
         let mut steps = Steps::open(self.partition, end, slot).await?;
         let mut window = Window::open(self.partition, self.meter).await?;
         let executed = Box::pin(self.execute_steps(&mut steps, &mut window)).await;

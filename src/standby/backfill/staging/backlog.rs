@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use client::admin::offsets::Offsets;
 use operations::staging::StagedLog;
 use protocol::ids::TopicPartition;
 use tokio::time::Instant;
+
+use crate::backfill::offsets::{SourceOffset, SourceOffsets};
 
 /// A wait fails if none of the logs that it needs changes for this long.
 pub const STALL_TIMEOUT: Duration = Duration::from_secs(90);
@@ -35,11 +36,11 @@ impl Backlog {
     pub fn update(
         &mut self,
         mut logs: BTreeMap<TopicPartition, StagedLog>,
-        ends: &Offsets,
+        ends: &SourceOffsets,
         now: Instant,
     ) -> Duration {
         let lag = |id: &TopicPartition, log: &StagedLog| {
-            ends.get(id).map_or(0, |end| (end - log.stable_end).max(0))
+            ends.get(id).map_or(0, |end| (*end - SourceOffset::new(log.stable_end)).max(0))
         };
         let is_needed =
             |id: &TopicPartition, log: &StagedLog| lag(id, log) > 0 || !log.has_enough_replicas;
@@ -71,6 +72,7 @@ mod tests {
     use protocol::messages::describe_staged_topics_response::DescribedLog;
 
     use super::*;
+    use crate::backfill::offsets::source;
 
     #[test]
     fn seed_that_never_opens_counts_as_a_stall() {
@@ -81,7 +83,7 @@ mod tests {
                 let log = StagedLog { seeding_replicas: 1, ..DescribedLog::default().into() };
                 backlog.update(
                     [(id.clone(), log)].into(),
-                    &[(id.clone(), 10)].into(),
+                    &[(id.clone(), source(10))].into(),
                     began + time,
                 )
             });
@@ -91,7 +93,7 @@ mod tests {
     #[test]
     fn follower_that_seeds_or_copies_counts_as_progress_after_its_leader_is_complete() {
         let id = TopicPartition::new("orders", 0);
-        let ends = Offsets::from([(id.clone(), 10)]);
+        let ends = SourceOffsets::from([(id.clone(), source(10))]);
         for has_enough_replicas in [false, true] {
             let (mut backlog, mut now) = (Backlog::default(), Instant::now());
             let steps = [(1, 100), (1, 100), (0, 150), (0, 180), (0, 180), (0, 180)];

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use client::admin::offsets::{OffsetSpec, Offsets};
+use client::admin::offsets::OffsetSpec;
 use client::topic::{Isolation, PartitionReader};
 use operations::export::sink::{Discard, Sink};
 use operations::export::tail::save_batch;
@@ -18,6 +18,7 @@ use crate::backfill::error::{Error, Result};
 use crate::backfill::event::Stage;
 use crate::backfill::groups::retries;
 use crate::backfill::groups::search::PendingOffsets;
+use crate::backfill::offsets::{SourceOffset, SourceOffsets, StandbyOffset};
 use crate::backfill::rereading::despite_deletions;
 use crate::backfill::topics::partition::Partition;
 
@@ -32,18 +33,18 @@ pub struct Discards {
 /// The records of one partition. Where offsets have shifted, the source may still have the last.
 #[derive(Debug)]
 pub struct DiscardedRange {
-    pub offsets: Range<i64>,
+    pub offsets: Range<StandbyOffset>,
     pub records: u64,
-    source_start: i64,
+    source_start: SourceOffset,
 }
 
 /// What a partition may lose.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Consent {
     /// The staging log may begin at this offset.
-    pub source_start: i64,
+    pub source_start: SourceOffset,
     /// The records below this offset here are saved, or need not be.
-    saved_end: i64,
+    saved_end: StandbyOffset,
 }
 
 impl Backfill<'_> {
@@ -58,23 +59,24 @@ impl Backfill<'_> {
     pub async fn find_late_discards(&mut self) -> Result<Option<Discards>> {
         let agreed =
             self.partitions.iter().map(|it| (it.id.clone(), self.consent(&it.id).source_start));
-        let agreed: Offsets = agreed.collect();
+        let agreed: SourceOffsets = agreed.collect();
         despite_deletions(async || self.discards_below(&agreed).await).await
     }
 
-    async fn discards_below(&mut self, source_starts: &Offsets) -> Result<Option<Discards>> {
+    async fn discards_below(&mut self, source_starts: &SourceOffsets) -> Result<Option<Discards>> {
         let logs =
             self.staging().describe(&self.topic_names, true).await.map_err(staging_error)?;
-        let starts = self.log_offsets_here(OffsetSpec::Earliest).await?;
+        let starts = self.standby_log_offsets(OffsetSpec::Earliest).await?;
         let searches = self.partitions.iter().map(async |partition| {
             let id = &partition.id;
             let (consent, log) = (self.consent(id), logs.get(id));
-            let source_start = source_starts[id].max(log.map_or(0, |log| log.start));
+            let source_start =
+                source_starts[id].max(SourceOffset::new(log.map_or(0, |log| log.start)));
             if source_start == consent.source_start {
                 return Ok(None);
             }
-            let first =
-                starts[id].max(consent.saved_end).max(log.map_or(0, |it| it.retained_from));
+            let retained_from = StandbyOffset::new(log.map_or(0, |log| log.retained_from));
+            let first = starts[id].max(consent.saved_end).max(retained_from);
             let offsets = first..deleted_end(partition, starts[id], first, source_start).await?;
             let records = save(partition, &offsets, &mut Discard).await?;
             Ok(Some((id.clone(), DiscardedRange { offsets, records, source_start })))
@@ -92,7 +94,7 @@ impl Backfill<'_> {
         }
         for group in Box::pin(self.find_groups(PendingOffsets::Ignore)).await? {
             let is_behind = discards.partitions.iter().any(|(id, range)| {
-                group.commits.get(id).is_some_and(|commit| commit.offset < range.offsets.end)
+                group.offset_in(id).is_some_and(|offset| offset < range.offsets.end)
             });
             discards.groups.extend(is_behind.then_some(group.id));
         }
@@ -128,14 +130,15 @@ impl Backfill<'_> {
 /// result need not be the lowest such offset if it is at or below `first`.
 async fn deleted_end(
     partition: &Partition,
-    log_start: i64,
-    first: i64,
-    source_start: i64,
-) -> Result<i64> {
+    log_start: StandbyOffset,
+    first: StandbyOffset,
+    source_start: SourceOffset,
+) -> Result<StandbyOffset> {
     let checkpoint = &partition.checkpoint;
     let retried = checkpoint.retried.iter().filter(|run| run.source_offset < source_start);
     let ends = retried.map(|run| run.offset + run.count.min(source_start - run.source_offset));
-    let unshifted_end = ends.fold(source_start.min(checkpoint.equal_end), i64::max);
+    let unshifted_end =
+        ends.fold(source_start.same_on_standby().min(checkpoint.equal_end), Ord::max);
     let Some((mut count, limit)) = deleted_shifted_records(checkpoint, source_start) else {
         return Ok(unshifted_end);
     };
@@ -147,7 +150,7 @@ async fn deleted_end(
     let mut reader = committed(partition, first_counted..limit);
     while let Some(batch) = reader.next().await? {
         for record in batch.records()?.filter(|_| !batch.header.is_control()) {
-            let offset = record?.offset.0;
+            let offset = StandbyOffset::from(record?.offset);
             if offset >= first_counted && !retries::contains(checkpoint, offset) {
                 count -= 1;
             }
@@ -161,9 +164,12 @@ async fn deleted_end(
 
 /// Upper limits for the number of records with shifted offsets that the source has deleted, and
 /// for their end here; `None` if there are none.
-fn deleted_shifted_records(checkpoint: &Checkpoint, source_start: i64) -> Option<(i64, i64)> {
+fn deleted_shifted_records(
+    checkpoint: &Checkpoint,
+    source_start: SourceOffset,
+) -> Option<(i64, StandbyOffset)> {
     let &Checkpoint { after_last, after_last_at_destination, .. } = checkpoint;
-    let first_shifted = checkpoint.equal_end.max(checkpoint.origin) + checkpoint.stranded_records;
+    let first_shifted = checkpoint.first_shifted() + checkpoint.stranded_records;
     let shifted = checkpoint.records - checkpoint.records_below_equal_end();
     // In both logs, each record takes at least one offset.
     let count = (source_start.min(after_last) - first_shifted).min(shifted);
@@ -171,7 +177,11 @@ fn deleted_shifted_records(checkpoint: &Checkpoint, source_start: i64) -> Option
 }
 
 /// Returns the number of saved records. Those that retention deletes meanwhile are left out.
-async fn save(partition: &Partition, offsets: &Range<i64>, sink: &mut dyn Sink) -> Result<u64> {
+async fn save(
+    partition: &Partition,
+    offsets: &Range<StandbyOffset>,
+    sink: &mut dyn Sink,
+) -> Result<u64> {
     let (topic, index) = (&partition.topic.destination, partition.index());
     let mut unread = offsets.clone();
     let mut reader = committed(partition, unread.clone());
@@ -181,9 +191,9 @@ async fn save(partition: &Partition, offsets: &Range<i64>, sink: &mut dyn Sink) 
             Ok(None) => return Ok(records),
             Ok(Some(batch)) if batch.header.is_control() => {}
             Ok(Some(batch)) => {
-                let is_unread = |offset| unread.contains(&offset);
+                let is_unread = |offset| unread.contains(&StandbyOffset::new(offset));
                 records += save_batch(sink, partition.topic.name(), index, &batch, is_unread)?;
-                unread.start = batch.header.next_offset().0;
+                unread.start = batch.header.next_offset().into();
             }
             Err(error) if error.is_out_of_range() => {
                 let log_start = topic.start(index).await?;
@@ -198,21 +208,25 @@ async fn save(partition: &Partition, offsets: &Range<i64>, sink: &mut dyn Sink) 
     }
 }
 
-fn committed(partition: &Partition, offsets: Range<i64>) -> PartitionReader {
+fn committed(partition: &Partition, offsets: Range<StandbyOffset>) -> PartitionReader {
     let topic = &partition.topic.destination;
-    PartitionReader::new(topic, partition.index(), offsets, Isolation::Committed)
+    topic.reader(partition.index(), offsets, Isolation::Committed)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::backfill::offsets::{source, standby};
 
     #[test]
     fn deleted_records_are_counted_from_the_end_of_the_sources_own_records() {
-        let mut checkpoint = Checkpoint { source_end: 60, ..Checkpoint::new(10, 60) };
-        checkpoint.plan([11, 12, 15]);
-        checkpoint.advance(3, 60, 63);
-        let found = [60, 61, 63, 99].map(|start| deleted_shifted_records(&checkpoint, start));
+        let mut checkpoint =
+            Checkpoint { source_end: source(60), ..Checkpoint::new(standby(10), source(60)) };
+        checkpoint.plan([11, 12, 15].map(standby));
+        checkpoint.advance(3, source(60), source(63));
+        let found =
+            [60, 61, 63, 99].map(|start| deleted_shifted_records(&checkpoint, source(start)));
+        let found = found.map(|found| found.map(|(count, end)| (count, end.get())));
         assert_eq!(found, [None, Some((1, 14)), Some((3, 16)), Some((3, 16))]);
     }
 }

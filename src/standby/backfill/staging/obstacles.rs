@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use client::admin::offsets::Offsets;
 use mirror::staging::SwapObstacle;
 use operations::staging::StagedLog;
 use protocol::ids::TopicPartition;
 use tokio::time::Instant;
 
 use crate::backfill::error::{Error, Result};
+use crate::backfill::offsets::SourceOffsets;
 use crate::backfill::plan::transactions::TRANSACTION_TIMEOUT_MAX;
 
 /// A transaction that keeps a complete staging log from being stable, and since when. It may
@@ -25,11 +25,12 @@ impl BlockingTransaction {
     pub(super) fn check(
         &mut self,
         logs: &BTreeMap<TopicPartition, StagedLog>,
-        ends: &Offsets,
+        ends: &SourceOffsets,
         now: Instant,
     ) -> Result<()> {
         let blocked = logs.iter().find(|(id, log)| {
-            ends.get(*id).is_some_and(|end| log.stable_end < *end && *end <= log.high_watermark)
+            ends.get(*id)
+                .is_some_and(|end| log.stable_end < end.get() && end.get() <= log.high_watermark)
         });
         let known = self.0.take();
         let Some((id, log)) = blocked else { return Ok(()) };
@@ -62,6 +63,7 @@ mod tests {
     use protocol::messages::describe_staged_topics_response::DescribedLog;
 
     use super::*;
+    use crate::backfill::offsets::source;
 
     #[test]
     fn transaction_that_stays_open_ends_the_wait_although_the_log_grows() {
@@ -69,7 +71,8 @@ mod tests {
         let mut blocking = BlockingTransaction::default();
         let mut check = |stable_end, high_watermark, minutes: u64| {
             let log = DescribedLog { stable_end, high_watermark, ..Default::default() };
-            let (logs, ends) = ([(id.clone(), log.into())].into(), [(id.clone(), 20)].into());
+            let (logs, ends) =
+                ([(id.clone(), log.into())].into(), [(id.clone(), source(20))].into());
             blocking.check(&logs, &ends, began + std::time::Duration::from_secs(minutes * 60))
         };
         assert!(check(5, 19, 0).is_ok() && check(5, 20, 20).is_ok() && check(6, 30, 40).is_ok());

@@ -13,6 +13,7 @@ use super::{POLL_PAUSE_MIN, staging_error};
 use crate::backfill::concurrency::concurrently;
 use crate::backfill::error::{Error, Result};
 use crate::backfill::losses;
+use crate::backfill::offsets::SourceOffset;
 use crate::backfill::topics::partition::Partition;
 use crate::backfill::{Backfill, Positions};
 
@@ -111,8 +112,8 @@ impl Backfill<'_> {
             let last_record = losses::last_record(partition, partition.checkpoint.source_end);
             let required = SwapPartition {
                 checkpoint_version: partition.version,
-                highest_start: self.consent(id).source_start,
-                end: required_end(partition, positions),
+                highest_start: self.consent(id).source_start.get(),
+                end: required_end(partition, positions).get(),
                 last_record: Box::pin(last_record).await?,
                 translation: positions.partitions[id].translation.clone(),
             };
@@ -122,6 +123,6 @@ impl Backfill<'_> {
     }
 }
 
-fn required_end(partition: &Partition, positions: &Positions) -> i64 {
+fn required_end(partition: &Partition, positions: &Positions) -> SourceOffset {
     partition.checkpoint.source_end.max(positions.partitions[&partition.id].required_end)
 }

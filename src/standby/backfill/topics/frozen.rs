@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use client::topic::{Isolation, PartitionReader, Topic, UnstableTail};
+use client::topic::{Isolation, Topic, UnstableTail};
 use operations::export::lost::LostRecords;
 use operations::rows::{Failover, LastStop, PartitionRow};
 use protocol::batch::RecordBatch;
@@ -12,6 +12,7 @@ use super::partition::Partition;
 use crate::backfill::checkpoint::Checkpoint;
 use crate::backfill::concurrency::concurrently;
 use crate::backfill::error::Result;
+use crate::backfill::offsets::{StandbyOffset, untyped};
 
 /// Gives each of the topic's rows that is not stopped a stop at the end of its log, and makes all
 /// committed records below that end readable.
@@ -52,9 +53,9 @@ async fn describe_partition(
 }
 
 /// The value for [`Checkpoint::unstable_tail`]. A stopped partition has none.
-pub fn unstable_tail(partition: &Partition) -> Option<(i64, i64)> {
+pub fn unstable_tail(partition: &Partition) -> Option<(StandbyOffset, StandbyOffset)> {
     let tail = partition.topic.destination.unstable_tail(partition.index())?;
-    Some((tail.start, partition.mirrored_end))
+    Some((StandbyOffset::new(tail.start), partition.mirrored_end))
 }
 
 /// Whether a restore has passed records of an open transaction, which a failover has committed
@@ -67,8 +68,8 @@ pub async fn has_skipped_commits(partition: &Partition, checkpoint: &Checkpoint)
     if passed <= start {
         return Ok(false);
     }
-    let skipped = Box::pin(read_tail(topic, index, start..end)).await?.open;
-    let mut committed = PartitionReader::new(topic, index, start..passed, Isolation::Committed);
+    let skipped = Box::pin(read_tail(topic, index, untyped(start..end))).await?.open;
+    let mut committed = topic.reader(index, start..passed, Isolation::Committed);
     while let Some(batch) = committed.next().await? {
         if skipped.contains(&batch.header.base_offset.0) {
             return Ok(true);

@@ -14,6 +14,7 @@ use super::topic_pair::TopicPair;
 use crate::backfill::checkpoint::{Checkpoint, Fillers, ProducerIds};
 use crate::backfill::error::{Error, Result};
 use crate::backfill::groups::translate::Lookups;
+use crate::backfill::offsets::{SourceOffset, StandbyOffset};
 use crate::backfill::plan::outcomes::Disagreement;
 use crate::backfill::plan::retried::RetrySearch;
 use crate::backfill::plan::stranded::SpanningTransactions;
@@ -77,16 +78,16 @@ pub struct Partition {
     /// The leader epoch of the last mirrored batch, if there is one.
     pub last_mirrored_epoch: Option<i32>,
     /// The offset after the last mirrored batch.
-    pub mirrored_end: i64,
+    pub mirrored_end: StandbyOffset,
     /// The offset after the markers with which the stop has ended all transactions; `None` for a
     /// partition that was added later.
-    pub stop_end: Option<i64>,
+    pub stop_end: Option<StandbyOffset>,
     pub failover: Failover,
     /// The producers whose transactions the stop has aborted.
     pub aborted_producers: Vec<i64>,
     pub spanning: SpanningTransactions,
     /// The offsets below the checkpoint's start that this run has to backfill.
-    pub stranded: Rc<BTreeSet<i64>>,
+    pub stranded: Rc<BTreeSet<StandbyOffset>>,
     pub retries: RetrySearch,
     pub disagreements: Vec<Disagreement>,
     pub checkpoint: Checkpoint,
@@ -98,7 +99,7 @@ pub struct Partition {
     /// When this run last stored the checkpoint.
     pub saved_at: Instant,
     /// The value of [`Checkpoint::planned`] that it stored then.
-    pub saved_plan: VecDeque<(i64, i64)>,
+    pub saved_plan: VecDeque<(StandbyOffset, StandbyOffset)>,
     pub totals: Totals,
     pub lookups: Cell<Lookups>,
 }
@@ -115,8 +116,12 @@ impl Partition {
             has_gaps: row.destination.gaps.is_some(),
             obstacle: None,
             last_mirrored_epoch: row.stop.last_mirror_epoch,
-            mirrored_end: row.stop.mirrored_end(),
-            stop_end: row.stop.failover.log_end_offset.map(|end| end.min(log_end)),
+            mirrored_end: StandbyOffset::new(row.stop.mirrored_end()),
+            stop_end: row
+                .stop
+                .failover
+                .log_end_offset
+                .map(|end| StandbyOffset::new(end.min(log_end))),
             failover: row.stop.failover,
             aborted_producers: row.stop.aborted_producers.clone(),
             spanning: SpanningTransactions::default(),
@@ -140,8 +145,13 @@ impl Partition {
 
     /// Whether the stored checkpoint announces the record at `offset`, so that a later run would
     /// recognize it at the source.
-    pub fn has_announced(&self, offset: i64) -> bool {
+    pub fn has_announced(&self, offset: StandbyOffset) -> bool {
         self.saved_plan.iter().any(|&(start, end)| (start..end).contains(&offset))
+    }
+
+    /// Where the standby's log began at the failover; `None` for a partition that was added later.
+    pub fn start_at_failover(&self) -> Option<StandbyOffset> {
+        self.failover.log_start_offset.map(StandbyOffset::new)
     }
 
     /// Whether the source had this partition when the run began.
@@ -160,11 +170,11 @@ impl Partition {
 
     /// Where the records that only the source has may begin, if groups have to read them. Without
     /// a failover, those are ordinary records that were not copied yet.
-    pub fn newer_records_start(&self) -> Option<i64> {
-        let Checkpoint { start, after_last, exported_end, .. } = self.checkpoint;
+    pub fn newer_records_start(&self) -> Option<SourceOffset> {
+        let Checkpoint { start, after_last, .. } = self.checkpoint;
         // A lost topic is refused unless they follow all restored records.
-        let first = if self.topic.is_lost { after_last } else { start };
-        (self.is_frozen && exported_end > 0).then_some(first)
+        let first = if self.topic.is_lost { after_last } else { start.same_at_source() };
+        (self.is_frozen && self.checkpoint.has_exported()).then_some(first)
     }
 
     pub fn records_to_export(&self) -> u64 {
@@ -172,38 +182,38 @@ impl Partition {
     }
 
     /// Reads those records at `offsets` that belong to the backfill.
-    pub fn chunks(&self, offsets: Range<i64>) -> Chunks {
+    pub fn chunks(&self, offsets: Range<StandbyOffset>) -> Chunks {
         Chunks::new(&self.topic.destination, self.index(), offsets)
             .with_stranded(self.checkpoint.start, &self.stranded)
             .without(&self.checkpoint.retried)
     }
 
     /// The offset up to which a pass copies. The open transactions of a frozen copy never end.
-    pub fn copy_end(&self, stable_end: i64) -> i64 {
+    pub fn copy_end(&self, stable_end: StandbyOffset) -> StandbyOffset {
         if self.is_frozen { self.mirrored_end } else { stable_end }
     }
 
     /// The number of offsets below `end` that have not been backfilled.
-    pub fn backlog(&self, end: i64) -> i64 {
+    pub fn backlog(&self, end: StandbyOffset) -> i64 {
         (end - self.checkpoint.next).max(0)
     }
 
     /// Whether anything below `end` has yet to be backfilled, or to be verified at the source.
-    pub fn is_due(&self, end: i64) -> bool {
+    pub fn is_due(&self, end: StandbyOffset) -> bool {
         let Checkpoint { verified, next, .. } = self.checkpoint;
         self.backlog(end) > 0 || verified.is_none_or(|verified| verified.end < next)
     }
 
     /// The number of fillers that the source needs below `offset`. If they cannot be written,
     /// the result is 0, and the checkpoint notes that offsets shift.
-    pub fn fillers_before(&mut self, offset: i64) -> i64 {
+    pub fn fillers_before(&mut self, offset: StandbyOffset) -> i64 {
         self.checkpoint.fillers_before(offset, self.fillers())
     }
 
     pub fn fillers(&self) -> Fillers {
         let Checkpoint { expired, restored_from, origin, .. } = self.checkpoint;
-        let may_have_large_gaps =
-            expired > 0 || restored_from.is_some_and(|first| self.has_gaps || origin < first);
+        let may_have_large_gaps = expired > 0
+            || restored_from.is_some_and(|first| self.has_gaps || origin < first.same_at_source());
         match self.topic.fillers {
             Fillers::Always if may_have_large_gaps => Fillers::Limited,
             fillers @ (Fillers::Always | Fillers::Limited | Fillers::Never(_)) => fillers,
@@ -225,7 +235,7 @@ impl Partition {
     }
 
     /// Advances to `end`, below which no committed record is left.
-    pub fn skip_to(&mut self, end: i64, meter: &Meter<'_>) {
+    pub fn skip_to(&mut self, end: StandbyOffset, meter: &Meter<'_>) {
         meter.add(self.backlog(end), 0);
         self.checkpoint.next = self.checkpoint.next.max(end);
         self.checkpoint.planned.clear();

@@ -8,6 +8,7 @@ use protocol::ids::TimestampMs;
 use protocol::record::Record;
 use tokio::time::Instant;
 
+use super::logs::{Logs, SourceLogs, StandbyLogs};
 use crate::backfill::checkpoint::Fillers;
 use crate::backfill::checkpoint::restoration::SourceIdentity;
 use crate::backfill::error::{Error, Result};
@@ -23,8 +24,8 @@ const COMPARED_KEYS: [&str; 4] =
 
 /// A topic on both clusters.
 pub struct TopicPair {
-    pub destination: Topic,
-    pub source: Topic,
+    pub destination: StandbyLogs,
+    pub source: SourceLogs,
     pub source_identity: SourceIdentity,
     /// Whether the source's topic is missing, or is not the one that was mirrored. That stays so
     /// until the swap.
@@ -88,8 +89,8 @@ impl TopicPair {
             opened_ms: now.0,
             tombstone_retention_ms: source.value("delete.retention.ms").parse().unwrap_or(0),
             requires_keys: source.is_compacted(),
-            destination: destination.topic,
-            source: source.topic,
+            destination: Logs(destination.topic),
+            source: Logs(source.topic),
         }
     }
 

@@ -54,7 +54,7 @@ pub fn mapping(mapping: &[(&TopicPartition, MappedRange)]) -> String {
 }
 
 fn conversion(range: &MappedRange) -> String {
-    match range.source_first - range.first {
+    match range.source_first - range.first.same_at_source() {
         _ if range.first < range.last && range.source_first == range.source_last => {
             format!("replace it with {}", range.source_first)
         }
@@ -66,6 +66,8 @@ fn conversion(range: &MappedRange) -> String {
 
 #[cfg(test)]
 mod tests {
+    use standby::backfill::{SourceOffset, StandbyOffset};
+
     use super::*;
 
     #[test]
@@ -74,6 +76,8 @@ mod tests {
         let ranges =
             [[48, 272, 50, 50], [273, 280, 50, 57], [281, 281, 58, 58], [282, 282, 290, 290]];
         let ranges = ranges.map(|[first, last, source_first, source_last]| {
+            let [first, last] = [first, last].map(StandbyOffset::new);
+            let [source_first, source_last] = [source_first, source_last].map(SourceOffset::new);
             (&id, MappedRange { first, last, source_first, source_last })
         });
         let text = mapping(&ranges);

@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 
 use protocol::api::ApiKey;
-use standby::backfill::PartitionReport;
+use standby::backfill::{PartitionReport, StandbyOffset};
 
 use super::command::Report;
 use super::{Failover, Story};
@@ -117,10 +117,10 @@ impl Story<'_> {
 /// An application that translates its own position with the reported table skips no record.
 fn check_mapping(logs: &Logs, row: &PartitionReport) {
     for position in 0..=logs.standby_end {
-        let range =
-            row.mapping.iter().find(|range| (range.first..=range.last).contains(&position));
+        let offset = StandbyOffset::new(position);
+        let range = row.mapping.iter().find(|range| (range.first..=range.last).contains(&offset));
         let mapped = range.map_or(position, |range| {
-            range.source_last.min(range.source_first + position - range.first)
+            range.source_last.min(range.source_first + (offset - range.first)).get()
         });
         assert!(mapped <= *logs.source_positions.end(), "{position} is mapped beyond the end");
         for (_, unread) in logs.standby.range(position..) {

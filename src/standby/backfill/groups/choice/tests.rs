@@ -7,6 +7,7 @@ use golden::Golden;
 use protocol::ids::TimestampMs;
 
 use super::*;
+use crate::backfill::offsets::{source, standby};
 
 const GOLDEN: Golden = Golden::of(env!("CARGO_MANIFEST_DIR"));
 
@@ -28,29 +29,29 @@ fn store(position: &mut Position<'_>, how: &str, offset: i64) -> bool {
         }
         _ => return false,
     };
-    position.on_standby = offset;
+    position.on_standby = standby(offset);
     true
 }
 
 fn run(command: &str) -> String {
-    let mut position = Position { group: "g", divergence: 100, ..Position::default() };
+    let mut position = Position { group: "g", divergence: standby(100), ..Position::default() };
     let (mut known, mut time) = (KnownOffsets::default(), CommitTime::Unknown);
     for word in command.split_whitespace() {
         let (name, number) = word.split_once('=').unwrap_or((word, "0"));
         let number = number.parse().unwrap();
         match name {
             _ if store(&mut position, name, number) => {}
-            "kafka" => (position.at_source, position.read_at_source) = (number, number),
-            "acknowledged" => position.read_at_source = number,
+            "kafka" => [position.at_source, position.read_at_source] = [source(number); 2],
+            "acknowledged" => position.read_at_source = source(number),
             "before-failover" => time = CommitTime::BeforeFailover,
             "since-failover" => time = CommitTime::SinceFailover,
             "share" => position.is_share = true,
-            "copy-start" => position.copy_start = number,
-            "stranded" => position.first_stranded = Some(number),
+            "copy-start" => position.copy_start = standby(number),
+            "stranded" => position.first_stranded = Some(standby(number)),
             "kafka-in-use" => position.is_source_in_use = true,
             "kafka-lost-records" => position.has_source_lost_records = true,
-            "kafka-ends" => known.note_first_seen(position.at_source, number),
-            "moved" => known.note_moved([("g", number)].into_iter()),
+            "kafka-ends" => known.note_first_seen(position.at_source, source(number)),
+            "moved" => known.note_moved([("g", source(number))].into_iter()),
             _ => panic!("unknown word {word}"),
         }
     }
