@@ -12,12 +12,13 @@
 //! 4. [`Backfill::hand_over`] commits the groups' translated offsets at the source (`groups`).
 //!
 //! A run that ends with mirroring also calls [`Backfill::stage`] before it copies, and
-//! [`Backfill::swap`] at its end (`staging`). Only that swap removes anything here.
+//! [`Backfill::swap`] at its end (`staging`). Only that swap removes anything on the standby.
 //!
 //! Whenever the source has lost records, the checkpoints go back to what it still has (`losses`).
 //!
-//! Records can be the positions of applications too, so every step fails if a changed topic would
-//! stay behind. A dry run makes the same plans, and reports them instead of executing them.
+//! Some applications store their positions as records. So every step fails if a topic that has
+//! changed since the failover would stay on the standby. A dry run makes the same plans, and
+//! reports them instead of executing them.
 
 mod checkpoint;
 mod concurrency;
@@ -58,7 +59,7 @@ pub use self::checkpoint::{Shift, backfilled_offsets};
 use self::error::Result;
 pub use self::error::{Error, SelectionError};
 use self::event::Events;
-pub use self::event::{Event, Progress, Stage};
+pub use self::event::{Event, Progress, ProgressStep};
 pub(crate) use self::groups::choice::is_progress;
 pub(crate) use self::groups::conflicts::OFFSETS_TOPIC;
 use self::groups::lost_offsets::GroupsBeyondEnd;
@@ -295,7 +296,8 @@ impl<'a> Backfill<'a> {
             if checkpoint.is_new() {
                 checkpoint.began_ms = topic.opened_ms;
             }
-            // The source remembers the sequences of batches that its retention has deleted.
+            // The source still remembers the sequences of batches that its retention has deleted,
+            // and could take new batches for duplicates. A new producer id avoids that.
             if starts[id] > checkpoint.after_last {
                 checkpoint.renew_producer_id();
             }
@@ -308,7 +310,8 @@ impl<'a> Backfill<'a> {
 
     /// Moves the groups once the records are backfilled.
     pub async fn hand_over(&mut self) -> Result<()> {
-        // A pass compares only the ends of idle partitions, and leaves their content to the swap.
+        // For a partition without new records, a pass compares only the end offset. The swap
+        // compares the content too, so a run without staging topics has to do that now.
         if !self.is_staged() {
             Box::pin(losses::check_all(&self.partitions)).await?;
         }

@@ -101,8 +101,8 @@ struct Failback<'a, O> {
     plan: Option<Plan>,
     /// Open from Exporting to Swapping.
     backfill: Option<Backfill<'a>>,
-    /// The run's id, while it has staging topics to renew.
-    lease: &'a Cell<Option<i64>>,
+    /// The run id under which the staging lease is renewed; `None` without staging topics.
+    staging_lease: &'a Cell<Option<i64>>,
     /// The topics that this run has made follow the source again.
     swapped: Vec<String>,
     postponed_swaps: usize,
@@ -143,9 +143,10 @@ async fn run_once<O: Operator>(
     let backfill_options = &scope.backfill_options(options);
     let forced_options = &backfill::Options { is_forced: true, ..backfill_options.clone() };
     let on_progress = &|event: backfill::Event<'_>| operator.show(Event::BackfillProgress(event));
-    // An earlier run's staging topics must last until this one has taken them over.
+    // Renew the staging lease of an earlier run until this run has taken its topics over.
     let continues = options.goal == Goal::Mirroring && scope.has_begun;
-    let lease = &Cell::new((continues && !options.is_dry_run).then_some(swapping::ANY_RUN));
+    let staging_lease =
+        &Cell::new((continues && !options.is_dry_run).then_some(swapping::ANY_RUN));
     let mut failback = Failback {
         admin,
         options,
@@ -156,14 +157,16 @@ async fn run_once<O: Operator>(
         on_progress,
         plan: None,
         backfill: None,
-        lease,
+        staging_lease,
         swapped: Vec::new(),
         postponed_swaps: 0,
     };
     tokio::select! {
         biased;
         ending = Box::pin(failback.take_phases()) => ending,
-        never = Box::pin(swapping::renew_lease(admin, &options.mirror, lease)) => match never {},
+        never = Box::pin(swapping::renew_staging_lease(admin, &options.mirror, staging_lease)) => {
+            match never {}
+        }
     }
 }
 

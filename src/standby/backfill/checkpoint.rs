@@ -4,7 +4,7 @@
 //! records backfilled before it. So the source itself refuses or deduplicates a late request of an
 //! earlier run. The offsets of the next records are stored before they are sent; afterwards the
 //! sequences in the source's log say which of them have arrived, whatever compaction has removed
-//! here meanwhile.
+//! on the standby meanwhile.
 
 pub(super) mod known_offsets;
 pub(super) mod mapping;
@@ -48,7 +48,7 @@ pub enum Shift {
     LargeGaps,
     /// The operator has chosen to write no fillers.
     Requested,
-    /// Records that the source has aborted, but this cluster has committed, are written again.
+    /// Records that the source has aborted, but the standby has committed, are written again.
     Stranded,
 }
 
@@ -65,7 +65,7 @@ pub enum Fillers {
 /// writes again, it does so in a later leader epoch, so `source_epoch` then ends earlier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verified {
-    /// The offset here.
+    /// The offset on the standby.
     pub end: StandbyOffset,
     pub source_end: SourceOffset,
     /// -1 if the source has none of the backfilled records.
@@ -75,14 +75,14 @@ pub struct Verified {
 /// The producer ids with which a partition is written at the source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProducerIds {
-    /// Earlier records may have any id between `fillers` and this one.
+    /// The id for records. Earlier records may have any id above `fillers`, up to this one.
     pub records: i64,
     pub fillers: i64,
 }
 
 impl ProducerIds {
-    /// Derives ids that no other producer has from one that the source has `issued`. That one
-    /// would not do, because a source that is restored from a snapshot issues it again.
+    /// Derives unique producer ids from one that the source has `issued`. The issued id is not
+    /// unique itself, because a source that is restored from a snapshot issues it again.
     pub fn derive(issued: ProducerId, now: TimestampMs) -> ProducerIds {
         let mut hasher = DefaultHasher::new();
         (issued.0, now.0).hash(&mut hasher);
@@ -92,7 +92,7 @@ impl ProducerIds {
     }
 }
 
-/// The offsets of this cluster that a stored checkpoint counts as backfilled; `None` if it is
+/// The offsets of the standby that a stored checkpoint counts as backfilled; `None` if it is
 /// invalid.
 pub fn backfilled_offsets(stored: &str) -> Option<Range<i64>> {
     let checkpoint: Checkpoint = serde_json::from_str(stored).ok()?;
@@ -115,7 +115,7 @@ impl Unconfirmed {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "[i64; 3]", into = "[i64; 3]")]
 pub struct Retried {
-    /// The offset of the first one here.
+    /// The offset of the first one on the standby.
     pub offset: StandbyOffset,
     pub source_offset: SourceOffset,
     pub count: i64,
@@ -140,46 +140,49 @@ impl From<Retried> for [i64; 3] {
 /// The progress of one partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checkpoint {
-    /// The run that has stored it.
+    /// The id of the run that has stored this checkpoint.
     pub run: i64,
     /// The values that replace the relaxed settings of a lost topic. Only partition 0 has them.
     #[serde(default, skip_serializing_if = "SettingChanges::is_empty")]
     pub final_settings: SettingChanges,
     /// `None` until the checkpoint is first stored.
     pub producer_ids: Option<ProducerIds>,
-    /// The topic that it was stored for. It says nothing about any other.
+    /// The source's topic for which the checkpoint was stored. It is invalid for any other topic.
     pub source: Option<SourceIdentity>,
     /// The offset at which the two logs diverge.
     pub start: StandbyOffset,
-    /// If the whole log is restored, the offset at which it began here. `start` is 0 then.
+    /// If the whole log is restored, the offset at which it began on the standby. `start` is 0
+    /// then.
     pub restored_from: Option<StandbyOffset>,
     /// The offset up to which padding has yet to be written and deleted, before any record.
     pub pending_padding: Option<SourceOffset>,
-    /// The stable end and the end of a frozen copy with open transactions, which a restore skips.
+    /// The last stable offset and the end offset of a frozen copy with open transactions. A
+    /// restore skips the records of those transactions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unstable_tail: Option<(StandbyOffset, StandbyOffset)>,
     /// Whether the staging log may have copied padding, or records that are written again.
     pub is_staging_stale: bool,
-    /// The first offset here that has not been backfilled. Below `start`, only stranded records
-    /// count.
+    /// The first offset on the standby that has not been backfilled. Below `start`, only stranded
+    /// records count.
     pub next: StandbyOffset,
     /// The offset of the first stranded record, if there are any.
     pub first_stranded: Option<StandbyOffset>,
     /// How many of the backfilled records were stranded.
     pub stranded_records: i64,
-    /// The records that are not backfilled because the source has them, by their offsets here.
+    /// The records that are not backfilled because the source has them, by their offsets on the
+    /// standby.
     pub retried: Vec<Retried>,
-    /// How far the log here was read. It shows whether this cluster has lost records since.
+    /// How far the standby's log was read. It shows whether the standby has lost records since.
     pub read: Option<LogMark>,
-    /// At least this many offsets were deleted here before they could be backfilled.
+    /// At least this many offsets were deleted on the standby before they could be backfilled.
     pub expired: i64,
     /// The number of records backfilled.
     pub records: i64,
-    /// The offset after the last backfilled record here, but at least `start`.
+    /// The offset after the last backfilled record on the standby, but at least `start`.
     pub after_last_at_destination: StandbyOffset,
     /// The source's end before the first run wrote anything.
     pub origin: SourceOffset,
-    /// A wall time at which the source had nothing from `origin` on.
+    /// A wall time at which the source's log did not extend beyond `origin` yet.
     pub began_ms: i64,
     /// The offset after the last backfilled record at the source; `origin` before the first.
     pub after_last: SourceOffset,
@@ -250,7 +253,7 @@ impl Checkpoint {
         self.shift = Some(Shift::Stranded);
     }
 
-    /// The number of backfilled records that lie below `equal_end` here.
+    /// The number of backfilled records that lie below `equal_end` on the standby.
     pub fn records_below_equal_end(&self) -> i64 {
         self.equal_records + self.stranded_records
     }
@@ -284,8 +287,9 @@ impl Checkpoint {
         Sequence(i32::try_from(records % SEQUENCES).expect("the remainder has 31 bits"))
     }
 
-    /// Announces the offsets of the next records. Higher offsets that were announced earlier stay
-    /// in the plan, because their records may still be in flight.
+    /// Announces the offsets of the next records, by noting them in `planned` before they are
+    /// sent. Higher offsets that were announced earlier stay there, because their records may
+    /// still be in flight.
     pub fn plan(&mut self, offsets: impl IntoIterator<Item = StandbyOffset>) {
         let earlier = std::mem::take(&mut self.planned);
         for offset in offsets {
@@ -355,7 +359,7 @@ impl Checkpoint {
         self.after_last = end;
         self.source_end = end;
         self.after_last_at_destination = self.next.max(self.start);
-        // The batch has the same offsets here if it has the same end, and spans no gap.
+        // The batch has the same offsets on the standby if it has the same end, and spans no gap.
         if self.shift.is_none()
             && self.next.same_at_source() == end
             && contiguous_from.same_at_source() <= base

@@ -11,10 +11,10 @@ use super::records::activity::Activity;
 /// Something that the caller may want to show.
 #[derive(Debug)]
 pub enum Event<'a> {
-    /// A stage has begun. Stages never overlap.
-    Began(Stage),
-    /// The stage has succeeded, failed or been cancelled.
-    Ended(Stage),
+    /// A step has begun. Steps never overlap.
+    Began(ProgressStep),
+    /// The step has succeeded, failed or been cancelled.
+    Ended(ProgressStep),
     /// More records have been backfilled or counted.
     Progress(Progress),
     /// Backfilling a partition has failed, and is tried again.
@@ -40,12 +40,13 @@ pub enum Event<'a> {
 
 /// A part of a run that may take long.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stage {
+pub enum ProgressStep {
     ReadingSource,
     Exporting,
     /// Transactions at the source may still hold offsets of the groups.
     AwaitingOffsets,
-    /// Empty partitions of the source are brought to the offsets at which the logs here begin.
+    /// Empty partitions of the source are brought to the offsets at which the standby's logs
+    /// begin.
     Padding,
     /// A dry run's pass over the partitions.
     Counting,
@@ -80,22 +81,22 @@ impl<'a> Events<'a> {
         (self.on_event)(event);
     }
 
-    /// Begins a stage, which ends when the guard is dropped.
-    pub fn begin(self, stage: Stage) -> StageGuard<'a> {
-        self.send(Event::Began(stage));
-        StageGuard { events: self, stage }
+    /// Reports the start of a step. The step ends when the guard is dropped.
+    pub fn begin(self, step: ProgressStep) -> StepGuard<'a> {
+        self.send(Event::Began(step));
+        StepGuard { events: self, step }
     }
 }
 
-/// Reports the end of a stage when it is dropped.
+/// Reports the end of a step when it is dropped.
 #[must_use]
-pub struct StageGuard<'a> {
+pub struct StepGuard<'a> {
     events: Events<'a>,
-    stage: Stage,
+    step: ProgressStep,
 }
 
-impl Drop for StageGuard<'_> {
+impl Drop for StepGuard<'_> {
     fn drop(&mut self) {
-        self.events.send(Event::Ended(self.stage));
+        self.events.send(Event::Ended(self.step));
     }
 }

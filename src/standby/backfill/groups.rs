@@ -20,18 +20,19 @@ use protocol::ids::TopicPartition;
 use self::placement::Placement;
 use crate::backfill::offsets::{SourceOffset, SourceOffsets, StandbyOffset};
 
-/// A group that reads backfilled partitions here.
+/// A group that reads backfilled partitions on the standby.
 #[derive(Clone, Debug, Default)]
 pub struct Group {
     pub id: String,
     pub group_type: String,
-    /// Its offsets here, in the backfilled partitions.
+    /// Its offsets on the standby, in the backfilled partitions.
     pub commits: Commits,
     pub(crate) metadata: CommitMetadata,
     pub obstacle: Option<Obstacle>,
     /// The partitions in which it keeps the offset that it has at the source.
     pub left_alone: BTreeSet<TopicPartition>,
-    /// Whether such an offset lies between stranded records and their second copies.
+    /// Whether an offset that it keeps lies between stranded records and their backfilled copies,
+    /// so that it reads those records twice.
     pub(crate) stays_before_second_copies: bool,
     /// The offsets that the mirror has copied from the source, where the source now has a lower
     /// one or none. It has lost a commit, unless somebody has rewound the group.
@@ -77,7 +78,7 @@ impl Group {
         )
     }
 
-    /// Whether it will read records again that only this cluster had committed.
+    /// Whether it will read records again that only the standby had committed.
     pub fn repeats_stranded(&self) -> bool {
         self.stays_before_second_copies
             || self.placements.values().any(|placement| placement.repeats_stranded)
@@ -89,7 +90,7 @@ impl Group {
         self.placements.values().any(|placement| placement.repeats_around_retries)
     }
 
-    /// Whether its offset here replaces one that the source has forgotten.
+    /// Whether its offset on the standby replaces one that the source has forgotten.
     pub fn is_restored(&self) -> bool {
         self.forgotten.keys().any(|id| !self.left_alone.contains(id))
     }
@@ -103,7 +104,7 @@ impl Group {
         theirs < moved || (theirs > moved && earlier.contains(&theirs))
     }
 
-    /// Whether its offsets here have nothing to do with any at the source.
+    /// Whether its offsets on the standby have nothing to do with any at the source.
     pub(crate) fn is_local(&self) -> bool {
         matches!(self.obstacle, Some(Obstacle::Excluded | Obstacle::Unsupported))
     }

@@ -56,8 +56,9 @@ pub async fn check(partition: &Partition) -> Result<()> {
     if is_intact { Ok(()) } else { Err(Error::SourceLostRecords) }
 }
 
-/// The last record below `end` of a log at the source that has all that the checkpoint counts. A
-/// copy that has this record is therefore complete, whatever the source has lost since.
+/// Returns the source's last record below `end`, read while the source had everything that the
+/// checkpoint counts. A staging log that has this record is therefore complete, whatever the
+/// source has lost since.
 pub async fn last_record(
     partition: &Partition,
     end: SourceOffset,
@@ -148,7 +149,8 @@ pub async fn has_verified_epoch(partition: &Partition) -> Result<bool> {
     Ok(partition.topic.source.has_kept(partition.index(), mark).await?)
 }
 
-/// Looks for the newest known record in the source's log, which now ends at `end`.
+/// Whether the source's log, which now ends at `end`, still has the newest record that was seen in
+/// it.
 async fn is_intact(partition: &Partition, end: SourceOffset) -> Result<bool> {
     let checkpoint = &partition.checkpoint;
     if end < checkpoint.source_end {

@@ -43,7 +43,7 @@ impl<const ON_STANDBY: bool> LogOffset<ON_STANDBY> {
     pub const ZERO: Self = Self(0);
     pub const MAX: Self = Self(i64::MAX);
 
-    /// Takes a number that this cluster has reported.
+    /// Wraps a plain number. The caller must know which cluster it comes from.
     pub const fn new(offset: i64) -> Self {
         Self(offset)
     }

@@ -24,7 +24,7 @@ pub struct Options {
     /// Whether to copy schemas although the source has registered some of its own, and to put
     /// records that it has lost behind newer ones.
     pub is_forced: bool,
-    /// Topics that may stay here although they have changed since the stop.
+    /// Topics that may stay on the standby although they have changed since the stop.
     pub left_behind: Vec<String>,
     /// Write limit in MB/s, which must not be zero.
     pub rate_mb: Option<u32>,
@@ -32,7 +32,7 @@ pub struct Options {
     pub drain: Option<Drain>,
 }
 
-/// How a run waits for this cluster's clients to leave.
+/// How a run waits for the standby's clients to leave.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Drain {
     /// How long there must be no new record or commit.

@@ -1,10 +1,11 @@
-//! Makes an empty partition of the source begin at the offset at which the log here does. Kafka
-//! accepts no batch that skips offsets, so this writes empty records, and then deletes them.
+//! Makes an empty partition of the source begin at the offset at which the standby's log does.
+//! Kafka accepts no batch that skips offsets, so this writes empty records, and then deletes them.
 //!
 //! All padding has the same producer id, and each record's sequence is the offset that it is meant
-//! for. A batch is sent only once all before it is known to be padding. So a batch that has landed
-//! at its sequence proves to any run that nobody else's record lies below it. Nothing is deleted
-//! without that proof. The sequences also make the source ignore a late batch of an earlier run.
+//! for. A batch is sent only once everything before it is known to be padding. So if a batch's
+//! offset equals its sequence, any run can conclude that no other writer's record lies below it.
+//! Nothing is deleted without that proof. The sequences also make the source ignore a late batch
+//! of an earlier run.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -23,7 +24,7 @@ use super::checkpoint::store::Store;
 use super::checkpoint::{PRODUCER_IDS_START, SEQUENCES};
 use super::concurrency::concurrently;
 use super::error::{Error, Result};
-use super::event::Stage;
+use super::event::ProgressStep;
 use super::records::meter::Meter;
 use super::records::window::WRITE_TIMEOUT;
 use super::records::writer::RETRY_PAUSE;
@@ -59,7 +60,7 @@ impl Backfill<'_> {
             return Ok(());
         }
         Box::pin(self.check_nobody_reads_padding()).await?;
-        let _stage = self.events.begin(Stage::Padding);
+        let _step = self.events.begin(ProgressStep::Padding);
         let due = Vec::from_iter(self.partitions.iter_mut().filter(|it| is_due(it)));
         let offsets = due.iter().map(|partition| partition.totals.padding).sum();
         let (store, meter) =
@@ -74,8 +75,8 @@ impl Backfill<'_> {
         concurrently(tasks).await.map(drop)
     }
 
-    /// Kafka stores a log's start only once a minute, so a crash can bring padding back, even
-    /// that of a restore which has ended.
+    /// Deletes padding that has reappeared. Kafka stores a log's start offset only once a minute,
+    /// so a crash can bring deleted padding back, even after the restore has ended.
     pub(super) async fn delete_returned_padding(
         &mut self,
         is_selected: fn(&Partition) -> bool,
@@ -91,7 +92,8 @@ impl Backfill<'_> {
         concurrently(deletions).await.map(drop)
     }
 
-    /// This includes the groups that the standby does not know.
+    /// Fails if a group at the source is reading a topic that gets padding. This includes the
+    /// groups that the standby does not know.
     async fn check_nobody_reads_padding(&self) -> Result<()> {
         let padded = self.partitions.iter().filter(|partition| partition.totals.padding > 0);
         let topics = BTreeSet::from_iter(padded.map(|partition| &partition.id.topic));
@@ -168,7 +170,8 @@ impl PaddingWriter<'_> {
         }
     }
 
-    /// Applications may have deleted records here since the plan was made.
+    /// Updates the offset at which the padding must end, and returns it. Applications may have
+    /// deleted records on the standby since the plan was made.
     fn update_target(
         &mut self,
         log_start: StandbyOffset,
@@ -200,7 +203,7 @@ impl PaddingWriter<'_> {
                 batch = empty_records(count, timestamp);
             }
             self.meter.throttle(batch.bytes.len()).await;
-            self.store.renew_lease(self.partition).await?;
+            self.store.renew_write_lease(self.partition).await?;
             pipeline.send_batch(batch.with_sequence(sequence_at(offsets.start)).bytes).await;
             if pipeline.receive().await.map_err(Error::WriteRecords)? != Some(offsets.start.get())
             {
@@ -258,7 +261,7 @@ async fn end_of_padding(partition: &Partition) -> Result<Option<SourceOffset>> {
         return Ok(None);
     }
     let (mut next, mut end) = (topic.source.start(partition.index()).await?, None);
-    // Most often, one batch proves it all.
+    // Usually, the last batch proves that everything below it is padding.
     if next < limit && content_below(partition, limit).await? == Content::Padding {
         return Ok(Some(limit));
     }
@@ -280,8 +283,9 @@ fn sequence_at(offset: SourceOffset) -> Sequence {
     Sequence(i32::try_from(offset.get() % SEQUENCES).expect("the remainder has 31 bits"))
 }
 
-/// That of the first record to restore. Even deleted padding stays in Kafka's index of times,
-/// where a later timestamp would hide the restored records from lookups.
+/// The timestamp for the padding, which is that of the first record to restore. Even deleted
+/// padding stays in Kafka's time index, where a later timestamp would hide the restored records
+/// from lookups.
 async fn first_timestamp(
     partition: &Partition,
     log_start: StandbyOffset,

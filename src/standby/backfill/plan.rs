@@ -28,7 +28,7 @@ use super::Backfill;
 use super::checkpoint::Checkpoint;
 use super::concurrency::{COMPARISONS_MAX, concurrently_up_to};
 use super::error::{Error, Result};
-use super::event::Stage;
+use super::event::ProgressStep;
 use super::losses;
 use super::rereading::despite_deletions;
 use super::topics::partition::{Partition, RestorationObstacle};
@@ -100,7 +100,7 @@ impl Backfill<'_> {
         }
     }
 
-    /// Makes the plan of a dry run. Like every plan, it takes hanging transactions for aborted.
+    /// Makes the plan of a dry run. Like every plan, it treats hanging transactions as aborted.
     pub(crate) async fn plan_dry_run(&mut self) -> Result<Plan> {
         let settlement = Box::pin(self.preview_transactions()).await?;
         Box::pin(self.plan_after(settlement)).await
@@ -110,7 +110,7 @@ impl Backfill<'_> {
         let Settlement { ends, hanging, missing_permission } = settlement;
         let mut blockers = Vec::from_iter(missing_permission);
         blockers.extend(Box::pin(self.missing_permissions()).await?);
-        let stage = self.events.begin(Stage::ReadingSource);
+        let step = self.events.begin(ProgressStep::ReadingSource);
         Box::pin(self.compare_logs(&ends.offsets, &hanging)).await?;
         let scans = self.partitions.iter_mut().map(async |partition| {
             let scan = async || scan_partition(partition, &ends, &hanging).await;
@@ -118,7 +118,7 @@ impl Backfill<'_> {
             scanned.map_err(|error| error.in_partition(&partition.id))
         });
         let scans = concurrently_up_to(COMPARISONS_MAX, scans).await?;
-        drop(stage);
+        drop(step);
         blockers.extend(Box::pin(self.staying_topics()).await?);
         blockers.extend(restoration::blockers(&self.partitions, self.options.is_forced));
         Ok(Plan {
@@ -200,19 +200,19 @@ async fn find_divergence(
     }
     partition.spanning = SpanningTransactions::find(partition, forwards_transactions).await?;
     if partition.spanning.has_deleted_records {
-        // Their number is unknown.
+        // The number of deleted records is unknown, but it is at least one.
         partition.checkpoint.expired = 1;
     }
     Ok(())
 }
 
-/// Compares what the source had beyond the divergence before the backfill with the log here.
+/// Compares what the source had beyond the divergence before the backfill with the standby's log.
 async fn compare_tails(partition: &mut Partition, hanging: &[OpenTransaction]) -> Result<()> {
     let (topic, index) = (Rc::clone(&partition.topic), partition.index());
     let tail = partition.checkpoint.start.same_at_source()..partition.checkpoint.origin;
     partition.retries = RetrySearch::new(partition.checkpoint.start, &topic);
     partition.disagreements.clear();
-    // Only logs that have gone different ways from a common part can disagree.
+    // The logs can disagree only if they share a prefix, and have diverged after it.
     let is_only_behind = partition.is_frozen && !partition.source_lost_mirrored_records();
     if is_only_behind || partition.checkpoint.restored_from.is_some() {
         return Ok(());

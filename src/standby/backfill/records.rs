@@ -54,7 +54,8 @@ impl LocalRecord {
         key.iter().chain(value).chain(headers).map(bytes::Bytes::len).sum()
     }
 
-    /// The memory that it takes apart from its content. For a small record, that is the most.
+    /// The memory that the record takes in addition to its content. For a small record, this is
+    /// the larger part.
     fn bookkeeping_bytes(&self) -> usize {
         size_of::<LocalRecord>() + size_of_val(&self.record.headers[..])
     }
@@ -191,8 +192,8 @@ impl Chunks {
         }
     }
 
-    /// A log that has lost its tail continues in a new leader epoch, so only a change of the epoch
-    /// needs a request.
+    /// Fails if the standby has lost records that were already read. A log that has lost its tail
+    /// continues in a new leader epoch, so only a change of the epoch needs a request.
     async fn check_continuity(&mut self) -> Result<()> {
         let Some(fetched) = self.reader.last_fetched() else { return Ok(()) };
         let is_checked = self.checked.replace(fetched) == Some(fetched);

@@ -133,7 +133,7 @@ impl Report {
 /// How a run has ended.
 #[derive(Debug)]
 pub enum Ending {
-    /// The source has everything, and the topics are read-only here.
+    /// The source has everything, and the topics are read-only on the standby.
     Complete,
     /// The run has succeeded, but only a run with a drain completes the backfill.
     Undrained,
@@ -148,7 +148,7 @@ pub enum Warning {
     GroupsBeyondEnd(Vec<String>),
     /// These groups had such offsets too, and were moved to that end before the backfill.
     GroupsMovedToEnd(Vec<String>),
-    /// These topics are in no mirror, and stay here.
+    /// These topics are in no mirror, and stay on the standby.
     UnmirroredTopics(Vec<String>),
     /// These compacted topics may have lost tombstones that the source has never received.
     TombstonesNotKept(Vec<String>),
@@ -199,17 +199,17 @@ pub struct PartitionReport {
     pub totals: Totals,
     /// The retried records that are not backfilled, because the source has them.
     pub retries_left_out: i64,
-    /// Those that are backfilled all the same.
+    /// The retried records that are backfilled although the source has them.
     pub retries_copied: i64,
     pub disagreements: Vec<Disagreement>,
     /// The offset up to which both logs have the same records.
     pub divergence: StandbyOffset,
-    /// The offsets that were deleted here before any run could backfill them.
+    /// The offsets that were deleted on the standby before any run could backfill them.
     pub offsets_expired: i64,
     pub shift: Option<Shift>,
     /// Whether every position, including the log's end, means the same on both clusters.
     pub has_equal_offsets: bool,
-    /// The first offset here that has not been backfilled.
+    /// The first offset on the standby that has not been backfilled.
     pub end_offset: StandbyOffset,
     pub source_end_offset: SourceOffset,
     /// Whether the source has kept the topic, but lost mirrored records, which are backfilled too.
@@ -218,7 +218,7 @@ pub struct PartitionReport {
     pub source_has_own_records: bool,
     /// Whether it was restored without a failover.
     pub is_frozen: bool,
-    /// Whether this cluster compacts the topic.
+    /// Whether the standby compacts the topic.
     pub is_compacted: bool,
     /// How applications that store their own positions must change them.
     pub mapping: Vec<MappedRange>,

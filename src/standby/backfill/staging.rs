@@ -1,6 +1,6 @@
-//! Has the source copied into staging topics while the backfill runs, so that the standby gives up
-//! its own logs only for complete replacements. `discards` deals with the records that those would
-//! lack, and `swap` puts them in place.
+//! Makes the standby copy the source into hidden staging topics while the backfill runs, so that
+//! it gives up its own logs only for complete replacements. `discards` deals with the records that
+//! the staging logs would lack, and `swap` puts those logs in place.
 
 mod backlog;
 pub(super) mod discards;
@@ -23,7 +23,7 @@ use self::backlog::{Backlog, REPLICA_TIMEOUT, STALL_TIMEOUT};
 use self::discards::Consent;
 use super::concurrency::concurrently;
 use super::error::{Error, Result};
-use super::event::{Event, Stage};
+use super::event::{Event, ProgressStep};
 use super::topics::partition::Partition;
 use super::{Backfill, Blocker};
 use crate::backfill::offsets::{SourceOffset, SourceOffsets, StandbyOffset};
@@ -40,7 +40,8 @@ const MEGABYTE: u64 = 1_000_000;
 /// What a run knows about its staging topics.
 #[derive(Default)]
 pub(super) struct Staged {
-    /// Those of the selected partitions when they were staged; empty if the run stages nothing.
+    /// The offsets at which the logs diverged when the staging topics were created; empty if the
+    /// run has no staging topics.
     divergences: Vec<StandbyOffset>,
     consents: BTreeMap<TopicPartition, Consent>,
     /// What has kept the last attempt from swapping.
@@ -78,7 +79,7 @@ fn with_margin(bytes: u64) -> u64 {
 }
 
 impl<'a> Backfill<'a> {
-    /// The id under which the caller must renew the staging topics.
+    /// The id under which the caller must renew the staging lease.
     pub fn run_id(&self) -> i64 {
         self.run_id
     }
@@ -135,8 +136,9 @@ impl<'a> Backfill<'a> {
         !self.staged.divergences.is_empty()
     }
 
-    /// Does all that the swap needs for the records so far, so that little is left for the pause.
-    /// Returns false if the source has lost records, which need another pass.
+    /// Prepares the swap for the records so far, so that little is left to do while the
+    /// applications are stopped. Returns false if the source has lost records, which need another
+    /// pass.
     pub(super) async fn prepare_swap(&mut self) -> Result<bool> {
         match Box::pin(self.delete_returned_padding(Partition::follows_loss)).await {
             Err(error) if error.is_loss_at_source() => return Ok(false),
@@ -160,7 +162,7 @@ impl<'a> Backfill<'a> {
         {
             Box::pin(self.stage()).await?;
         }
-        let _stage = self.events.begin(Stage::Staging);
+        let _step = self.events.begin(ProgressStep::Staging);
         let began = Instant::now();
         let mut source_check_at = began;
         let mut backlog = Backlog::default();
@@ -185,7 +187,8 @@ impl<'a> Backfill<'a> {
                 return Ok(true);
             }
             if let Some(broker) = logs.values().find_map(|log| log.full_brokers.first()) {
-                // The applications need that space more, and so does a run with fewer topics.
+                // Delete the staging topics to free the space for the applications, and for a
+                // later run with fewer topics.
                 self.staging().release().await?;
                 return Err(Error::Refused(vec![Blocker::StagingDiskFull { broker: broker.0 }]));
             }
@@ -225,7 +228,8 @@ impl<'a> Backfill<'a> {
     }
 }
 
-/// How much a staging log takes from the live one: what a start would keep of it.
+/// The offset up to which a staging log is seeded with the records of the live log. That is the
+/// part of the live log that a start of mirroring would keep.
 async fn seed_end(partition: &Partition, at_source: Range<SourceOffset>) -> Result<SourceOffset> {
     let divergence = partition.checkpoint.start;
     let limit = CommonPrefix::up_to(partition.mirrored_end.max(divergence).into(), true);

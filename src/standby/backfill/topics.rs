@@ -128,7 +128,7 @@ async fn cluster_id(source: &Admin) -> client::Result<String> {
     }
 }
 
-/// A topic that was created here after the failover counts as lost too.
+/// A topic that was created on the standby after the failover counts as lost too.
 fn is_lost(theirs: &Topic, ours: &Topic, row: &PartitionRow) -> bool {
     let was_never_mirrored = row.has_left_source() && row.stop.failover.time_ms.is_none();
     was_never_mirrored
@@ -159,7 +159,7 @@ pub fn of(partitions: &[Partition]) -> impl Iterator<Item = &TopicPair> {
     partitions.chunk_by(|a, b| a.id.topic == b.id.topic).map(|partitions| &*partitions[0].topic)
 }
 
-/// Adds the partitions at the source that were added here, and waits for their leaders.
+/// Adds the partitions at the source that were added on the standby, and waits for their leaders.
 pub async fn grow_source(source: &Admin, partitions: &[Partition]) -> Result<()> {
     let additions = of(partitions).filter(|topic| topic.has_grown()).map(async |topic| {
         let name = topic.name();

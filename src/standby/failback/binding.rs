@@ -29,7 +29,8 @@ impl<O: Operator> Failback<'_, O> {
             let created = Box::pin(source.create_acls(access.acls_to_create(options))).await;
             created.map_err(access::explain::<O::Error>)?;
         }
-        // This comes next, so that no copy follows a source that has less.
+        // The copies are frozen next, so that none of them follows a source that has fewer
+        // records.
         if options.is_restore {
             Box::pin(admin.freeze(&options.mirror, &scope.mirrored_topics)).await?;
         }

@@ -73,7 +73,7 @@ pub struct Creation {
     /// How many replicas a topic of the source should have.
     pub usual_replicas: usize,
     /// The lost topics get the source's default for their kind of timestamps, unless they set it
-    /// here, because the mirror has not copied it.
+    /// on the standby, because the mirror has not copied it.
     pub is_timestamp_type_unknown: bool,
     /// The number of offsets in the new topics, which is at least that of their records.
     pub new_records_max: i64,
@@ -314,8 +314,9 @@ fn choose_safe_replication(ours: &mut Settings, defaults: &Properties, replicas:
     }
 }
 
-/// The settings that are set on the topic here, and the decisive ones for which the source has
-/// another default. With a shorter retention, for example, it would delete the restored records.
+/// The settings that are set on the topic on the standby, and the decisive ones for which the
+/// source has another default. With a shorter retention, for example, it would delete the restored
+/// records.
 fn needed_settings<'a>(ours: &'a Settings, defaults: &Properties) -> Vec<(&'a str, &'a str)> {
     let needed = ours.iter().filter_map(|(key, setting)| {
         let value = setting.value.as_deref()?;

@@ -67,7 +67,7 @@ async fn store_phase(
     if is_stored { Ok(()) } else { Err(backfill::Error::Fenced) }
 }
 
-/// Only once a leader reports that phase is the end of its log final.
+/// Waits until the leaders report the read-only phase. Only then are their end offsets final.
 async fn wait_until_read_only(
     admin: &MirrorAdmin,
     mirror: &str,

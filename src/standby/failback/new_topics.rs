@@ -86,7 +86,7 @@ impl NewTopics {
         Ok(found)
     }
 
-    /// Keeps the topics from returning that the operator has not selected.
+    /// Leaves out the topics that the operator has not selected.
     pub(super) fn restrict(&mut self, is_selected: impl Fn(&String) -> bool) {
         self.unmatched.extend(self.names().into_iter().filter(|name| !is_selected(name)));
         self.returning.retain(|name, _| is_selected(name));

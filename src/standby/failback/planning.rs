@@ -241,8 +241,9 @@ impl<O: Operator> Failback<'_, O> {
         if failed.is_empty() { Ok(previews) } else { Err(Failure::CannotMirror(failed)) }
     }
 
-    /// The brokers watch the source as a whole, which says nothing about this run's topics once
-    /// others are back there. The records' timestamps decide then, although producers choose them.
+    /// Whether applications have written to the source since the failover. The brokers watch the
+    /// source as a whole, which says nothing about this run's topics once other topics have failed
+    /// back. In that case the records' timestamps decide, although producers choose them.
     async fn is_source_in_use(&self, preview: &Report) -> client::Result<bool> {
         if self.scope.has_other_topics_at_source {
             return Ok(preview.partitions.iter().any(|it| it.totals.is_source_in_use));

@@ -21,8 +21,9 @@ use crate::create::copying_topics;
 const POLL_PAUSE: Duration = Duration::from_millis(100);
 
 impl<O: Operator> Failback<'_, O> {
-    /// Changes the patterns, the exclusions and the port, and removes no record. The request names
-    /// topics that run already, because only a start of some topic turns the port.
+    /// Restores the mirror's patterns, exclusions and bootstrap port, and removes no record. The
+    /// request names topics that are mirrored already, because the port is redirected to the
+    /// source only when some topic is started.
     pub(super) async fn resume(&self) -> PhaseResult<O> {
         if self.options.is_restore {
             Box::pin(self.wait_for_leaders(&self.swapped)).await?;
@@ -84,8 +85,9 @@ impl<O: Operator> Failback<'_, O> {
         }
     }
 
-    /// A start turns the bootstrap port only if it succeeds for every topic, including those that
-    /// are new at the source.
+    /// Starts the mirrored topics again if the bootstrap port still leads to the standby. A start
+    /// redirects the port only if it succeeds for every topic, including those that are new at the
+    /// source.
     async fn ensure_port_is_turned(&self, started: &[String]) -> Result<(), Error<O::Error>> {
         let mirror = &self.options.mirror;
         if !port_leads_to_standby(&self.admin.describe(Some(mirror)).await?) {

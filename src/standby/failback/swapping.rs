@@ -1,7 +1,7 @@
-//! The phases Staging and Swapping, and the lease that keeps the staging topics between them.
+//! The phases Staging and Swapping, and the staging lease that keeps the staging topics alive.
 //!
-//! A run that fails leaves its staging topics to the next one. If none comes, the lease ends: the
-//! controller drops them, and makes the live topics writable again.
+//! A run that fails leaves its staging topics to the next one. If none comes, the staging lease
+//! expires: the controller drops those topics, and makes the live topics writable again.
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -20,19 +20,20 @@ const SWAP_RETRIES: usize = 5;
 /// The id in the requests of a run that has no staging topics yet.
 pub(super) const ANY_RUN: i64 = -1;
 
-/// Renews the staging topics of the run in `lease`, also while that run waits for its operator.
-pub(super) async fn renew_lease(
+/// Keeps renewing the staging lease, also while the run waits for its operator.
+pub(super) async fn renew_staging_lease(
     admin: &MirrorAdmin,
     mirror: &str,
-    lease: &Cell<Option<i64>>,
+    staging_lease: &Cell<Option<i64>>,
 ) -> Infallible {
     loop {
         tokio::time::sleep(RENEWAL_INTERVAL).await;
-        let Some(run_id) = lease.get() else { continue };
+        let Some(run_id) = staging_lease.get() else { continue };
         let renewal = Staging::new(admin, mirror, run_id).renew().await;
         if run_id != ANY_RUN && renewal.is_err_and(|error| is_fenced(&error)) {
-            // The run must not keep its successor's topics. Its next step fails, and says why.
-            lease.set(None);
+            // Another run has taken over, so stop renewing. This run's next step fails, and says
+            // why.
+            staging_lease.set(None);
         }
     }
 }
@@ -41,7 +42,7 @@ impl<'a, O: Operator> Failback<'a, O> {
     pub(super) async fn stage(&mut self) -> PhaseResult<O> {
         let result = Box::pin(self.backfill().stage()).await;
         self.checked(result)?;
-        self.lease.set(Some(self.backfill().run_id()));
+        self.staging_lease.set(Some(self.backfill().run_id()));
         Ok(PhaseOutcome::Completed)
     }
 
@@ -55,7 +56,7 @@ impl<'a, O: Operator> Failback<'a, O> {
             Box::pin(self.relax_settings()).await?;
             return Ok(PhaseOutcome::SwapPostponed);
         }
-        self.lease.set(None);
+        self.staging_lease.set(None);
         self.swapped = self.scope.returning_topics();
         self.operator.show(Event::Swapped);
         Ok(PhaseOutcome::Completed)
@@ -64,7 +65,8 @@ impl<'a, O: Operator> Failback<'a, O> {
     async fn try_swap(&mut self) -> Result<bool, Error<O::Error>> {
         let positions = Box::pin(self.backfill().complete_staging()).await;
         let Some(positions) = self.checked(positions)? else { return Ok(false) };
-        // Only now, or the source could delete records before the staging logs have them.
+        // The final settings are applied only now. Otherwise the source could delete records
+        // before the staging logs have them.
         let finished = Box::pin(self.backfill().finish_settings()).await;
         self.checked(finished)?;
         Box::pin(self.check_compaction()).await?;
@@ -100,8 +102,9 @@ impl<'a, O: Operator> Failback<'a, O> {
         Ok(())
     }
 
-    /// Before Staging, this serves only for the requests that any run may make.
+    /// A client for the staging topics. Before the phase Staging, it can send only the requests
+    /// that need no run id.
     pub(super) fn staging(&self) -> Staging<'a> {
-        Staging::new(self.admin, &self.options.mirror, self.lease.get().unwrap_or(ANY_RUN))
+        Staging::new(self.admin, &self.options.mirror, self.staging_lease.get().unwrap_or(ANY_RUN))
     }
 }

@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::backfill::offsets::SourceOffset;
 
-/// Keeps a checkpoint small. For groups that did not fit, a later run needs the operator's choice.
+/// The limit for remembered commits, which keeps a checkpoint small. For groups beyond the limit,
+/// a later run asks the operator whose offsets count.
 const MOVED_MAX: usize = 500;
 
 /// What earlier runs have found out about the groups' offsets in one partition of the source.
@@ -71,7 +72,7 @@ impl KnownOffsets {
         self.start_of_loss(offset).is_some()
     }
 
-    /// For such an offset, the offset of the first record that the source has lost.
+    /// If `offset` may follow lost records, returns the offset of the first record that was lost.
     pub fn start_of_loss(&self, offset: SourceOffset) -> Option<SourceOffset> {
         self.lost.filter(|lost| lost.contains(offset)).map(|lost| lost.intact_end)
     }

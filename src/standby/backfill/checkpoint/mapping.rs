@@ -1,4 +1,5 @@
-//! Maps positions here to positions at the source, for applications that store their own. No I/O.
+//! Maps positions on the standby to positions at the source, for applications that store their
+//! own. No I/O.
 //!
 //! The mapping has four ranges at most, however many transactions there were. To stay that small,
 //! it counts back from the last backfilled record as if every offset had a record. If some offsets
@@ -90,7 +91,8 @@ mod tests {
     use super::*;
     use crate::backfill::offsets::{source, standby};
 
-    /// The logs diverge at offset 10. Each pair is a record's offset here and at the source.
+    /// The logs diverge at offset 10. Each pair is a record's offset on the standby and at the
+    /// source.
     fn backfilled(origin: i64, records: &[(i64, i64)], end: i64) -> Vec<[i64; 4]> {
         let mut checkpoint = Checkpoint {
             source_end: source(origin),

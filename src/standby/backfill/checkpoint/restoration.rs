@@ -31,7 +31,7 @@ impl SourceIdentity {
 }
 
 impl Checkpoint {
-    /// Begins with the record at `log_start`.
+    /// Makes the checkpoint restore the whole log, beginning with the record at `log_start`.
     pub fn restore_from(&mut self, log_start: StandbyOffset) {
         debug_assert!(
             self.start == StandbyOffset::ZERO && self.records == 0,

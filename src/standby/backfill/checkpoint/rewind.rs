@@ -17,7 +17,7 @@ pub struct Fingerprint {
 }
 
 impl Fingerprint {
-    /// `batch` is the one with the offset before `end`.
+    /// `batch` is the source's batch that contains the offset `end - 1`, unless it was deleted.
     pub fn new(end: SourceOffset, batch: Option<&RecordBatch>) -> Fingerprint {
         let last = batch.and_then(|batch| RecordDigest::last_below(batch, end.into()));
         Fingerprint {
@@ -63,7 +63,8 @@ impl Checkpoint {
         };
     }
 
-    /// Forgets the records behind the `intact` ones. The first of those is at `next` here.
+    /// Forgets the records behind the `intact` ones. The first of those is at `next` on the
+    /// standby.
     pub fn rewind_records(&mut self, intact: IntactRecords, next: StandbyOffset) {
         debug_assert!(intact.count <= self.records && next <= self.next, "a rewind skips nothing");
         self.records = intact.count;
@@ -75,7 +76,7 @@ impl Checkpoint {
         if intact.count <= self.equal_records {
             self.equal_records = intact.count;
             self.equal_end = self.equal_end.min(self.after_last_at_destination);
-            // The other reasons are found again if they still apply.
+            // Any other reason for a shift is detected again if it still applies.
             self.shift.take_if(|shift| !matches!(shift, Shift::Requested | Shift::Stranded));
         }
     }
@@ -100,7 +101,8 @@ mod tests {
     use super::*;
     use crate::backfill::offsets::{source, standby};
 
-    /// The logs diverge at offset 10. Each pair is a record's offset here and at the source.
+    /// The logs diverge at offset 10. Each pair is a record's offset on the standby and at the
+    /// source.
     fn backfilled(records: &[(i64, i64)]) -> Checkpoint {
         let mut checkpoint = Checkpoint::new(standby(10), source(10));
         checkpoint.producer_ids = Some(ProducerIds { records: 7, fillers: 6 });

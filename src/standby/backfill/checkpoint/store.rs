@@ -1,4 +1,4 @@
-//! Keeps the checkpoints in this cluster's metadata log, where a run on any machine finds them.
+//! Keeps the checkpoints in the standby's metadata log, where a run on any machine finds them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,11 +19,12 @@ use crate::backfill::concurrency::{CONCURRENCY, concurrently};
 use crate::backfill::error::{Error, Result};
 use crate::backfill::topics::partition::Partition;
 
-/// A run writes to the source only for this long after it has stored a checkpoint. This timing
-/// protects only the equal offsets, because a marker cannot be fenced without writing another.
-/// Duplicates are prevented by the sequences.
-const LEASE: Duration = Duration::from_secs(1);
-/// How long a run waits after it has taken over. This must be longer than the lease.
+/// The write lease: a run may write to a partition of the source only for this long after it has
+/// stored the checkpoint. The lease keeps a fenced run's fillers from shifting the offsets,
+/// because a marker cannot be fenced without writing another one. Duplicate records are prevented
+/// by their sequences instead.
+const WRITE_LEASE: Duration = Duration::from_secs(1);
+/// How long a run waits after it has taken over. This must be longer than the write lease.
 const TAKEOVER_PAUSE: Duration = Duration::from_secs(2);
 /// Added to the pause for each partition whose request may still be queued at the source.
 const TAKEOVER_PAUSE_EACH: Duration = Duration::from_millis(5);
@@ -102,9 +103,9 @@ impl<'a> Store<'a> {
         }
     }
 
-    /// Stores the checkpoint again if its lease has expired.
-    pub async fn renew_lease(&self, partition: &mut Partition) -> Result<()> {
-        if partition.saved_at.elapsed() < LEASE {
+    /// Stores the checkpoint again if the partition's write lease has expired.
+    pub async fn renew_write_lease(&self, partition: &mut Partition) -> Result<()> {
+        if partition.saved_at.elapsed() < WRITE_LEASE {
             return Ok(());
         }
         self.save_one(partition).await
@@ -172,7 +173,7 @@ fn next_update(partition: &Partition) -> Update {
     (partition.id.clone(), update)
 }
 
-/// Checks that the controller has stored what was sent, and begins a new lease.
+/// Checks that the controller has stored what was sent, and begins a new write lease.
 fn confirm(
     sent: &BackfillUpdate,
     stored: &StoredBackfill,

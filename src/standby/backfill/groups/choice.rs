@@ -78,7 +78,8 @@ pub fn is_progress(origin: OffsetOrigin, offset: i64) -> bool {
     !origin.is_copy() && !is_forwarded_transaction(origin) && offset != origin.copied_offset
 }
 
-/// Any commit after the failover clears the transaction's offset.
+/// Whether the last commit belongs to a transaction that the standby forwarded to the source. Any
+/// commit after the failover clears `transaction_offset`.
 fn is_forwarded_transaction(origin: OffsetOrigin) -> bool {
     !origin.is_copy() && origin.is_forwarded && origin.transaction_offset >= 0
 }

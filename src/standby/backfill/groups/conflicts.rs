@@ -102,7 +102,8 @@ pub async fn describe(partition: &Partition, position: &Position<'_>) -> Result<
     let in_source = async |offsets| count(&topic.source, partition.index(), offsets).await;
     let in_standby = async |offsets| count(&topic.destination, partition.index(), offsets).await;
     let own_end = checkpoint.exported_end.max(divergence.same_at_source());
-    // Both of these count from the first record that was written to the standby.
+    // The next two counts both begin at the first record that was written to the standby: one in
+    // the standby's log, the other among the backfilled copies at the source.
     let read_on_standby = in_standby(divergence..on_standby).await?;
     let read_at_source = in_source(own_end..at_source).await?;
     let common = in_source(at_source..on_standby.min(divergence).same_at_source()).await?;

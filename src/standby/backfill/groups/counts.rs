@@ -1,7 +1,13 @@
-//! Counts the backfilled records before and after an offset of this cluster.
+//! Counts the backfilled records before and after an offset of the standby.
 //!
-//! That takes a read of a lagging group's whole backlog. It is done once, while the applications
-//! still run, and leaves marks. Later, only new records and those between two marks are read.
+//! `translate.rs` needs these counts to find a group's next record at the source. Counting reads
+//! the whole backlog of a lagging group, so it is done once, while the applications still run. The
+//! running total is kept at regular intervals, in *marks*. Later, only the new records and the
+//! interval around a group's offset have to be read.
+//!
+//! For example, take the marks (offset 100, 0 records), (200, 80) and (300, 150), and a group at
+//! offset 230. If 20 records lie from 200 to 229, then 80 + 20 records precede the group, and it
+//! has yet to read the other 50.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -15,35 +21,39 @@ use crate::backfill::offsets::StandbyOffset;
 use crate::backfill::records::Chunks;
 use crate::backfill::topics::partition::Partition;
 
-/// The size of the records between two marks, and of the fetches that read them again.
+/// The number of bytes between two marks. It is also the fetch size for reading an interval again.
 const INTERVAL_BYTES: u16 = u16::MAX;
-/// Intervals grow by their first size after this many marks, so that a huge log needs few.
+/// After every this many marks, the intervals grow by [`INTERVAL_BYTES`]. That limits the number
+/// of marks in a huge log.
 const MARKS_PER_SIZE: usize = 1_000;
 
-/// A committed offset among the shifted records. If records were removed here before they were
-/// counted, both counts are lower limits.
+/// Where a group's committed offset lies among the backfilled records. If the standby removed
+/// records before they were counted, both counts are lower limits.
 pub struct Position {
     pub offset: StandbyOffset,
     /// How many of the counted records lie below the offset.
     pub records_before: i64,
-    /// The next backfilled record that this cluster still has.
+    /// The next backfilled record that the standby still has.
     pub next_record: Option<Rc<Record>>,
-    /// How many records were backfilled from that one on.
+    /// The number of backfilled records that the group has yet to read, including `next_record`.
     pub unread: i64,
 }
 
+/// A running total: the number of counted records below an offset.
 #[derive(Clone, Copy)]
 struct Mark {
     offset: StandbyOffset,
     records_before: i64,
 }
 
-/// Marks in ascending order. The first and the last enclose what has been counted.
+/// The marks of one partition, in ascending order. All records between the first mark and the last
+/// one have been counted.
 #[derive(Default)]
 pub struct Counts(Vec<Mark>);
 
 impl Counts {
-    /// Counts the records from the offset `from` on, unless that has been done.
+    /// Makes the marks cover the backfilled records from the offset `from` on. It continues at the
+    /// last mark, or starts again if `from` lies below the first one.
     pub async fn extend(
         &mut self,
         partition: &Partition,
@@ -77,7 +87,8 @@ impl Counts {
         Ok(())
     }
 
-    /// Locates offsets from which [`Counts::extend`] has counted.
+    /// Returns the position of each of the `offsets`, which [`Counts::extend`] must have covered.
+    /// It reads only the intervals that contain such an offset, or the next record after one.
     pub async fn locate(
         &self,
         partition: &Partition,
@@ -86,7 +97,8 @@ impl Counts {
     ) -> Result<Vec<Position>> {
         let mut offsets = offsets.into_iter().peekable();
         let mut positions: Vec<Position> = Vec::new();
-        // The positions from this index on still lack their next record.
+        // The positions from this index on still lack their next record, which may be in a later
+        // interval.
         let mut complete = 0;
         for (low, high) in self.0.iter().zip(&self.0[1..]) {
             let has_offset = offsets.peek().is_some_and(|offset| *offset < high.offset);
@@ -101,6 +113,7 @@ impl Counts {
                 let records_before = low.records_before + i64::try_from(below(offset))?;
                 positions.push(Position { offset, records_before, next_record: None, unread: 0 });
             }
+            // The records after this interval need not be read, because the marks count them.
             let later = self.end().records_before - high.records_before;
             while let Some(position) = positions.get_mut(complete)
                 && let unread @ [next, ..] = &records[below(position.offset)..]
@@ -110,6 +123,7 @@ impl Counts {
                 complete += 1;
             }
         }
+        // A group at or beyond the last mark has read every counted record.
         let records_before = self.end().records_before;
         for offset in offsets {
             positions.push(Position { offset, records_before, next_record: None, unread: 0 });
@@ -134,7 +148,8 @@ async fn read(partition: &Partition, offsets: Range<StandbyOffset>) -> Result<Ve
     Ok(records)
 }
 
-/// Copies what a search needs. A clone would keep the whole fetch response in memory.
+/// Copies the parts of a record that identify it at the source. A clone would keep the whole fetch
+/// response in memory.
 fn detached(record: &Record) -> Record {
     Record {
         key: record.key.as_deref().map(Bytes::copy_from_slice),

@@ -126,8 +126,8 @@ impl Backfill<'_> {
     }
 }
 
-/// A log that is written again as a whole has no offset that stays valid, because its padding is
-/// deleted.
+/// Whether groups may have offsets beyond the source's end that must be lowered. If the whole log
+/// is written again, a lowered offset would not stay valid, because the padding is deleted.
 fn has_offsets_to_lower(Partition { topic, checkpoint, .. }: &Partition) -> bool {
     let is_rewritten = topic.is_lost || checkpoint.restored_from.is_some();
     checkpoint.known_offsets.has_lost_offsets() && !is_rewritten

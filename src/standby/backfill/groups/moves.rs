@@ -13,7 +13,7 @@ use crate::backfill::Backfill;
 use crate::backfill::checkpoint::Checkpoint;
 use crate::backfill::concurrency::concurrently;
 use crate::backfill::error::{Error, Result};
-use crate::backfill::event::Stage;
+use crate::backfill::event::ProgressStep;
 use crate::backfill::offsets::StandbyOffset;
 
 /// What is needed to place groups in one partition.
@@ -21,14 +21,15 @@ struct TranslatedPartition<'a> {
     checkpoint: &'a Checkpoint,
     starts: LogStarts,
     has_lost_records: bool,
-    /// The translation of each offset that a group has committed here.
+    /// The translation of each offset that a group has committed on the standby.
     offsets: BTreeMap<StandbyOffset, Translation>,
 }
 
 type Translations<'a> = BTreeMap<&'a TopicPartition, TranslatedPartition<'a>>;
 
 impl Backfill<'_> {
-    /// Places the groups that will move once their members here have left, and commits nothing.
+    /// Places the groups that will move once their members on the standby have left, and commits
+    /// nothing.
     pub(crate) async fn preview_moves(&self, groups: &mut [Group]) -> Result<()> {
         let groups = groups
             .iter_mut()
@@ -46,7 +47,7 @@ impl Backfill<'_> {
 
     /// Places the groups that have no obstacle, and commits their offsets at the source.
     pub(crate) async fn move_groups(&mut self, groups: &mut [Group]) -> Result<()> {
-        let _stage = self.events.begin(Stage::MovingGroups);
+        let _step = self.events.begin(ProgressStep::MovingGroups);
         let mut groups = Vec::from_iter(groups.iter_mut().filter(|it| it.obstacle.is_none()));
         let translations = self.translate_commits(&groups, ShiftedOffsets::LookUp).await?;
         let has_lost_records = translations.values().any(|partition| partition.has_lost_records);
@@ -95,7 +96,8 @@ impl Backfill<'_> {
             if let Some(later) = theirs.get(id).filter(|commit| commit.offset > offset) {
                 group.replaced.insert(id.clone(), *later);
             }
-            // The leader epoch is left out, because ours are higher than any at the source.
+            // The leader epoch is left out, because the standby's epochs are higher than the
+            // source's.
             commits.insert(id.clone(), Commit { offset, leader_epoch: -1 });
         }
         // A source that has gone back in time can have the right offset with the leader epoch of
@@ -178,7 +180,7 @@ fn place_group(group: &mut Group, theirs: &Commits, translations: &Translations<
         let their_offset = their_offset.map(|offset| *group.forgotten.get(id).unwrap_or(&offset));
         group.is_inexact |= !translation.is_exact;
         let placement = place(checkpoint, *starts, translation, their_offset);
-        // The start was read after the end, and may have passed it.
+        // The log's start offset was read later than its end offset, and may be the higher one.
         let log = starts.source..=checkpoint.source_end.max(starts.source);
         debug_assert!(log.contains(&placement.offset), "a group resumes inside the source's log");
         group.placements.insert(id.clone(), placement);

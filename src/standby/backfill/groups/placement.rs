@@ -7,12 +7,12 @@
 use crate::backfill::checkpoint::Checkpoint;
 use crate::backfill::offsets::{SourceOffset, StandbyOffset};
 
-/// The offset at the source that matches a group's position here.
+/// The offset at the source that matches a group's position on the standby.
 #[derive(Clone, Copy, Debug)]
 pub struct Translation {
     pub offset: SourceOffset,
     /// False if the group may read some records again, because those around its next one have been
-    /// compacted or deleted here since they were backfilled.
+    /// compacted or deleted on the standby since they were backfilled.
     pub is_exact: bool,
     /// The source has deleted at most this many backfilled records that the group has yet to read.
     pub deleted: i64,
@@ -30,7 +30,7 @@ impl Translation {
 #[derive(Clone, Copy, Debug)]
 pub struct LogStarts {
     pub source: SourceOffset,
-    /// Where this cluster's log began at the failover; `None` for a partition added later.
+    /// Where the standby's log began at the failover; `None` for a partition added later.
     pub copy: Option<StandbyOffset>,
 }
 
@@ -41,7 +41,7 @@ pub struct Placement {
     /// At most this many records that it has yet to read have been deleted at the source.
     pub unavailable: i64,
     /// If the group must first read older records at the source, the later offset that matches its
-    /// position here.
+    /// position on the standby.
     pub held_back_from: Option<SourceOffset>,
     /// Whether it resumes in front of records that only the source has.
     pub reads_exported: bool,
@@ -61,7 +61,8 @@ pub fn place(
     theirs: Option<SourceOffset>,
 ) -> Placement {
     let translated = translation.offset.max(starts.source);
-    // The group may not have read the records below this offset here: the copy lacked them.
+    // The group may not have read the records below this offset on the standby: the copy lacked
+    // them.
     let lacking_end =
         starts.copy.map(|start| start.min(checkpoint.start).same_at_source().min(translated));
     let first_unread = theirs.map(|offset| offset.max(starts.source));

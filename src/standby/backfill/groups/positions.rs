@@ -1,4 +1,4 @@
-//! Decides where all groups resume on this cluster once its logs are swapped for copies of the
+//! Decides where all groups resume on the standby once its logs are swapped for copies of the
 //! source's. The record of the swap carries the result, so that a failover right after it finds
 //! positions that belong to the new logs.
 
@@ -40,16 +40,16 @@ pub struct PartitionPositions {
     pub required_end: SourceOffset,
 }
 
-/// The stored offsets of this cluster's groups.
+/// The stored offsets of the standby's groups.
 type GroupOffsets = BTreeMap<String, StoredOffsets>;
 
 /// A group's offsets on both clusters.
 struct Reader<'a> {
     group: &'a Group,
     stored: &'a StoredOffsets,
-    /// What this run's hand-over has done with it.
+    /// The same group as this run's hand-over has left it.
     handed_over: Option<&'a Group>,
-    /// Empty if they do not belong to the mirror.
+    /// The group's offsets at the source; empty if the mirror does not copy this group's offsets.
     at_source: Commits,
 }
 
@@ -75,8 +75,8 @@ impl Backfill<'_> {
         concurrently(lookups).await.map(drop)
     }
 
-    /// The positions in all partitions. It reads the logs, so it comes after
-    /// [`Backfill::hand_over`] and before the seal.
+    /// Finds the groups' positions in all partitions. It reads the logs, so it must run after
+    /// [`Backfill::hand_over`], and before the topics are sealed.
     pub async fn positions(&self) -> Result<Positions> {
         let ids = self.ids();
         // These are read first, so that the check after the seal notices any later commit.
@@ -155,7 +155,8 @@ impl Backfill<'_> {
         Ok(concurrently(readers).await?.into_iter().flatten().collect())
     }
 
-    /// The translation of a partition, and whether any group is further at the source than here.
+    /// The translation of a partition, and whether any group is further at the source than on the
+    /// standby.
     async fn translation(
         &self,
         partition: &Partition,
@@ -164,7 +165,8 @@ impl Backfill<'_> {
     ) -> Result<(Translation, bool)> {
         let Partition { id, checkpoint, .. } = partition;
         let commits = readers.iter().filter_map(|reader| reader.group.offset_in(id));
-        // A group that need not stop is most likely to commit one of the ends next.
+        // The ends are translated too, because a group that keeps running will probably commit one
+        // of them next.
         let ends = [checkpoint.after_last_at_destination, checkpoint.next];
         let offsets = commits.chain(ends).collect();
         let translated = translate(partition, offsets, ShiftedOffsets::LookUp).await?;
@@ -197,7 +199,7 @@ impl Backfill<'_> {
 }
 
 impl Reader<'_> {
-    /// The group's offset after the swap. `ours` is the translation of its offset here.
+    /// The group's offset after the swap. `ours` is the translation of its offset on the standby.
     fn resumes_at(
         &self,
         Partition { id, checkpoint, .. }: &Partition,
@@ -218,7 +220,8 @@ impl Reader<'_> {
             Cluster::Source => theirs,
             // An earlier run has held the group back.
             Cluster::Standby if has_moved(theirs) && !has_moved(ours) => theirs,
-            // Such a group has yet to read the records that only the source has.
+            // A group that has not worked on the standby has yet to read the records that only the
+            // source has.
             Cluster::Standby if !is_progress(stored.origin, stored.offset) => {
                 theirs.max(ours.min(StandbyOffset::new(stored.offset).same_at_source()))
             }

@@ -6,14 +6,15 @@
 use crate::backfill::checkpoint::Checkpoint;
 use crate::backfill::offsets::{SourceOffset, StandbyOffset};
 
-/// Whether the record at this offset here was left out, because the source already had it.
+/// Whether the record at this offset on the standby was left out, because the source already had
+/// it.
 pub fn contains(checkpoint: &Checkpoint, offset: StandbyOffset) -> bool {
     let runs = &checkpoint.retried;
     let begun = &runs[..runs.partition_point(|run| run.offset <= offset)];
     begun.last().is_some_and(|run| offset < run.offset + run.count)
 }
 
-/// The offset after the last retried record here.
+/// The offset after the last retried record on the standby.
 pub fn end(checkpoint: &Checkpoint) -> Option<StandbyOffset> {
     checkpoint.retried.last().map(|run| run.offset + run.count)
 }
@@ -25,7 +26,7 @@ pub fn first_unread(checkpoint: &Checkpoint, offset: StandbyOffset) -> Option<So
 }
 
 /// Whether a group at `offset` reads a record again if it resumes at `resumed`. `first_backfilled`
-/// is the offset here of the first record that is backfilled.
+/// is the offset on the standby of the first record that is backfilled.
 pub fn repeats(
     checkpoint: &Checkpoint,
     first_backfilled: StandbyOffset,
@@ -56,7 +57,7 @@ mod tests {
     use crate::backfill::checkpoint::Retried;
     use crate::backfill::offsets::{source, standby};
 
-    /// Each pair is where two retried records begin here and at the source.
+    /// Each pair is where two retried records begin on the standby and at the source.
     fn with_runs(runs: &[(i64, i64)]) -> Checkpoint {
         let run =
             |&(offset, source_offset): &(i64, i64)| Retried::from([offset, source_offset, 2]);

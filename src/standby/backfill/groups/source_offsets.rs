@@ -15,16 +15,17 @@ use super::conflicts::{self, Reader};
 use super::{Group, Obstacle, source_offset_in};
 use crate::backfill::concurrency::concurrently;
 use crate::backfill::error::{Error, Result};
-use crate::backfill::event::Stage;
+use crate::backfill::event::ProgressStep;
 use crate::backfill::offsets::{SourceOffset, SourceOffsets, StandbyOffset};
 use crate::backfill::options::Cluster;
 use crate::backfill::report::{OffsetConflict, Warning};
 use crate::backfill::topics::partition::Partition;
 use crate::backfill::{Backfill, Blocker};
 
-/// What a group's offsets here are compared with.
+/// What a group's offsets on the standby are compared with.
 struct Comparison {
-    /// For each offset here, whether the mirror has copied it or a client has committed it.
+    /// For each offset on the standby, whether the mirror has copied it or a client has committed
+    /// it.
     origins: Origins,
     at_source: Commits,
     /// For a share group, how far it has read at the source, according to its lag there.
@@ -110,7 +111,8 @@ impl Backfill<'_> {
         for ((group, comparison), compared) in groups.iter_mut().zip(&comparisons).zip(&all) {
             let cluster = |it: &Compared<'_>| it.finding.cluster(it.has_worked_on_both, preferred);
             if group.obstacle == Some(Obstacle::StaysAtSource) {
-                // A missing offset may just have expired, in a topic that it no longer reads.
+                // A missing offset is no reason to move the group. The offset may just have
+                // expired, in a topic that the group no longer reads.
                 if !compared.iter().any(|it| must_leave_source(it, cluster(it))) {
                     continue;
                 }
@@ -154,8 +156,8 @@ impl Backfill<'_> {
         Ok(())
     }
 
-    /// Names the source's groups that are beyond the end of its log, and have no offset here that
-    /// could replace theirs. That shows only before the first record is backfilled.
+    /// Names the source's groups that are beyond the end of its log, and have no offset on the
+    /// standby that could replace theirs. That shows only before the first record is backfilled.
     async fn warn_of_other_lost_offsets(&mut self, ours: &[Group]) -> Result<()> {
         if self.partitions.iter().all(|partition| partition.is_stored) {
             return Ok(());
@@ -187,7 +189,7 @@ impl Backfill<'_> {
         groups: &[Group],
         timeout: Duration,
     ) -> Result<()> {
-        let _stage = self.events.begin(Stage::AwaitingOffsets);
+        let _step = self.events.begin(ProgressStep::AwaitingOffsets);
         let began = Instant::now();
         let unstable = Some(ErrorCode::UnstableOffsetCommit);
         let moving = groups

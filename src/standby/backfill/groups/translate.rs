@@ -1,8 +1,8 @@
 //! Translates groups' committed offsets when backfilled records have other offsets at the source.
 //!
 //! A backfilled record's *number* is the count of records backfilled before it. At the source, it
-//! follows from the producer sequence. On this cluster, it follows from counting the records that
-//! a group has yet to read. The translated offset is that of the source's record with the same
+//! follows from the producer sequence. On the standby, it follows from counting the records that a
+//! group has yet to read. The translated offset is that of the source's record with the same
 //! number.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,7 +46,7 @@ pub struct Lookups {
 }
 
 impl Lookups {
-    /// Forgets everything, unless the backfill has only appended records since.
+    /// Keeps the cached results only if the backfill has done nothing but append records since.
     fn advance_to(self, checkpoint: &Checkpoint) -> Lookups {
         let layout = |one: &Checkpoint| {
             (one.start, one.origin, one.equal_end, one.producer_ids, one.known_offsets.losses())
@@ -151,7 +151,7 @@ async fn lower_to_retries(
     Ok(())
 }
 
-/// The lowest offset here that may have a record to backfill, but at most `end`.
+/// The lowest offset on the standby that may have a record to backfill, but at most `end`.
 async fn first_backfilled(partition: &Partition, end: StandbyOffset) -> Result<StandbyOffset> {
     let Partition { topic, checkpoint, .. } = partition;
     if let Some(stranded) = checkpoint.first_stranded {
@@ -225,7 +225,7 @@ async fn look_up(
     concurrently(searches).await
 }
 
-/// How many of these offsets have neither a record nor a marker here any more.
+/// How many of these offsets have neither a record nor a marker on the standby any more.
 pub async fn removed_offsets(partition: &Partition, offsets: Range<StandbyOffset>) -> Result<i64> {
     let destination = &partition.topic.destination;
     let index = partition.index();
@@ -270,9 +270,9 @@ impl SourceLog<'_> {
         self.find(lowest..=highest, Some(record)).await
     }
 
-    /// Between a position and its next record, this cluster may have removed records that it had
+    /// Between a position and its next record, the standby may have removed records that it had
     /// backfilled, and that the source still holds. The group has not read them, so it goes back
-    /// by one record for each offset that is empty here.
+    /// by one record for each offset that is empty on the standby.
     async fn step_back(&self, position: &Position, next: BackfilledRecord) -> Result<Translation> {
         let checkpoint = &self.partition.checkpoint;
         let lowest = checkpoint.records_below_equal_end() + position.records_before;

@@ -1,5 +1,5 @@
 //! Finds which backfilled records the source has lost. The last sequence in its log gives their
-//! number, and counting back in the log here gives the offset of the first one.
+//! number, and counting back in the standby's log gives the offset of the first one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -50,7 +50,8 @@ pub async fn intact_records(
         }
         return Ok(Some(IntactRecords { count, source_end: last.next_offset().into() }));
     }
-    // No sequence is left to tell, so every offset from the log's start on counts as a record.
+    // No backfilled batch is left whose sequence would give the count. Assume that the source has
+    // lost a record at every offset from its log start on.
     let source_end = log_start.min(checkpoint.after_last);
     let count = if source_end <= checkpoint.equal_end.same_at_source() {
         checkpoint.equal_records.min(source_end - checkpoint.origin)
@@ -63,7 +64,7 @@ pub async fn intact_records(
     Ok((count > 0).then_some(IntactRecords { count, source_end }))
 }
 
-/// The offset here from which records have to be backfilled again.
+/// The offset on the standby from which records have to be backfilled again.
 pub async fn first_lost(
     partition: &mut Partition,
     intact: IntactRecords,
@@ -112,8 +113,8 @@ async fn count_back(
     Ok(None)
 }
 
-/// Counting goes back too far if compaction has removed lost records here. Returns the end of the
-/// first records at `offsets` that the source has kept, if there are any.
+/// Counting goes back too far if compaction has removed lost records on the standby. Returns the
+/// end of the first records at `offsets` that the source has kept, if there are any.
 async fn end_of_kept(
     partition: &Partition,
     offsets: Range<StandbyOffset>,

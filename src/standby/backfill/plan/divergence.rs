@@ -42,7 +42,7 @@ async fn end_of_common_epochs(
     mut end: StandbyOffset,
 ) -> Result<StandbyOffset> {
     let (topic, index) = (&partition.topic, partition.index());
-    // This cluster may have lost mirrored records too, and have written others in their place.
+    // The standby may have lost mirrored records too, and have written others in their place.
     if epoch >= 0
         && let Some((_, our_end)) = topic.destination.epoch_end(index, epoch).await?
     {

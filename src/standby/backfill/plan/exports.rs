@@ -18,7 +18,7 @@ use super::scan;
 use crate::backfill::Backfill;
 use crate::backfill::concurrency::{CONCURRENCY, concurrently};
 use crate::backfill::error::Result;
-use crate::backfill::event::Stage;
+use crate::backfill::event::ProgressStep;
 use crate::backfill::offsets::{SourceOffsets, StandbyOffset, untyped};
 use crate::backfill::options::Options;
 use crate::backfill::padding::is_padding;
@@ -51,10 +51,10 @@ pub async fn export_source_records(
     Box::pin(backfill.export(sink)).await
 }
 
-/// Like [`export_source_records`], for the records that only this cluster has.
+/// Like [`export_source_records`], for the records that only the standby has.
 ///
 /// # Errors
-/// The same.
+/// A selected topic is not stopped, a cluster cannot be read, or the sink fails.
 pub async fn export_standby_records(
     admin: &MirrorAdmin,
     source: Admin,
@@ -82,7 +82,8 @@ pub async fn export_standby_records(
     Ok(exported)
 }
 
-/// Topics that are named may also be copies that wait for a restore, perhaps to a new cluster.
+/// The options of an export. Topics that the operator names may also be frozen copies that wait
+/// for a restore, perhaps to a new cluster.
 async fn export_options(
     admin: &MirrorAdmin,
     mirror: &str,
@@ -117,13 +118,13 @@ pub async fn save_open_transactions(partition: &Partition, sink: &mut dyn Sink) 
 }
 
 impl Backfill<'_> {
-    /// Saves the records that are not restored because their transactions never ended here, and
-    /// returns their number. The sink is opened only if there are any.
+    /// Saves the records that are not restored because their transactions never ended on the
+    /// standby, and returns their number. The sink is opened only if there are any.
     pub async fn export_open_transactions(&self, open_sink: OpenSink<'_>) -> Result<u64> {
         if self.partitions.iter().all(|partition| partition.totals.in_open_transactions == 0) {
             return Ok(0);
         }
-        let _stage = self.events.begin(Stage::Exporting);
+        let _step = self.events.begin(ProgressStep::Exporting);
         let (mut sink, mut records) = (open_sink()?, 0);
         for partition in &self.partitions {
             records += Box::pin(save_open_transactions(partition, sink.as_mut())).await?;
@@ -188,7 +189,7 @@ impl Backfill<'_> {
         plan: &Plan,
         mut sink: Box<dyn Sink>,
     ) -> Result<u64> {
-        let _stage = self.events.begin(Stage::Exporting);
+        let _step = self.events.begin(ProgressStep::Exporting);
         let due = self.partitions.iter().filter(|partition| partition.records_to_export() > 0);
         let due = Vec::from_iter(due);
         let mut records = 0;
@@ -208,7 +209,7 @@ impl Backfill<'_> {
     }
 
     /// Saves the records of hanging transactions, because the marker that the source has lost may
-    /// have been a commit. That is not needed where this cluster knows the outcome.
+    /// have been a commit. That is not needed where the standby knows the outcome.
     pub(super) async fn export_hanging(
         &self,
         hanging: &[OpenTransaction],

@@ -32,7 +32,7 @@ pub async fn compare(
 ) -> Result<Vec<Disagreement>> {
     let Partition { id, topic, spanning, checkpoint, .. } = partition;
     if SourceOffset::new(at_source.range.start) > checkpoint.start.same_at_source() {
-        // The source has deleted the markers that would tell.
+        // The source has deleted the markers that would show how its transactions ended.
         return Ok(Vec::new());
     }
     let is_aborted_at_source = |batch: &BatchHeader| {

@@ -14,7 +14,8 @@ use crate::backfill::records::steps;
 use crate::backfill::topics::partition::{Partition, RestorationObstacle};
 use crate::backfill::{Blocker, Permission};
 
-/// Whether the padding must be planned again: it is unfinished, or the log here now begins later.
+/// Whether the padding must be planned again: it is unfinished, or the standby's log now begins
+/// later.
 pub async fn must_begin_again(partition: &Partition, source_end: SourceOffset) -> Result<bool> {
     let Partition { topic, checkpoint, .. } = partition;
     Ok(checkpoint.pending_padding.is_some()
@@ -23,9 +24,9 @@ pub async fn must_begin_again(partition: &Partition, source_end: SourceOffset) -
             && checkpoint.next < topic.destination.start(partition.index()).await?))
 }
 
-/// Gives the partition a checkpoint for its whole log, unless the source's log, as it was `seen`,
-/// can be compared with it. Returns whether it did. A topic that has kept its id can have lost all
-/// records too, together with the brokers' disks.
+/// Gives the partition a checkpoint that restores its whole log, and returns true. Returns false
+/// instead if the source's log, as it was `seen`, can be compared with the standby's. Even a topic
+/// that has kept its id may have lost all records, together with the brokers' disks.
 pub async fn begin(partition: &mut Partition, seen: Fingerprint) -> Result<bool> {
     let (topic, index) = (&partition.topic, partition.index());
     if !topic.is_lost
@@ -61,7 +62,7 @@ pub async fn begin(partition: &mut Partition, seen: Fingerprint) -> Result<bool>
         checkpoint.pending_padding = Some(log_start.same_at_source());
         partition.totals.padding = log_start.same_at_source() - seen.end;
     } else if content == Content::Padding {
-        // An earlier run's padding is only deleted.
+        // Delete the padding that an earlier run has left, and write none.
         checkpoint.pending_padding = Some(seen.end);
     }
     // The offsets of a topic that the source never had may shift, as after any other deletion.
@@ -71,7 +72,8 @@ pub async fn begin(partition: &mut Partition, seen: Fingerprint) -> Result<bool>
     Ok(true)
 }
 
-/// What it means for lost records that applications have written newer ones to the source.
+/// Applications have written newer records to the source. Returns why that prevents restoring the
+/// lost records, if there are any to restore.
 pub async fn obstacle_of_newer_records(
     partition: &Partition,
 ) -> Result<Option<RestorationObstacle>> {

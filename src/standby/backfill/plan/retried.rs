@@ -1,9 +1,10 @@
 //! Finds the writes that both clusters have stored: the source's response never reached their
-//! producer, which then retried them here. A backfill leaves them out.
+//! producer, which then retried them on the standby. A backfill leaves them out.
 //!
 //! A retry has the producer id, epoch, sequence and content of its original. Only a producer's
-//! first records here are left out, because a later one would overtake those before it. Nothing is
-//! left out of a transaction, nor of a compacted topic, where the order decides a key's value.
+//! first records on the standby are left out, because a later one would overtake those before it.
+//! Nothing is left out of a transaction, nor of a compacted topic, where the order decides a key's
+//! value.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -25,21 +26,21 @@ const RUNS_MAX: usize = 128;
 /// Kafka's clients have at most five batches in flight, so only a producer's last ones count.
 const BATCHES_MAX: usize = 32;
 
-/// The source's records that may yet turn up here.
+/// The source's records that may yet turn up on the standby.
 #[derive(Default)]
 pub struct RetrySearch {
-    /// The next offset to examine here. It begins at the divergence.
+    /// The next offset to examine on the standby. It begins at the divergence.
     next: StandbyOffset,
     has_append_time: bool,
     is_compacted: bool,
-    /// The batches of each producer id that has written nothing but retries here so far.
+    /// The batches of each producer id that has written nothing but retries on the standby so far.
     originals: BTreeMap<i64, VecDeque<OriginalBatch>>,
     records_copied: i64,
 }
 
 struct OriginalBatch {
     header: BatchHeader,
-    /// The offset and the hash of each record that has not been found here.
+    /// The offset and the hash of each record that has not been found on the standby.
     records: VecDeque<(SourceOffset, u64)>,
 }
 
@@ -76,7 +77,7 @@ impl RetrySearch {
         }
     }
 
-    /// Takes the next batch of this cluster, and adds its retries to the checkpoint.
+    /// Takes the next batch of the standby, and adds its retries to the checkpoint.
     fn examine(&mut self, batch: &RecordBatch, checkpoint: &mut Checkpoint) -> Result<()> {
         let header = &batch.header;
         self.next = header.next_offset().into();
@@ -136,7 +137,7 @@ pub async fn search(partition: &mut Partition, end: StandbyOffset, slot: &ReadSl
     {
         let left_out_end = retries::end(checkpoint);
         retries.examine(&batch, checkpoint)?;
-        // If this cluster lost these records, others at their offsets must not be left out.
+        // If the standby lost these records, others at their offsets must not be left out.
         if retries::end(checkpoint) != left_out_end
             && checkpoint.read.is_none_or(|read| StandbyOffset::new(read.end) < retries.next)
         {
@@ -201,7 +202,7 @@ mod tests {
             .fold(empty, |batch, value| batch.record(TimestampMs(0), None, Some(&[value][..])))
     }
 
-    /// Returns the number of retries that are copied all the same.
+    /// Returns the number of retries that are backfilled although the source has them.
     fn compare(
         mut search: RetrySearch,
         checkpoint: &mut Checkpoint,

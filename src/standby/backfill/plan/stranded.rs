@@ -1,4 +1,4 @@
-//! Finds the *stranded* records of a partition: both logs hold them, but only this cluster has
+//! Finds the *stranded* records of a partition: both logs hold them, but only the standby has
 //! committed them. Their transaction was open where the logs diverge. Either the failover has
 //! completed a forwarded commit that never reached the source, or the source has lost its marker.
 //!
@@ -16,12 +16,12 @@ use crate::backfill::error::Result;
 use crate::backfill::offsets::{SourceOffset, StandbyOffset, untyped};
 use crate::backfill::topics::partition::Partition;
 
-/// How this cluster has ended the transactions that were open where the logs diverge.
+/// How the standby has ended the transactions that were open where the logs diverge.
 #[derive(Default)]
 pub struct SpanningTransactions {
     divergence: StandbyOffset,
     outcomes: Outcomes,
-    /// Whether records of a committed one have been deleted here since the failover.
+    /// Whether records of a committed one have been deleted on the standby since the failover.
     pub has_deleted_records: bool,
 }
 
@@ -64,7 +64,7 @@ impl SpanningTransactions {
         Ok(SpanningTransactions { divergence, outcomes, has_deleted_records })
     }
 
-    /// Whether this batch was mirrored, and this cluster has committed it after the logs diverged.
+    /// Whether this batch was mirrored, and the standby has committed it after the logs diverged.
     /// A batch of the source must belong to a transaction that had not ended by then.
     pub fn has_committed(&self, batch: &BatchHeader) -> bool {
         StandbyOffset::from(batch.next_offset()) <= self.divergence
@@ -77,14 +77,14 @@ impl SpanningTransactions {
             }
     }
 
-    /// Whether this batch was mirrored, and this cluster has its marker below `end`.
+    /// Whether this batch was mirrored, and the standby has its marker below `end`.
     pub fn has_ended_below(&self, batch: &BatchHeader, end: StandbyOffset) -> bool {
         let Outcomes::Markers(tail) = &self.outcomes else { return false };
         StandbyOffset::from(batch.next_offset()) <= self.divergence
             && tail.marker_of(batch).is_some_and(|(offset, _)| StandbyOffset::new(offset) < end)
     }
 
-    /// A range that includes all batches of the committed ones that this cluster still has.
+    /// A range that includes all batches of the committed ones that the standby still has.
     pub fn offsets(&self) -> Range<StandbyOffset> {
         match &self.outcomes {
             Outcomes::Markers(tail) => StandbyOffset::new(tail.range.start)..self.divergence,

@@ -1,5 +1,5 @@
-//! Sees to it that no transaction is open at the source, because consumers could not read the
-//! records behind it. A run waits for ordinary transactions, and aborts hanging ones.
+//! Ensures that no transaction is open at the source, because consumers could not read the records
+//! behind it. A run waits for ordinary transactions, and aborts hanging ones.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -82,7 +82,7 @@ impl Backfill<'_> {
         Ok(SourceEnds { offsets, stable })
     }
 
-    /// Warns of the hanging transactions.
+    /// Finds the hanging transactions for a dry run, and warns of them. It waits for none.
     pub(super) async fn preview_transactions(&mut self) -> Result<Settlement> {
         let (ends, HangingTransactions { found: hanging, is_incomplete }) =
             Box::pin(self.find_hanging()).await?;
@@ -160,7 +160,7 @@ impl Backfill<'_> {
         Ok((ends, hanging.map_err(Error::at_source)?))
     }
 
-    /// The open transactions where the source keeps the offsets of this cluster's groups, if the
+    /// The open transactions where the source keeps the offsets of the standby's groups, if the
     /// user may see them. A group whose commit hangs could neither be moved, nor resume.
     async fn open_commits(&self) -> Result<Vec<OpenTransaction>> {
         let groups = self.destination.groups().await?;

@@ -57,7 +57,8 @@ impl Backfill<'_> {
             if self.options.drain.is_none() {
                 return Ok(());
             }
-            // A pass includes all the work that would otherwise fall into the pause.
+            // A pass also does the work that would otherwise have to be done while the
+            // applications are stopped.
             if !Box::pin(self.prepare_swap()).await? {
                 tokio::time::sleep(RETRY_PAUSE).await;
                 continue;

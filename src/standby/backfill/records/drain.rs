@@ -1,5 +1,6 @@
-//! Backfills new records until the clients here have left, and then makes the topics read-only. A
-//! producer that was only idle gets an error, and so loses nothing unnoticed.
+//! Backfills new records until the standby's clients have left, and then makes the topics
+//! read-only. A producer that was only idle gets an error for its next write, so no record is lost
+//! unnoticed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -46,7 +47,7 @@ impl Backfill<'_> {
             }
             groups.retain(|group| !group.is_left_out());
             // This notices a takeover even while there is nothing to backfill.
-            self.store.renew_lease(&mut self.partitions[0]).await?;
+            self.store.renew_write_lease(&mut self.partitions[0]).await?;
 
             let mut activities = Vec::new();
             pause = PAUSE_MAX;

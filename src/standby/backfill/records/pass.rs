@@ -10,7 +10,7 @@ use super::writer::Writer;
 use crate::backfill::Backfill;
 use crate::backfill::concurrency::concurrently;
 use crate::backfill::error::{Error, Result};
-use crate::backfill::event::Stage;
+use crate::backfill::event::ProgressStep;
 use crate::backfill::offsets::StandbyOffsets;
 use crate::backfill::plan::scan::reconcile;
 use crate::backfill::rereading::despite_deletions;
@@ -47,7 +47,7 @@ impl Backfill<'_> {
             // Records can be positions too, as in Kafka Connect's topic of offsets.
             Box::pin(self.check_nothing_stays_behind()).await?;
         }
-        let _stage = self.events.begin(Stage::Backfilling);
+        let _step = self.events.begin(ProgressStep::Backfilling);
         let meter = &Meter::new(self.events, backlog, self.options.rate_mb);
         let store = &self.store;
         let partitions = self.partitions.iter_mut();
@@ -67,7 +67,7 @@ impl Backfill<'_> {
     pub(crate) async fn count_all(&mut self) -> Result<()> {
         self.partitions.iter_mut().for_each(|partition| partition.checkpoint.finish_padding());
         let ends = self.committed_ends().await?;
-        let _stage = self.events.begin(Stage::Counting);
+        let _step = self.events.begin(ProgressStep::Counting);
         let meter = &Meter::new(self.events, self.backlog(&ends), None);
         let partitions = self.partitions.iter_mut();
         let due = partitions.filter(|partition| partition.is_due(ends[&partition.id]));
@@ -97,8 +97,8 @@ impl Backfill<'_> {
         finish_despite_losses(checks).await
     }
 
-    /// Fails if one of the `selected` partitions has lost records here that a run has read. Other
-    /// records may have their offsets now, and would never be backfilled.
+    /// Fails if one of the `selected` partitions has lost records on the standby that a run has
+    /// read. Other records may have their offsets now, and would never be backfilled.
     pub(crate) async fn check_logs_at_destination(
         &self,
         selected: impl Fn(&Partition) -> bool,

@@ -20,8 +20,8 @@ use crate::backfill::topics::partition::Partition;
 
 /// Kafka recognizes duplicates only among a producer's last five batches.
 const BATCHES_MAX: usize = 5;
-/// Nothing is sent behind this many bytes. On a slow link, a filler behind large batches could
-/// arrive after another run has taken over.
+/// No further write is sent while this many bytes are in flight. On a slow link, a filler behind
+/// large batches could arrive after another run has taken over.
 const BYTES_MAX: usize = 256 << 10;
 /// Leaves time for a quota's delay, and for other partitions' batches on a slow link.
 pub const WRITE_TIMEOUT: Duration = Duration::from_secs(45);
@@ -76,7 +76,8 @@ impl<'a> Window<'a> {
 
     pub async fn send_fillers(&mut self, partition: &Partition, count: i64) -> Result<()> {
         let producer_id = partition.producer_ids()?.fillers;
-        // With the checkpoint's version as this epoch, the source refuses older runs' markers.
+        // The checkpoint's version serves as the coordinator epoch, so that the source refuses the
+        // markers of older runs.
         let coordinator_epoch = partition.version;
         self.pipeline.send_aborts(producer_id, coordinator_epoch, count.try_into()?).await;
         self.in_flight.push_back(Write::Fillers(count));

@@ -45,7 +45,7 @@ impl Writer<'_> {
 
     async fn backfill_with_retries(&mut self, end: StandbyOffset) -> Result<()> {
         // The slot is kept across retries. That cannot deadlock: readers of the source have their
-        // own slots, and never wait for one of this cluster's while they hold one.
+        // own slots, and never wait for one of the standby's while they hold one.
         let slot = self.partition.topic.destination.read_slot();
         let mut last_failure = None;
         let mut stuck_since = Instant::now();
@@ -109,8 +109,9 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// Applications of the source may have written since the plan was made. The offset of the
-    /// first batch would show that too late, when its old values have replaced theirs.
+    /// Fails if applications have written to the source since the plan of a restore was made. The
+    /// offset of the first batch would show that too late, because in a compacted topic its old
+    /// values would already have replaced their newer ones.
     async fn check_for_newer_records(&mut self) -> Result<()> {
         let Partition { topic, checkpoint, is_frozen, .. } = &*self.partition;
         if !is_frozen {
@@ -133,7 +134,7 @@ impl Writer<'_> {
         let sequence = self.partition.checkpoint.sequence(window.unconfirmed());
         let bytes = records::encode(batch, producer_id, sequence).bytes;
         self.meter.throttle(bytes.len()).await;
-        self.store.renew_lease(self.partition).await?;
+        self.store.renew_write_lease(self.partition).await?;
         debug_assert!(
             batch.iter().all(|record| self.partition.has_announced(record.offset())),
             "the offsets of records are stored before the records are sent"
@@ -148,7 +149,7 @@ impl Writer<'_> {
     }
 
     async fn fill(&mut self, count: i64, window: &mut Window<'_>) -> Result<()> {
-        self.store.renew_lease(self.partition).await?;
+        self.store.renew_write_lease(self.partition).await?;
         window.send_fillers(self.partition, count).await?;
         window.make_room(self.partition).await
     }

@@ -20,7 +20,7 @@ const SEED_TIMEOUT: Duration = Duration::from_secs(600);
 /// What the staging logs lacked when they were last described.
 #[derive(Default)]
 pub struct Backlog {
-    /// The logs that cannot be swapped yet. Without any, those with replicas that lag.
+    /// The logs that cannot be swapped yet. If there are none, the logs with lagging replicas.
     pub awaited: BTreeMap<TopicPartition, StagedLog>,
     /// Whether all logs are complete on their topics' minimum of replicas.
     pub allows_swap: bool,

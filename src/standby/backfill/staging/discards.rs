@@ -15,7 +15,7 @@ use crate::backfill::Backfill;
 use crate::backfill::checkpoint::Checkpoint;
 use crate::backfill::concurrency::concurrently;
 use crate::backfill::error::{Error, Result};
-use crate::backfill::event::Stage;
+use crate::backfill::event::ProgressStep;
 use crate::backfill::groups::retries;
 use crate::backfill::groups::search::PendingOffsets;
 use crate::backfill::offsets::{SourceOffset, SourceOffsets, StandbyOffset};
@@ -30,7 +30,8 @@ pub struct Discards {
     pub groups: Vec<String>,
 }
 
-/// The records of one partition. Where offsets have shifted, the source may still have the last.
+/// The records that the swap discards in one partition. Where offsets have shifted, the source may
+/// still have the last of them.
 #[derive(Debug)]
 pub struct DiscardedRange {
     pub offsets: Range<StandbyOffset>,
@@ -38,12 +39,12 @@ pub struct DiscardedRange {
     source_start: SourceOffset,
 }
 
-/// What a partition may lose.
+/// The records that the swap may discard in one partition.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Consent {
     /// The staging log may begin at this offset.
     pub source_start: SourceOffset,
-    /// The records below this offset here are saved, or need not be.
+    /// The records below this offset on the standby are saved, or need not be.
     saved_end: StandbyOffset,
 }
 
@@ -107,7 +108,7 @@ impl Backfill<'_> {
         discards: Discards,
         mut sink: Box<dyn Sink>,
     ) -> Result<u64> {
-        let _stage = self.events.begin(Stage::Exporting);
+        let _step = self.events.begin(ProgressStep::Exporting);
         let mut records = 0;
         for partition in &self.partitions {
             if let Some(DiscardedRange { offsets, .. }) = discards.partitions.get(&partition.id) {
@@ -126,8 +127,8 @@ impl Backfill<'_> {
     }
 }
 
-/// An offset here from which the source, which begins at `source_start`, has every record. The
-/// result need not be the lowest such offset if it is at or below `first`.
+/// An offset on the standby from which the source, which begins at `source_start`, has every
+/// record. The result need not be the lowest such offset if it is at or below `first`.
 async fn deleted_end(
     partition: &Partition,
     log_start: StandbyOffset,
@@ -163,7 +164,7 @@ async fn deleted_end(
 }
 
 /// Upper limits for the number of records with shifted offsets that the source has deleted, and
-/// for their end here; `None` if there are none.
+/// for their end on the standby; `None` if there are none.
 fn deleted_shifted_records(
     checkpoint: &Checkpoint,
     source_start: SourceOffset,

@@ -11,8 +11,9 @@ use crate::backfill::error::{Error, Result};
 use crate::backfill::offsets::SourceOffsets;
 use crate::backfill::plan::transactions::TRANSACTION_TIMEOUT_MAX;
 
-/// A transaction that keeps a complete staging log from being stable, and since when. It may
-/// be healthy for as long as the source lets a transaction last, whether or not the log grows.
+/// An open transaction that keeps a complete staging log from being stable, and the time when it
+/// was first seen. It is not an error until it has lasted longer than the source allows, whether
+/// or not the log grows.
 #[derive(Default)]
 pub(super) struct BlockingTransaction(Option<(TopicPartition, i64, Instant)>);
 

@@ -30,7 +30,8 @@ impl Backfill<'_> {
             .iter()
             .map(|it| (it.id.clone(), required_end(it, &positions)))
             .collect();
-        // The applications are waiting.
+        // The applications are stopped now, so do not wait for replicas beyond the topics'
+        // minimum.
         self.staged.ignores_lagging_replicas = true;
         let is_complete = Box::pin(self.wait_for_staging(&ends)).await?;
         Ok(is_complete.then_some(positions))
@@ -58,7 +59,8 @@ impl Backfill<'_> {
         if matches!(result, Ok(true)) {
             return result;
         }
-        // Without the seal, a request can succeed only if an earlier one has swapped the logs.
+        // A response may have been lost. Once the seal is lifted, the same request can succeed
+        // only if an earlier one has swapped the logs, so repeating it shows the outcome.
         staging.unseal().await.map_err(Error::SwapUnconfirmed)?;
         match staging.swap(seal, &partitions).await {
             Ok(obstacles) if obstacles.is_empty() => return Ok(true),

@@ -14,8 +14,8 @@ use crate::backfill::concurrency::concurrently;
 use crate::backfill::error::Result;
 use crate::backfill::offsets::{StandbyOffset, untyped};
 
-/// Gives each of the topic's rows that is not stopped a stop at the end of its log, and makes all
-/// committed records below that end readable.
+/// Fills in each row that is not stopped as if it had been stopped at the end of its log. Also
+/// makes all committed records below that end readable.
 pub async fn describe(topic: &mut Topic, rows: &mut [PartitionRow]) -> Result<()> {
     let opened = &*topic;
     let frozen = rows.iter_mut().filter(|row| !row.has_left_source());

@@ -40,7 +40,7 @@ pub struct Totals {
     pub only_at_source: u64,
     /// Whether the timestamp of any such record is later than the failover.
     pub is_source_in_use: bool,
-    /// Those of the records to backfill that the source has aborted, but this cluster has
+    /// Those of the records to backfill that the source has aborted, but the standby has
     /// committed.
     pub stranded: usize,
     /// Those of the stranded records that the source has deleted, so that it may have committed
@@ -73,7 +73,7 @@ pub struct Partition {
     pub is_frozen: bool,
     /// Whether the log lacks records that the source deleted before they were mirrored.
     has_gaps: bool,
-    /// What the last plan has found in the way of restoring lost records.
+    /// Why the lost records cannot be restored, according to the last plan.
     pub obstacle: Option<RestorationObstacle>,
     /// The leader epoch of the last mirrored batch, if there is one.
     pub last_mirrored_epoch: Option<i32>,
@@ -93,7 +93,7 @@ pub struct Partition {
     pub checkpoint: Checkpoint,
     /// Whether any run has stored a checkpoint for it.
     pub is_stored: bool,
-    /// The version of what the controller stores of its backfill; 0 if that is nothing.
+    /// The version of the checkpoint and phase that the controller stores; 0 if it stores none.
     pub version: i32,
     pub phase: BackfillPhase,
     /// When this run last stored the checkpoint.
@@ -168,11 +168,12 @@ impl Partition {
         self.checkpoint.restored_from.is_some() || self.source_lost_mirrored_records()
     }
 
-    /// Where the records that only the source has may begin, if groups have to read them. Without
-    /// a failover, those are ordinary records that were not copied yet.
+    /// In a restore, the lowest offset that a record which only the source has can have; otherwise
+    /// `None`. Without a failover, those are ordinary records that were not mirrored yet, so
+    /// groups have to read them.
     pub fn newer_records_start(&self) -> Option<SourceOffset> {
         let Checkpoint { start, after_last, .. } = self.checkpoint;
-        // A lost topic is refused unless they follow all restored records.
+        // A lost topic is refused unless the source's own records follow all restored ones.
         let first = if self.topic.is_lost { after_last } else { start.same_at_source() };
         (self.is_frozen && self.checkpoint.has_exported()).then_some(first)
     }

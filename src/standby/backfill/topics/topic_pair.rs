@@ -30,7 +30,7 @@ pub struct TopicPair {
     /// Whether the source's topic is missing, or is not the one that was mirrored. That stays so
     /// until the swap.
     pub is_lost: bool,
-    /// Whether this cluster compacts it.
+    /// Whether the standby compacts it.
     pub is_compacted: bool,
     /// Whether the source replaces the records' timestamps.
     pub has_append_time: bool,
@@ -147,12 +147,12 @@ impl TopicPair {
         !self.requires_keys
     }
 
-    /// Whether partitions were added here.
+    /// Whether partitions were added on the standby.
     pub fn has_grown(&self) -> bool {
         !self.is_missing() && self.destination_partitions() > self.partitions_at_source()
     }
 
-    /// The number of partitions here when the topic was opened.
+    /// The number of partitions on the standby when the topic was opened.
     pub fn destination_partitions(&self) -> usize {
         self.destination.listed_partitions().len()
     }

@@ -68,7 +68,7 @@ pub struct Conversation<'a> {
     phase: Cell<Phase>,
     route: Cell<Route>,
     /// This run's topics, if other topics are in use on Kafka.
-    stage: OnceCell<Vec<String>>,
+    own_topics: OnceCell<Vec<String>>,
     continues_earlier_run: Cell<bool>,
     has_nothing_to_do: Cell<bool>,
     /// Instructions that belong below the final status, where the operator cannot overlook them.
@@ -202,7 +202,7 @@ impl<'a> Conversation<'a> {
             progress: RefCell::new(progress::View::new()),
             phase: Cell::new(Phase::Planning),
             route: Cell::new(Route::Direct),
-            stage: OnceCell::new(),
+            own_topics: OnceCell::new(),
             continues_earlier_run: Cell::new(false),
             has_nothing_to_do: Cell::new(false),
             last_lines: RefCell::default(),
@@ -255,7 +255,7 @@ impl<'a> Conversation<'a> {
             options: self.options,
             phase: self.phase.get(),
             repetition: self.repetition.to_owned(),
-            stage: self.stage.get(),
+            own_topics: self.own_topics.get(),
             discard_path: self.discard_path(),
         }
     }
@@ -352,7 +352,7 @@ impl<'a> Conversation<'a> {
         self.route.set(scope.route);
         self.continues_earlier_run.set(scope.has_begun);
         if scope.has_other_topics_at_source {
-            self.stage.get_or_init(|| {
+            self.own_topics.get_or_init(|| {
                 [scope.mirrored_topics.clone(), scope.new_topics.names()].concat()
             });
         }

@@ -26,7 +26,7 @@ pub struct EndedRun<'a> {
     /// The arguments that repeat the run.
     pub repetition: String,
     /// The topics to stop if the failback is cancelled; `None` for all.
-    pub stage: Option<&'a Vec<String>>,
+    pub own_topics: Option<&'a Vec<String>>,
     /// The file to suggest for the records that only the standby has.
     pub discard_path: PathBuf,
 }
@@ -65,7 +65,7 @@ impl EndedRun<'_> {
                  it, run this again, with the same options:\n{}\nThe standby has kept its \
                  records. To cancel the failback, and stay on the standby, run:\n{}",
                 self.connection.command(&self.repetition),
-                self.stop_command(self.stage.map(Vec::as_slice))
+                self.stop_command(self.own_topics.map(Vec::as_slice))
             ));
         } else if self.phase == Phase::Following {
             lines.push(format!(
@@ -73,7 +73,7 @@ impl EndedRun<'_> {
                  read-only. To continue, run this again:\n{}\nTo make the standby writable, \
                  run:\n{}",
                 self.connection.command(&self.repetition),
-                self.stop_command(self.stage.map(Vec::as_slice))
+                self.stop_command(self.own_topics.map(Vec::as_slice))
             ));
         } else if self.phase > Phase::Swapping && !is_refusal {
             lines.push(format!(

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use mirror::problem::{Clusters, escape};
-use standby::backfill::{self, Activity, Event, Stage};
+use standby::backfill::{self, Activity, Event, ProgressStep};
 use standby::codes::{Blocker, FailbackDetail};
 use standby::failback::phase::Phase;
 use wording::failback::{drain_advice, short_list};
@@ -74,8 +74,8 @@ impl View {
 
     pub fn show(&mut self, event: Event<'_>, dialog: &Dialog) {
         match event {
-            Event::Began(stage) => self.begin_stage(stage),
-            Event::Ended(_) => self.end_stage(),
+            Event::Began(step) => self.begin_step(step),
+            Event::Ended(_) => self.end_step(),
             Event::Progress(progress) => {
                 let backfill::Progress { offsets_done, offsets_total, bytes } = progress;
                 let megabytes = bytes / 1_000_000;
@@ -134,24 +134,24 @@ impl View {
         }
     }
 
-    fn begin_stage(&mut self, stage: Stage) {
+    fn begin_step(&mut self, step: ProgressStep) {
         self.hide_spinner();
         let pass = |label| Pass { label, began: Instant::now(), bar: None };
-        match stage {
-            Stage::ReadingSource => self.spinner = Some(Spinner::start("Reading Kafka")),
-            Stage::Exporting => self.spinner = Some(Spinner::start("Exporting")),
-            Stage::AwaitingOffsets => {
+        match step {
+            ProgressStep::ReadingSource => self.spinner = Some(Spinner::start("Reading Kafka")),
+            ProgressStep::Exporting => self.spinner = Some(Spinner::start("Exporting")),
+            ProgressStep::AwaitingOffsets => {
                 self.spinner = Some(Spinner::start("Waiting for transactions that hold offsets"));
             }
-            Stage::MovingGroups => self.spinner = Some(Spinner::start("Moving the groups")),
-            Stage::Staging => self.pass = Some(pass("copied back")),
-            Stage::Padding => self.pass = Some(pass("padded")),
-            Stage::Counting => self.pass = Some(pass("counted")),
-            Stage::Backfilling => self.pass = Some(pass("backfilled")),
+            ProgressStep::MovingGroups => self.spinner = Some(Spinner::start("Moving the groups")),
+            ProgressStep::Staging => self.pass = Some(pass("copied back")),
+            ProgressStep::Padding => self.pass = Some(pass("padded")),
+            ProgressStep::Counting => self.pass = Some(pass("counted")),
+            ProgressStep::Backfilling => self.pass = Some(pass("backfilled")),
         }
     }
 
-    fn end_stage(&mut self) {
+    fn end_step(&mut self) {
         self.spinner = None;
         if let Some(Pass { bar: Some(bar), .. }) = self.pass.take() {
             bar.finish();
