@@ -14,9 +14,9 @@ use crate::text::some_of;
 
 /// Explains the table of changed offsets.
 pub const MAPPING_ADVICE: &str = "The failback has converted the offsets of consumer groups. If \
-    an application stores its own offsets, as Spark and Flink do, convert them before it reads from \
-    Kafka, or it may skip records. Find each stored offset in the second column, and do what the \
-    third says. Leave an offset unchanged if it is lower than the first one of its partition.";
+    an application stores its own offsets, as Spark and Flink do, convert them before it reads \
+    from Kafka, or it may skip records. Find each stored offset in the second column, and do what \
+    the third says. Leave an offset unchanged if it is lower than the first one of its partition.";
 
 /// Whether a note belongs only in the report, because it asks nothing of the operator, or the plan
 /// has its gist.

@@ -261,9 +261,10 @@ fn estimate_for_many_transactions_follows_the_round_trip_to_kafka() {
             }
             Instant::now()
         };
+        let times = async { (time_at(first).await, time_at(last).await) };
         let actual = tokio::select! {
             biased;
-            (began, ended) = async { (time_at(first).await, time_at(last).await) } => ended - began,
+            (began, ended) = times => ended - began,
             result = &mut run => panic!("{result}"),
         };
         let (estimate, actual) =
