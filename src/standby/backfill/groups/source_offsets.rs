@@ -99,7 +99,7 @@ impl Backfill<'_> {
         let mut groups = Vec::from_iter(groups.iter_mut().filter(|group| !group.is_local()));
         let reads = groups.iter().map(|group| self.read_comparison(group));
         let comparisons = Box::pin(concurrently(reads)).await?;
-        self.note_offsets_before_first_backfill(&comparisons);
+        Box::pin(self.note_offsets_before_first_backfill(&comparisons)).await?;
 
         let before = Vec::from_iter(groups.iter().map(|group| Group::clone(group)));
         let compare = |(group, comparison): (_, &Comparison)| {
@@ -232,19 +232,31 @@ impl Backfill<'_> {
         }
     }
 
-    fn note_offsets_before_first_backfill(&mut self, comparisons: &[Comparison]) {
+    /// Notes which of the source's offsets follow records that it has lost.
+    async fn note_offsets_before_first_backfill(
+        &mut self,
+        comparisons: &[Comparison],
+    ) -> Result<()> {
+        if self.partitions.iter().all(|partition| partition.is_stored) {
+            return Ok(());
+        }
+        // Applications may be running at the source, so its ends must be newer than their commits.
+        let (ids, latest) = (self.ids_at_source(), OffsetSpec::Latest(Isolation::Uncommitted));
+        let ends = self.source_log_offsets(&ids, latest).await.map_err(Error::at_source)?;
         for partition in self.partitions.iter_mut().filter(|partition| !partition.is_stored) {
-            let intact_end = if partition.source_lost_mirrored_records() {
-                partition.checkpoint.start.same_at_source()
+            let has_lost_records = partition.source_lost_mirrored_records();
+            let Partition { id, checkpoint, .. } = partition;
+            let (intact_end, valid_end) = if has_lost_records {
+                (checkpoint.start.same_at_source(), None)
             } else {
-                partition.checkpoint.origin
+                (checkpoint.origin, ends.get(id).copied())
             };
-            for comparison in comparisons {
-                if let Some(offset) = source_offset_in(&comparison.at_source, &partition.id) {
-                    partition.checkpoint.known_offsets.note_first_seen(offset, intact_end);
-                }
+            let offsets = comparisons.iter().filter_map(|it| source_offset_in(&it.at_source, id));
+            for offset in offsets.filter(|offset| valid_end.is_none_or(|end| *offset > end)) {
+                checkpoint.known_offsets.note_first_seen(offset, intact_end);
             }
         }
+        Ok(())
     }
 }
 

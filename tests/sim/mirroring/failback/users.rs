@@ -190,8 +190,8 @@ async fn work_on_both(story: &mut Story, choice: &str) {
     let mut read = Vec::new();
     for (clients, at_least) in [(&story.kafka, 1), (&story.standby, 0)] {
         let log = clients.records(&input()).await;
-        let count = log.len() - usize::try_from(story.pair.below(3) * 2 + at_least).unwrap();
-        let count = count.max(1 + usize::try_from(at_least).unwrap());
+        let unread = usize::try_from(story.pair.below(3) * 2 + at_least).unwrap();
+        let count = log.len().saturating_sub(unread).max(1 + usize::try_from(at_least).unwrap());
         let last = *log.keys().nth(count - 1).unwrap();
         clients.commit(&input(), SPLIT, last + 1).await;
         read.extend(log.into_values().take(count));
@@ -293,6 +293,12 @@ fn run(seed: u64) {
         story.is_paused = true;
         Box::pin(complete(story, "")).await;
     });
+}
+
+#[test]
+fn commits_on_kafka_during_the_plan_do_not_count_as_lost() {
+    // In both seeds, a group commits beyond the end that the plan has read a moment earlier.
+    check_seeds([7, 12], run);
 }
 
 #[test]
