@@ -23,10 +23,10 @@ from harness.mirroring.backfill import (
     RoundTrip,
     assert_ends,
     codes,
+    details,
     exported,
     lost_in_a_power_cut,
     notes,
-    output,
     promptly,
     total,
     wait_output,
@@ -476,7 +476,7 @@ def test_frozen_run_is_fenced_by_a_new_one(trip, wakes):
     assert_ends(new, 0)
     assert_ends(old, 1, "another run")
     # A marker that was frozen on its way can precede the new run's first, which would fence it.
-    if wakes == "during" and "offsets shift" in output(new):
+    if wakes == "during" and "offsets shift" in details(new):
         trip.assert_shifted()
     else:
         trip.assert_equal()
@@ -682,7 +682,7 @@ def test_request_without_a_response_is_stored_once(rough, relay, key, is_killed,
         relay.deliver(request)
     if (key, arrives) == (WRITE_TXN_MARKERS, "before-the-retry"):
         # Only a marker can fence a marker, so this one gets in. The tool has to notice.
-        assert "offsets shift" in output(run)
+        assert "offsets shift" in details(run)
         rough.assert_shifted()
     else:
         rough.assert_equal()

@@ -87,6 +87,12 @@ def output(run):
     return " ".join(run.log.read_text().split())
 
 
+def details(run):
+    """The report that a run has saved beside its output, without its line breaks."""
+    reports = run.log.parent.glob("failback-*.txt")
+    return " ".join(word for report in reports for word in report.read_text().split())
+
+
 def assert_ends(run, code, text=""):
     assert run.child.wait(120) == code, run.tail()
     assert text in output(run)
