@@ -358,14 +358,18 @@ fn failback_does_not_omit_a_commit_that_an_interrupted_restore_has_skipped() {
             let mut producer = Producer::start(connection).await;
             producer.send(&[Output::new(OTHER, 0, 70)]).await.unwrap();
             story.pair.standby.cluster.to_source.cut();
-            let ending = tokio::spawn(async move { producer.end(TransactionEnd::Commit).await });
             story.empty_kafka(true).await;
             story.pair.standby.cluster.to_source.heal();
             story.await_status("kafka-lost-data", "source-lost-topics").await;
             let point = KillPoint { moment: Moment::Before, api, occurrence: 1 };
             *story.tool.faults.kill_plan() = KillPlan::new(Kills::At(point));
             assert_eq!(story.tool.unless_killed(story.command("restore --yes")).await, None);
+            // A restore would refuse to begin if the commit were already on its way.
+            story.pair.standby.cluster.to_source.cut();
+            let ending = tokio::spawn(async move { producer.end(TransactionEnd::Commit).await });
+            sleep(QUIET).await;
             story.succeed("failover").await;
+            story.pair.standby.cluster.to_source.heal();
             ending.await.unwrap().unwrap();
             assert_eq!(values_of_other(&story.pair.standby), [1, 2, 3, 70]);
 
