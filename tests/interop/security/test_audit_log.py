@@ -132,7 +132,7 @@ def test_drain_and_backfill_log_only_their_changes_of_phase(cluster, new_lines):
         assert [lease(ms) for ms in (30_000, 30_000, 0, 0)] == [1, 0, 1, 0]
         mirrors.must("--stop", "--mirror", "main", "--topics", "ord.*", "--wait")
         assert [line["outcome"] for line in new_lines()] == ['ok ["orders"]']
-        assert [push(*it) for it in enumerate([1, 1, 1, 2, 2, 3])] == [0, 1, 0, 1, 0, 1]
+        assert [push(*it) for it in enumerate([1, 1, 1, 2, 2, 2])] == [0, 1, 0, 1, 0, 0]
         # Staging, renewing, sealing and releasing.
         assert [stage(action) for action in (1, 0, 2, 4)] == [1, 0, 1, 1]
 
