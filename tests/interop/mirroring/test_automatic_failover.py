@@ -277,6 +277,8 @@ def test_tools_of_kafka_hold_up_nothing_once_the_printed_commands_have_excluded_
 def test_status_and_failback_name_the_topic_that_is_still_written_to_on_kafka(source, unique):
     with armed_standby(source, unique("orders"), 1) as standby:
         standby.run("failover", "--yes", "--force")
+        # Applications on Kafka need to stop only if the standby is in use too.
+        standby.write()
 
         def is_named():
             produce(source, standby.topic, 1)
