@@ -124,6 +124,9 @@ pub fn in_virtual_time<T>(
         })
     });
     drop(on_panic);
+    if std::env::var_os("HELIOGRAPH_SIM_TRACES").is_some() {
+        println!("seed {seed}: {} events, hash {:016x}", trace.len(), trace.hash());
+    }
     (trace, outcome)
 }
 
