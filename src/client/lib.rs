@@ -14,5 +14,6 @@ pub mod notice;
 pub mod settings;
 pub mod stall;
 pub mod text;
+pub mod wait;
 
 pub use self::error::{Error, Result, check, check_code, check_mirror, only, upper_snake_case};
