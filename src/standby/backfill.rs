@@ -1,125 +1,101 @@
-//! Produces to the source the records that were written to the destination since the mirror
-//! stopped, and then moves the groups to the source. A backfill is a client of both clusters, and
-//! deletes nothing at the source but its own padding. It also restores what the source has lost,
-//! from stopped topics or from frozen copies. [`crate::failback`] calls its steps:
+//! The means to produce the standby's records to the source, and to move the groups there. A
+//! backfill is a client of both clusters, and deletes nothing at the source but its own padding.
+//! The phases of [`crate::failback`] use these parts, roughly in this order:
 //!
-//! 1. [`Backfill::begin`] takes over from earlier runs (`checkpoint`), compares the clusters, and
-//!    saves the records that only the source has (`plan`).
-//!    [`Backfill::pad`] then prepares the partitions that get a whole log (`padding`).
-//! 2. [`Backfill::copy`] backfills the committed records (`records`). Those of transactions that
-//!    only the destination has committed go first.
-//! 3. [`Backfill::drain`] goes on backfilling until the topics are read-only.
-//! 4. [`Backfill::hand_over`] commits the groups' translated offsets at the source (`groups`).
-//!
-//! A run that ends with mirroring also calls [`Backfill::stage`] before it copies, and
-//! [`Backfill::swap`] at its end (`staging`). Only that swap removes anything on the standby.
-//!
-//! Whenever the source has lost records, the checkpoints go back to what it still has (`losses`).
-//!
-//! Some applications store their positions as records. So every step fails if a topic that has
-//! changed since the failover would stay on the standby. A dry run makes the same plans, and
-//! reports them instead of executing them.
+//! - `checkpoint`: each partition's progress, which the standby stores for later runs.
+//! - `comparison`: where the logs diverge, and which records only the source has.
+//! - `exports`: saves those records to a file.
+//! - `settings` and `padding`: prepare the topics that the source has lost.
+//! - `staging`: the standby's hidden copies of the source's logs, which will replace its own.
+//! - `records`: copies the committed records, in passes over all partitions.
+//! - `losses`: rewinds the checkpoints whenever the source has lost records.
+//! - `groups`: translates the groups' offsets by the `rules`, and commits them at the source.
+//! - `staying_topics`: refuses to go on if a changed topic would stay on the standby.
 
-mod checkpoint;
-mod concurrency;
+pub(crate) mod checkpoint;
+pub(crate) mod comparison;
+pub(crate) mod concurrency;
+pub(crate) mod context;
 mod error;
 mod event;
-mod groups;
-mod losses;
+pub(crate) mod exports;
+pub(crate) mod groups;
+pub(crate) mod losses;
 mod notes;
 mod offsets;
 mod options;
-mod padding;
-mod plan;
-mod records;
+pub(crate) mod padding;
+pub(crate) mod records;
 mod report;
 mod rereading;
-mod settings;
-mod staging;
-mod topics;
+pub(crate) mod rules;
+pub(crate) mod settings;
+pub(crate) mod staging;
+pub(crate) mod staying_topics;
+pub(crate) mod topics;
 
-use std::collections::BTreeMap;
+use std::cell::RefCell;
 use std::time::Duration;
 
-use client::admin::configs::{MIRROR, Resource};
 use client::admin::group::GroupHandles;
-use client::admin::offsets::{OffsetSpec, topic_names};
+use client::admin::offsets::OffsetSpec;
 use client::admin::transactions::OpenTransaction;
 use client::admin::{Admin, TIMEOUT};
 use operations::admin::MirrorAdmin;
-use operations::export::sink::OpenSink;
 use operations::source::check_cluster;
+use operations::staging::Staging;
 use protocol::api::ApiKey;
-use protocol::ids::{TimestampMs, TopicId, TopicPartition};
+use protocol::ids::TimestampMs;
 
 pub use self::checkpoint::mapping::MappedRange;
 use self::checkpoint::store::Store;
 use self::checkpoint::{Fillers, ProducerIds};
 pub use self::checkpoint::{Shift, backfilled_offsets};
-use self::error::Result;
+pub use self::comparison::outcomes::Disagreement;
+use self::comparison::{Comparison, transactions};
+use self::context::Context;
+pub(crate) use self::error::Result;
 pub use self::error::{Error, SelectionError};
 use self::event::Events;
 pub use self::event::{Event, Progress, ProgressStep};
-pub(crate) use self::groups::choice::is_progress;
+pub use self::exports::{Exported, export_source_records, export_standby_records};
 pub(crate) use self::groups::conflicts::OFFSETS_TOPIC;
 use self::groups::lost_offsets::GroupsBeyondEnd;
-pub use self::groups::placement::Placement;
-pub use self::groups::positions::{PartitionPositions, Positions};
-use self::groups::search::PendingOffsets;
 pub(crate) use self::groups::search::group_patterns;
+use self::groups::search::{PendingOffsets, find_groups};
 pub use self::groups::{BlockedGroups, Group, Obstacle};
+use self::groups::{moves, source_offsets};
 pub use self::offsets::{LogOffset, SourceOffset, StandbyOffset};
-use self::offsets::{SourceOffsets, StandbyOffsets};
-pub use self::options::{Cluster, Drain, Options};
-pub use self::plan::exports::{Exported, export_source_records, export_standby_records};
-pub use self::plan::outcomes::Disagreement;
-pub(crate) use self::plan::unmirrored;
+pub use self::options::{Cluster, Options};
 pub use self::records::activity::Activity;
-pub use self::records::catch_up::{BacklogChoice, GrowingBacklog};
-pub use self::report::{
-    Cost, Ending, OffsetConflict, PartitionReport, Report, TopicReport, Warning,
-};
+use self::records::pass;
+pub use self::report::{Cost, OffsetConflict, PartitionReport, Report, TopicReport, Warning};
+pub(crate) use self::rules::choice::is_progress;
+pub use self::rules::placement::Placement;
 pub(crate) use self::settings::is_relaxed;
-use self::staging::Staged;
 pub use self::staging::discards::{DiscardedRange, Discards};
-pub(crate) use self::staging::{missing_space, needed_space};
-use self::topics::log_offsets::log_offsets;
+use self::staying_topics::StayingTopics;
 use self::topics::partition::Partition;
 pub use self::topics::partition::Totals;
-use crate::applications::SCHEMAS_TOPIC;
 pub use crate::codes::{Blocker, FailbackPermission as Permission};
 
-/// One run of a backfill. It may be dropped at any point, and a later run continues its work.
-pub struct Backfill<'a> {
-    options: &'a Options,
-    events: Events<'a>,
-    admin: &'a MirrorAdmin,
-    store: Store<'a>,
-    /// Set by [`Backfill::begin`].
-    run_id: i64,
-    opened_at: TimestampMs,
-    staged: Staged,
-    /// A client of the destination cluster.
-    destination: Admin,
-    source: Admin,
-    destination_groups: GroupHandles,
-    source_groups: GroupHandles,
-    topic_names: Vec<String>,
-    /// The partitions to backfill, sorted by topic and index.
-    partitions: Vec<Partition>,
-    /// The stopped partitions of the mirror that are not selected, each with the end of its log
-    /// at the failover.
-    unselected: StandbyOffsets,
-    /// For each topic of the destination, whether it is in any mirror.
-    is_mirrored: BTreeMap<TopicId, bool>,
-    groups: Vec<Group>,
-    groups_beyond_end: GroupsBeyondEnd,
+/// A run gives up if the source loses records in more passes than this in a row.
+const LOSSES_MAX: usize = 3;
+
+/// The topics that one run copies, opened on both clusters. It may be dropped at any point, and a
+/// later run continues its work. Its methods are the steps that several phases need.
+pub(crate) struct Backfill<'a> {
+    pub context: Context<'a>,
+    /// Sorted by topic and index.
+    pub partitions: Vec<Partition>,
+    pub staying_topics: StayingTopics,
+    /// Marks the checkpoints and the staging topics as this run's; 0 until it has taken them over.
+    pub run_id: i64,
+    pub groups_beyond_end: GroupsBeyondEnd,
+    /// The groups as their last move has left them.
+    pub groups: Vec<Group>,
+    pub records_exported: u64,
     offset_conflicts: Vec<OffsetConflict>,
-    forwards_transactions: bool,
-    records_exported: u64,
-    /// Only a dry run measures it.
-    round_trip: Duration,
-    warnings: Vec<Warning>,
 }
 
 impl<'a> Backfill<'a> {
@@ -128,14 +104,14 @@ impl<'a> Backfill<'a> {
     pub async fn open(
         admin: &'a MirrorAdmin,
         source: Admin,
-        options: &'a Options,
+        options: Options,
         now: TimestampMs,
         on_event: &'a dyn Fn(Event<'_>),
     ) -> Result<Backfill<'a>> {
         let opening = Backfill::open_topics(admin, source, options, now, on_event);
         let mut backfill = Box::pin(opening).await?;
-        Box::pin(backfill.check_logs_at_destination(|_| true)).await?;
-        backfill.warn_of_unmirrored_topics().await?;
+        Box::pin(pass::check_standby_logs(&backfill.partitions, |_| true)).await?;
+        backfill.staying_topics.warn(&backfill.context).await?;
         backfill.warn_of_expired_tombstones().await?;
         Ok(backfill)
     }
@@ -143,7 +119,7 @@ impl<'a> Backfill<'a> {
     async fn open_topics(
         admin: &'a MirrorAdmin,
         source: Admin,
-        options: &'a Options,
+        options: Options,
         now: TimestampMs,
         on_event: &'a dyn Fn(Event<'_>),
     ) -> Result<Backfill<'a>> {
@@ -151,148 +127,116 @@ impl<'a> Backfill<'a> {
             return Err(Error::Client(client::Error::NeedsHeliograph(ApiKey::UpdateBackfill)));
         }
         let all_rows = admin.describe(Some(&options.mirror)).await?;
-        let rows = topics::selected(options, all_rows.clone())?;
+        let rows = topics::selected(&options, all_rows.clone())?;
         if !source.wait_for_brokers().await.map_err(Error::SourceUnreachable)? {
             return Err(Error::SourceNotReady);
         }
         if !options.accepts_new_cluster {
             check_cluster(admin, &options.mirror, source.client()).await?;
         }
-        let destination = Admin::new(admin.client().clone(), TIMEOUT);
+        let standby = Admin::new(admin.client().clone(), TIMEOUT);
         let mut partitions =
-            Box::pin(topics::open(&destination, &source, &rows, options, now)).await?;
-        let store = Store::new(admin, &options.mirror, options.is_restore);
+            Box::pin(topics::open(&standby, &source, &rows, &options, now)).await?;
+        let store = Store::new(admin, &options);
         store.load(&mut partitions).await?;
-        let mirror = Resource { kind: MIRROR, name: options.mirror.clone() };
-        let settings = destination.settings(&mirror, &[config::TRANSACTIONAL_IDS]).await?;
-        Ok(Backfill {
+        let mut context = Context {
             options,
             events: Events::new(on_event),
             admin,
             store,
-            run_id: 0,
-            opened_at: now,
-            staged: Staged::default(),
-            destination_groups: GroupHandles::new(&destination),
+            standby_groups: GroupHandles::new(&standby),
             source_groups: GroupHandles::new(&source),
-            destination,
+            standby,
             source,
-            topic_names: topic_names(partitions.iter().map(|partition| &partition.id)),
+            opened_at: now,
+            forwards_transactions: false,
+            warnings: RefCell::default(),
+        };
+        let settings = context.mirror_settings(&[config::TRANSACTIONAL_IDS]).await?;
+        context.forwards_transactions = !config::transactional_ids(&settings).is_empty();
+        Ok(Backfill {
+            context,
             partitions,
-            unselected: unmirrored::unselected(&all_rows, &rows),
-            is_mirrored: BTreeMap::new(),
-            groups: Vec::new(),
+            staying_topics: StayingTopics::new(&all_rows, &rows),
+            run_id: 0,
             groups_beyond_end: GroupsBeyondEnd::default(),
-            offset_conflicts: Vec::new(),
-            forwards_transactions: !config::transactional_ids(&settings).is_empty(),
+            groups: Vec::new(),
             records_exported: 0,
-            round_trip: Duration::ZERO,
-            warnings: Vec::new(),
+            offset_conflicts: Vec::new(),
         })
     }
 
-    /// The number of records that [`Backfill::begin`] has saved.
-    pub fn records_exported(&self) -> u64 {
-        self.records_exported
-    }
-
-    /// Reports what the steps would do, and changes nothing.
-    pub async fn dry_run(mut self) -> Report {
-        let result = Box::pin(self.preview()).await;
-        self.report(result)
-    }
-
-    async fn warn_of_expired_tombstones(&mut self) -> Result<()> {
-        if config::keeps_tombstones(&self.mirror_settings(&["mirror.keep.tombstones"]).await?) {
-            return Ok(());
-        }
-        let compacted = topics::of(&self.partitions)
-            .filter(|topic| topic.is_compacted && !topic.is_lost && !self.options.is_restore);
-        let names = Vec::from_iter(compacted.map(|topic| topic.name().to_owned()));
-        if !names.is_empty() {
-            self.warnings.push(Warning::TombstonesNotKept(names));
+    async fn warn_of_expired_tombstones(&self) -> Result<()> {
+        let settings = self.context.mirror_settings(&["mirror.keep.tombstones"]).await?;
+        let stopped = self.partitions.iter().filter(|it| it.index() == 0 && !it.is_frozen);
+        let compacted = stopped.filter(|it| it.topic.is_compacted && !it.topic.is_lost);
+        let names = Vec::from_iter(compacted.map(|it| it.topic.name().to_owned()));
+        if !names.is_empty() && !config::keeps_tombstones(&settings) {
+            self.context.warn(Warning::TombstonesNotKept(names));
         }
         Ok(())
     }
 
-    async fn preview(&mut self) -> Result<()> {
-        let mut plan = self.plan_dry_run().await?;
+    /// Reports what a run would do, and why it would be refused. Changes nothing.
+    pub async fn dry_run(mut self) -> Result<Report> {
+        let Backfill { context, partitions, staying_topics, .. } = &mut self;
+        let settlement = Box::pin(transactions::preview_transactions(context, partitions)).await?;
+        let comparing = Comparison::make(context, partitions, staying_topics, settlement);
+        let mut comparison = Box::pin(comparing).await?;
         // An open transaction is only a warning here, because the real run waits for it.
-        self.warnings.extend(plan.open_transaction.take().map(Warning::OpenTransaction));
-        let mut refusals = plan.refusals();
-        plan.apply_to(&mut self.partitions);
-        self.count_all().await?;
-        self.round_trip = Box::pin(records::estimate::measure_round_trip(&self.source)).await?;
-        let mut groups = self.find_groups(PendingOffsets::Ignore).await?;
-        refusals.extend(Box::pin(self.compare_offsets(&mut groups)).await?);
+        if let Some(partition) = comparison.open_transaction.take() {
+            context.warn(Warning::OpenTransaction(partition));
+        }
+        let mut refusals = comparison.refusals();
+        comparison.apply_to(partitions);
+        Box::pin(pass::count_all(context, partitions)).await?;
+        let round_trip = Box::pin(records::estimate::measure_round_trip(&context.source)).await?;
+        let (mut groups, refusal) = Box::pin(self.choose_offsets(PendingOffsets::Ignore)).await?;
+        refusals.extend(refusal);
         if refusals.is_empty() {
-            Box::pin(self.preview_moves(&mut groups)).await?;
+            Box::pin(moves::preview_moves(&self.context, &self.partitions, &mut groups)).await?;
         }
         self.groups = groups;
-        if refusals.is_empty() { Ok(()) } else { Err(Error::Refused(refusals)) }
+        Ok(Report { refusals, round_trip, ..self.report() })
     }
 
-    /// Fences earlier runs, saves the records that only the source has, and stores the first
-    /// checkpoints. The sink is opened only if there are such records. It aborts the hanging
-    /// transactions that the operator has `confirmed`.
-    pub async fn begin(
+    /// Waits for the source's transactions, of which only the `confirmed` ones may hang, and then
+    /// compares the clusters.
+    pub async fn compare(&mut self, confirmed: &[OpenTransaction]) -> Result<Comparison> {
+        let Backfill { context, partitions, staying_topics, .. } = self;
+        let settlement =
+            Box::pin(transactions::wait_for_transactions(context, partitions, confirmed)).await?;
+        Box::pin(Comparison::make(context, partitions, staying_topics, settlement)).await
+    }
+
+    /// Finds the groups, and decides which cluster's offsets count for each. There is a refusal if
+    /// groups have worked on both clusters, and the operator has not chosen.
+    pub async fn choose_offsets(
         &mut self,
-        confirmed: &[OpenTransaction],
-        open_sink: OpenSink<'_>,
-    ) -> Result<()> {
-        let producer_ids = self.new_producer_ids().await?;
-        // No other run has this producer id, so it can identify this run too.
-        let run_id = producer_ids.records;
-        self.run_id = run_id;
-        topics::check_none_is_missing(&self.partitions)?;
-        self.store.take_over(&mut self.partitions, run_id).await?;
-
-        let mut plan = self.plan(confirmed).await?;
-        if plan.refusals().is_empty() {
-            plan = Box::pin(self.export_and_abort(plan, open_sink)).await?;
-        }
-        let mut refusals = plan.refusals();
-        plan.apply_to(&mut self.partitions);
-        let mut groups = self.find_groups(PendingOffsets::Ignore).await?;
-        refusals.extend(Box::pin(self.compare_offsets(&mut groups)).await?);
-        if !refusals.is_empty() {
-            return Err(Error::Refused(refusals));
-        }
-
-        Box::pin(self.wait_for_pending_offsets(&groups, self.transaction_timeout())).await?;
-        topics::grow_source(&self.source, &self.partitions).await?;
-        self.save_first_checkpoints(run_id, producer_ids).await?;
-        Box::pin(self.lower_lost_offsets()).await?;
-        Box::pin(self.delete_returned_padding(|_| true)).await
+        pending: PendingOffsets,
+    ) -> Result<(Vec<Group>, Option<Blocker>)> {
+        let Backfill { context, partitions, offset_conflicts, .. } = self;
+        let mut groups = find_groups(context, partitions, pending).await?;
+        *offset_conflicts =
+            Box::pin(source_offsets::compare_offsets(context, partitions, &mut groups)).await?;
+        let is_open = context.options.preferred_offsets.is_none() && !offset_conflicts.is_empty();
+        Ok((groups, is_open.then(|| OffsetConflict::blocker(offset_conflicts))))
     }
 
-    /// Refuses a pass up to `ends` that would add schemas to the source's own. They may have been
-    /// registered after the plan was made.
-    async fn check_schemas(&self, ends: &StandbyOffsets) -> Result<()> {
-        if self.options.is_forced {
-            return Ok(());
-        }
-        for partition in &self.partitions {
-            if partition.id.topic.as_str() == SCHEMAS_TOPIC
-                && partition.checkpoint.has_exported()
-                && records::steps::has_records(partition, ends[&partition.id]).await?
-            {
-                return Err(Error::Refused(vec![Blocker::ConflictingSchemas]));
-            }
-        }
-        Ok(())
+    /// Producer ids that no other run has.
+    pub async fn new_producer_ids(&self) -> Result<ProducerIds> {
+        let (issued, _epoch) =
+            self.context.source.producer_id().await.map_err(Error::at_source)?;
+        Ok(ProducerIds::derive(issued, self.context.opened_at))
     }
 
-    async fn new_producer_ids(&self) -> Result<ProducerIds> {
-        let (issued, _epoch) = self.source.producer_id().await.map_err(Error::at_source)?;
-        Ok(ProducerIds::derive(issued, self.opened_at))
-    }
-
-    /// Stores a checkpoint of this run for every partition. A partition keeps the producer ids of
-    /// earlier runs if it can.
-    async fn save_first_checkpoints(&mut self, run_id: i64, new_ids: ProducerIds) -> Result<()> {
-        let starts = self.source_log_offsets(&self.ids(), OffsetSpec::Earliest).await?;
-        for Partition { id, topic, checkpoint, .. } in &mut self.partitions {
+    /// Stores the checkpoints of a comparison as this run's, and lowers the offsets of groups that
+    /// are beyond the source's end. A partition keeps the producer ids of earlier runs if it can.
+    pub async fn prepare_first_write(&mut self, new_ids: ProducerIds) -> Result<()> {
+        let Backfill { context, partitions, .. } = self;
+        let starts =
+            context.source_offsets(&topics::ids(partitions), OffsetSpec::Earliest).await?;
+        for Partition { id, topic, checkpoint, .. } in &mut *partitions {
             if checkpoint.is_new() {
                 checkpoint.began_ms = topic.opened_ms;
             }
@@ -302,87 +246,67 @@ impl<'a> Backfill<'a> {
                 checkpoint.renew_producer_id();
             }
             checkpoint.producer_ids.get_or_insert(new_ids);
-            checkpoint.run = run_id;
+            checkpoint.run = self.run_id;
             checkpoint.source = Some(topic.source_identity.clone());
         }
-        self.store.save(&mut self.partitions).await
+        context.store.save(partitions).await?;
+        Box::pin(self.groups_beyond_end.lower(context, partitions)).await
     }
 
-    /// Moves the groups once the records are backfilled.
-    pub async fn hand_over(&mut self) -> Result<()> {
-        // For a partition without new records, a pass compares only the end offset. The swap
-        // compares the content too, so a run without staging topics has to do that now.
-        if !self.is_staged() {
-            Box::pin(losses::check_all(&self.partitions)).await?;
+    /// Backfills what is committed now, and whatever the source has lost. Returns whether there
+    /// was anything.
+    pub async fn copy_records(&mut self) -> Result<bool> {
+        let mut losses = 0;
+        loop {
+            let Backfill { context, partitions, staying_topics, .. } = self;
+            match Box::pin(pass::make_pass(context, partitions, staying_topics)).await {
+                Err(error) if error.is_loss_at_source() && losses < LOSSES_MAX => losses += 1,
+                result => return Ok(result? || losses > 0),
+            }
+            Box::pin(self.recheck_source()).await?;
         }
-        Box::pin(self.delete_returned_padding(Partition::follows_loss)).await?;
-        let is_drained = self.options.drain.is_some();
-        let pending = if is_drained { PendingOffsets::Await } else { PendingOffsets::Ignore };
-        let mut groups = self.find_groups(pending).await?;
-        if let Some(refusal) = Box::pin(self.compare_offsets(&mut groups)).await? {
-            return Err(Error::Refused(vec![refusal]));
-        }
-        Box::pin(self.check_logs_at_destination(|_| true)).await?;
-        // Check only after reading the offsets, so that the check covers every write that was made
-        // before these offsets were committed.
-        Box::pin(self.check_nothing_stays_behind()).await?;
-        let moved = Box::pin(self.move_groups(&mut groups)).await;
-        // Keep the groups even after a failure, so that the report names those that were moved.
-        self.groups = groups;
-        moved?;
-        if is_drained {
-            self.check_still_drained().await?;
-        }
-        Ok(())
     }
 
-    /// Sums up the run. `result` is that of its last step.
-    pub fn report(&self, result: Result<()>) -> Report {
-        let ending = match result {
-            Ok(()) if self.options.drain.is_some() => Ending::Complete,
-            Ok(()) => Ending::Undrained,
-            Err(Error::Refused(refusals)) => Ending::Refused(refusals),
-            Err(error) => Ending::Failed(error),
+    /// Compares all logs with the source's again, and rewinds the checkpoints to what it still
+    /// has. What needs the operator, such as another export, is left to the next run.
+    pub async fn recheck_source(&mut self) -> Result<()> {
+        let losses = |partitions: &[Partition]| {
+            Vec::from_iter(partitions.iter().map(|it| it.checkpoint.known_offsets.losses()))
         };
+        let losses_before = losses(&self.partitions);
+        let comparison = Box::pin(self.compare(&[])).await?;
+        let is_rewound = losses(&self.partitions) != losses_before;
+        match (comparison.refusals(), comparison.records_to_export) {
+            (refusals, _) if !refusals.is_empty() => return Err(Error::Refused(refusals)),
+            (_, 0) => comparison.apply_to(&mut self.partitions),
+            _ if is_rewound => return Err(Error::SourceLostRecords),
+            (_, records) => return Err(Error::ForeignWriter { records }),
+        }
+        let producer_ids = self.new_producer_ids().await?;
+        Box::pin(self.prepare_first_write(producer_ids)).await
+    }
+
+    /// A client for this run's staging topics.
+    pub fn staging(&self) -> Staging<'_> {
+        Staging::new(self.context.admin, &self.context.options.mirror, self.run_id)
+    }
+
+    /// Sums up what the run has done so far.
+    pub fn report(&self) -> Report {
         let lacks_filler_permission = topics::of(&self.partitions)
             .any(|topic| topic.fillers == Fillers::Never(Shift::NoPermission));
+        let mut warnings = self.context.warnings.borrow().clone();
+        warnings.extend(self.groups_beyond_end.warnings(&self.groups));
         Report {
-            ending,
+            refusals: Vec::new(),
             lacks_filler_permission,
             topics: topics::of(&self.partitions).map(TopicReport::new).collect(),
             partitions: self.partitions.iter().map(PartitionReport::new).collect(),
             groups: self.groups.clone(),
             offset_conflicts: self.offset_conflicts.clone(),
             records_exported: self.records_exported,
-            round_trip: self.round_trip,
-            warnings: [self.warnings.clone(), self.lost_offset_warnings()].concat(),
+            round_trip: Duration::ZERO,
+            warnings,
         }
-    }
-
-    async fn mirror_settings(&self, keys: &[&str]) -> Result<BTreeMap<String, String>> {
-        let mirror = Resource { kind: MIRROR, name: self.options.mirror.clone() };
-        Ok(self.destination.settings(&mirror, keys).await?)
-    }
-
-    async fn standby_log_offsets(&self, spec: OffsetSpec) -> Result<StandbyOffsets> {
-        log_offsets(&self.destination, &self.ids(), spec).await
-    }
-
-    async fn source_log_offsets(
-        &self,
-        ids: &[TopicPartition],
-        spec: OffsetSpec,
-    ) -> Result<SourceOffsets> {
-        log_offsets(&self.source, ids, spec).await
-    }
-
-    fn ids(&self) -> Vec<TopicPartition> {
-        self.partitions.iter().map(|partition| partition.id.clone()).collect()
-    }
-
-    /// The partitions that the source had when this run began.
-    fn ids_at_source(&self) -> Vec<TopicPartition> {
-        let existing = self.partitions.iter().filter(|partition| partition.existed_at_source());
-        existing.map(|partition| partition.id.clone()).collect()
     }
 }

@@ -8,7 +8,7 @@ pub mod plan;
 use client::text::plural;
 use standby::backfill::{Activity, Discards, Obstacle, Report};
 use standby::codes::FailbackNote;
-use standby::failback::phase::Route;
+use standby::failback::scope::Route;
 
 use crate::text::some_of;
 

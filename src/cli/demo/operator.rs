@@ -7,7 +7,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
-use standby::failback::phase::Phase;
+use standby::failback::phases::Phase;
 use tokio::sync::mpsc;
 use tools::layout::fit;
 use tools::standby::failback::PhaseLine;

@@ -8,7 +8,7 @@ use client::admin::topics::new_topic;
 use client::topic::Topic;
 use operations::admin::MirrorAdmin;
 use operations::bootstrap;
-use standby::failback::phase::Phase;
+use standby::failback::phases::Phase;
 use tools::layout::fit;
 use tools::terminal_width;
 use wording::text::thousands;

@@ -41,7 +41,7 @@ pub enum Error {
     },
     AtSource(Box<Error>),
     NoLeader(TopicPartition),
-    /// The operator has to act first. A report lists the reasons in its ending.
+    /// The operator has to act first.
     Refused(Vec<Blocker>),
 
     // Opening the topics.

@@ -1,15 +1,13 @@
 //! What a backfill knows about a group that reads the backfilled topics. No I/O.
 
-pub(super) mod choice;
 pub(super) mod conflicts;
 mod counts;
 pub(super) mod lost_offsets;
-pub(super) mod moves;
-pub(super) mod placement;
-pub(super) mod positions;
+pub(crate) mod moves;
+pub(crate) mod positions;
 pub(super) mod retries;
-pub(super) mod search;
-pub(super) mod source_offsets;
+pub(crate) mod search;
+pub(crate) mod source_offsets;
 pub(super) mod translate;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use client::admin::group::commits::{CommitMetadata, Commits};
 use protocol::ids::TopicPartition;
 
-use self::placement::Placement;
+use super::rules::placement::Placement;
 use crate::backfill::offsets::{SourceOffset, SourceOffsets, StandbyOffset};
 
 /// A group that reads backfilled partitions on the standby.

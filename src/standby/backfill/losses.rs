@@ -11,36 +11,12 @@ use mirror::staging::RecordDigest;
 use protocol::batch::{BatchHeader, RecordBatch};
 use protocol::error_code::ErrorCode;
 
-use super::Backfill;
 use super::checkpoint::rewind::{Fingerprint, IntactRecords};
 use super::checkpoint::{Checkpoint, Verified, records_between};
 use super::concurrency::{COMPARISONS_MAX, concurrently_up_to};
 use super::error::{Error, Result};
 use super::topics::partition::Partition;
 use crate::backfill::offsets::SourceOffset;
-
-impl Backfill<'_> {
-    /// Compares all logs with the source's again, and stores the checkpoints. Returns whether any
-    /// was rewound. What needs the operator, such as another export, is left to the next run.
-    pub(crate) async fn recheck_source(&mut self) -> Result<bool> {
-        let losses = |partitions: &[Partition]| {
-            Vec::from_iter(partitions.iter().map(|it| it.checkpoint.known_offsets.losses()))
-        };
-        let losses_before = losses(&self.partitions);
-        let plan = Box::pin(self.plan(&[])).await?;
-        let is_rewound = losses(&self.partitions) != losses_before;
-        match (plan.refusals(), plan.records_to_export) {
-            (refusals, _) if !refusals.is_empty() => return Err(Error::Refused(refusals)),
-            (_, 0) => plan.apply_to(&mut self.partitions),
-            _ if is_rewound => return Err(Error::SourceLostRecords),
-            (_, records) => return Err(Error::ForeignWriter { records }),
-        }
-        let producer_ids = self.new_producer_ids().await?;
-        self.save_first_checkpoints(self.run_id, producer_ids).await?;
-        Box::pin(self.lower_lost_offsets()).await?;
-        Ok(is_rewound)
-    }
-}
 
 /// Like [`check`], for several partitions.
 pub async fn check_all(partitions: &[Partition]) -> Result<()> {

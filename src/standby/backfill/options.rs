@@ -15,7 +15,7 @@ pub struct Options {
     /// The same choice for single topics.
     pub shifted_topics: Vec<String>,
     /// Whether the `topics` are copies that were never stopped. A real run needs them frozen.
-    pub is_restore: bool,
+    pub are_frozen: bool,
     /// Whether the source may be a cluster that the mirror is not bound to yet.
     pub accepts_new_cluster: bool,
     /// Whose offsets count for groups that have worked on both clusters, or whose offset at the
@@ -28,15 +28,7 @@ pub struct Options {
     pub left_behind: Vec<String>,
     /// Write limit in MB/s, which must not be zero.
     pub rate_mb: Option<u32>,
-    /// Without a drain, the run backfills what is committed now, and the topics stay writable.
-    pub drain: Option<Drain>,
-}
-
-/// How a run waits for the standby's clients to leave.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Drain {
-    /// How long there must be no new record or commit.
-    pub quiet_period: Duration,
+    /// How long to wait for the source's transactions. It is kept within Kafka's own limits.
     pub timeout: Duration,
 }
 

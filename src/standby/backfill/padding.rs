@@ -23,13 +23,14 @@ use tokio::time::Instant;
 use super::checkpoint::store::Store;
 use super::checkpoint::{PRODUCER_IDS_START, SEQUENCES};
 use super::concurrency::concurrently;
+use super::context::Context;
 use super::error::{Error, Result};
 use super::event::ProgressStep;
 use super::records::meter::Meter;
 use super::records::window::WRITE_TIMEOUT;
 use super::records::writer::RETRY_PAUSE;
 use super::topics::partition::Partition;
-use super::{Backfill, Blocker, losses};
+use super::{Blocker, losses};
 use crate::backfill::offsets::{SourceOffset, StandbyOffset};
 
 const PRODUCER_ID: ProducerId = ProducerId(PRODUCER_IDS_START - 1);
@@ -52,66 +53,68 @@ pub enum Content {
     Records,
 }
 
-impl Backfill<'_> {
-    /// Writes and deletes the padding that the plan calls for. It must precede staging.
-    pub async fn pad(&mut self) -> Result<()> {
-        let is_due = |partition: &Partition| partition.checkpoint.pending_padding.is_some();
-        if !self.partitions.iter().any(is_due) {
-            return Ok(());
-        }
-        Box::pin(self.check_nobody_reads_padding()).await?;
-        let _step = self.events.begin(ProgressStep::Padding);
-        let due = Vec::from_iter(self.partitions.iter_mut().filter(|it| is_due(it)));
-        let offsets = due.iter().map(|partition| partition.totals.padding).sum();
-        let (store, meter) =
-            (&self.store, &Meter::new(self.events, offsets, self.options.rate_mb));
-        let tasks = due.into_iter().map(async |partition| {
-            let id = partition.id.clone();
-            let padded = Box::pin(PaddingWriter { partition, store, meter }.run()).await;
-            padded.map_err(|error| {
-                if matches!(error, Error::Refused(_)) { error } else { error.in_partition(&id) }
-            })
-        });
-        concurrently(tasks).await.map(drop)
+/// Writes and deletes the padding that the checkpoints call for. It must precede staging.
+pub async fn pad(context: &Context<'_>, partitions: &mut [Partition]) -> Result<()> {
+    let is_due = |partition: &Partition| partition.checkpoint.pending_padding.is_some();
+    if !partitions.iter().any(is_due) {
+        return Ok(());
     }
+    Box::pin(check_nobody_reads_padding(context, partitions)).await?;
+    let _step = context.events.begin(ProgressStep::Padding);
+    let due = Vec::from_iter(partitions.iter_mut().filter(|it| is_due(it)));
+    let offsets = due.iter().map(|partition| partition.totals.padding).sum();
+    let (store, meter) =
+        (&context.store, &Meter::new(context.events, offsets, context.options.rate_mb));
+    let tasks = due.into_iter().map(async |partition| {
+        let id = partition.id.clone();
+        let padded = Box::pin(PaddingWriter { partition, store, meter }.run()).await;
+        padded.map_err(|error| {
+            if matches!(error, Error::Refused(_)) { error } else { error.in_partition(&id) }
+        })
+    });
+    concurrently(tasks).await.map(drop)
+}
 
-    /// Deletes padding that has reappeared. Kafka stores a log's start offset only once a minute,
-    /// so a crash can bring deleted padding back, even after the restore has ended.
-    pub(super) async fn delete_returned_padding(
-        &mut self,
-        is_selected: fn(&Partition) -> bool,
-    ) -> Result<()> {
-        let store = &self.store;
-        let selected = self.partitions.iter_mut().filter(|partition| {
-            is_selected(partition) && partition.checkpoint.pending_padding.is_none()
-        });
-        let deletions = selected.map(async |partition| {
-            let deleted = Box::pin(delete_padding(partition, store)).await;
-            deleted.map_err(|error| error.in_partition(&partition.id))
-        });
-        concurrently(deletions).await.map(drop)
-    }
+/// Deletes padding that has reappeared. Kafka stores a log's start offset only once a minute,
+/// so a crash can bring deleted padding back, even after the restore has ended.
+pub async fn delete_returned_padding(
+    context: &Context<'_>,
+    partitions: &mut [Partition],
+    is_selected: fn(&Partition) -> bool,
+) -> Result<()> {
+    let store = &context.store;
+    let selected = partitions.iter_mut().filter(|partition| {
+        is_selected(partition) && partition.checkpoint.pending_padding.is_none()
+    });
+    let deletions = selected.map(async |partition| {
+        let deleted = Box::pin(delete_padding(partition, store)).await;
+        deleted.map_err(|error| error.in_partition(&partition.id))
+    });
+    concurrently(deletions).await.map(drop)
+}
 
-    /// Fails if a group at the source is reading a topic that gets padding. This includes the
-    /// groups that the standby does not know.
-    async fn check_nobody_reads_padding(&self) -> Result<()> {
-        let padded = self.partitions.iter().filter(|partition| partition.totals.padding > 0);
-        let topics = BTreeSet::from_iter(padded.map(|partition| &partition.id.topic));
-        let mut listings = self.source.groups().await.map_err(Error::at_source)?;
-        listings.retain(|listing| listing.has_members() && listing.has_offsets());
-        let checks = listings.into_iter().map(async |GroupListing { id, group_type, .. }| {
-            let found = match self.source.group(&id).of_type(&group_type).describe().await {
-                // The plan warns of the readers that this login may not see.
-                Err(error) if error.code().is_some_and(|code| DENIALS.contains(&code)) => None,
-                found => found.map_err(Error::at_source)?,
-            };
-            let members = found.map(|group| group.members).unwrap_or_default();
-            let mut assigned = members.iter().flat_map(|member| &member.assignment);
-            Ok(assigned.any(|partition| topics.contains(&partition.topic)).then_some(id))
-        });
-        let groups = Vec::from_iter(concurrently(checks).await?.into_iter().flatten());
-        if groups.is_empty() { Ok(()) } else { Err(Error::PaddingWouldBeRead(groups)) }
-    }
+/// Fails if a group at the source is reading a topic that gets padding. This includes the
+/// groups that the standby does not know.
+async fn check_nobody_reads_padding(
+    context: &Context<'_>,
+    partitions: &[Partition],
+) -> Result<()> {
+    let padded = partitions.iter().filter(|partition| partition.totals.padding > 0);
+    let topics = BTreeSet::from_iter(padded.map(|partition| &partition.id.topic));
+    let mut listings = context.source.groups().await.map_err(Error::at_source)?;
+    listings.retain(|listing| listing.has_members() && listing.has_offsets());
+    let checks = listings.into_iter().map(async |GroupListing { id, group_type, .. }| {
+        let found = match context.source.group(&id).of_type(&group_type).describe().await {
+            // The plan warns of the readers that this login may not see.
+            Err(error) if error.code().is_some_and(|code| DENIALS.contains(&code)) => None,
+            found => found.map_err(Error::at_source)?,
+        };
+        let members = found.map(|group| group.members).unwrap_or_default();
+        let mut assigned = members.iter().flat_map(|member| &member.assignment);
+        Ok(assigned.any(|partition| topics.contains(&partition.topic)).then_some(id))
+    });
+    let groups = Vec::from_iter(concurrently(checks).await?.into_iter().flatten());
+    if groups.is_empty() { Ok(()) } else { Err(Error::PaddingWouldBeRead(groups)) }
 }
 
 /// Pads one partition.

@@ -2,11 +2,9 @@
 //! A request carries one batch for each partition, so small batches are merged.
 
 pub(super) mod activity;
-pub(super) mod catch_up;
-pub(super) mod drain;
 pub(super) mod estimate;
 pub(super) mod meter;
-pub(super) mod pass;
+pub(crate) mod pass;
 pub(super) mod steps;
 pub(super) mod window;
 pub(super) mod writer;

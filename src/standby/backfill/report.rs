@@ -11,10 +11,9 @@ use protocol::ids::TopicPartition;
 use super::Blocker;
 use super::checkpoint::Shift;
 use super::checkpoint::mapping::{self, MappedRange};
-use super::error::Error;
+use super::comparison::outcomes::Disagreement;
 use super::groups::Group;
 use super::options::Cluster;
-use super::plan::outcomes::Disagreement;
 use super::records::estimate;
 use super::topics::partition::{Partition, Totals};
 use super::topics::topic_pair::TopicPair;
@@ -24,7 +23,8 @@ use crate::codes::FailbackDetail;
 /// What a run has done. For a dry run, what the real run would do.
 #[derive(Debug)]
 pub struct Report {
-    pub ending: Ending,
+    /// Why a dry run has found that the real run would be refused.
+    pub refusals: Vec<Blocker>,
     /// The topics that this run has worked on.
     pub topics: Vec<TopicReport>,
     /// The partitions of those topics, sorted by topic and index.
@@ -123,22 +123,6 @@ impl Report {
         });
         hanging.collect()
     }
-
-    /// Why the run was refused; empty if it was not.
-    pub fn refusals(&self) -> &[Blocker] {
-        if let Ending::Refused(refusals) = &self.ending { refusals } else { &[] }
-    }
-}
-
-/// How a run has ended.
-#[derive(Debug)]
-pub enum Ending {
-    /// The source has everything, and the topics are read-only on the standby.
-    Complete,
-    /// The run has succeeded, but only a run with a drain completes the backfill.
-    Undrained,
-    Refused(Vec<Blocker>),
-    Failed(Error),
 }
 
 /// Something that the operator should know, although it does not prevent the run.

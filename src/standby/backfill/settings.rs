@@ -9,8 +9,8 @@ use client::admin::configs::{Resource, Setting};
 use client::admin::{Admin, TIMEOUT};
 use tokio::time::Instant;
 
-use super::Backfill;
 use super::checkpoint::restoration::SettingChanges;
+use super::context::Context;
 use super::error::{Error, Result};
 use super::topics::partition::Partition;
 
@@ -39,36 +39,34 @@ pub(crate) fn is_relaxed(settings: &Settings) -> bool {
     relaxation(settings).is_empty()
 }
 
-impl Backfill<'_> {
-    /// Must follow [`Backfill::begin`], and precede the first write.
-    pub async fn relax_settings(&mut self) -> Result<()> {
-        let lost = self.partitions.iter().filter(|partition| holds_final_settings(partition));
-        let names = Vec::from_iter(lost.map(|partition| partition.topic.name().to_owned()));
-        if names.is_empty() {
-            return Ok(());
-        }
-        let ours = self.destination.topic_settings(&names).await?;
-        let theirs = self.source.topic_settings(&names).await.map_err(Error::SourceSettings)?;
-        let mut changes = BTreeMap::new();
-        for partition in self.partitions.iter_mut().filter(|it| holds_final_settings(it)) {
-            let name = partition.topic.name();
-            let Some((ours, theirs)) = ours.get(name).zip(theirs.get(name)) else {
-                return Err(Error::SourceNotReady);
-            };
-            note_final_values(&mut partition.checkpoint.final_settings, ours, theirs);
-            changes.insert(name.to_owned(), relaxation(theirs));
-        }
-        self.store.save(&mut self.partitions).await?;
-        Box::pin(apply(&self.source, changes)).await
+/// Must follow the first checkpoints of a run, and precede its first write.
+pub async fn relax(context: &Context<'_>, partitions: &mut [Partition]) -> Result<()> {
+    let lost = partitions.iter().filter(|partition| holds_final_settings(partition));
+    let names = Vec::from_iter(lost.map(|partition| partition.topic.name().to_owned()));
+    if names.is_empty() {
+        return Ok(());
     }
+    let ours = context.standby.topic_settings(&names).await?;
+    let theirs = context.source.topic_settings(&names).await.map_err(Error::SourceSettings)?;
+    let mut changes = BTreeMap::new();
+    for partition in partitions.iter_mut().filter(|it| holds_final_settings(it)) {
+        let name = partition.topic.name();
+        let Some((ours, theirs)) = ours.get(name).zip(theirs.get(name)) else {
+            return Err(Error::SourceNotReady);
+        };
+        note_final_values(&mut partition.checkpoint.final_settings, ours, theirs);
+        changes.insert(name.to_owned(), relaxation(theirs));
+    }
+    context.store.save(partitions).await?;
+    Box::pin(apply(&context.source, changes)).await
+}
 
-    /// Gives the lost topics their final settings. This must precede their applications' start.
-    pub async fn finish_settings(&self) -> Result<()> {
-        let lost = self.partitions.iter().filter(|partition| holds_final_settings(partition));
-        let changes =
-            lost.map(|it| (it.topic.name().to_owned(), it.checkpoint.final_settings.clone()));
-        Box::pin(apply(&self.source, changes.collect())).await
-    }
+/// Gives the lost topics their final settings. This must precede their applications' start.
+pub async fn finish(context: &Context<'_>, partitions: &[Partition]) -> Result<()> {
+    let lost = partitions.iter().filter(|partition| holds_final_settings(partition));
+    let changes =
+        lost.map(|it| (it.topic.name().to_owned(), it.checkpoint.final_settings.clone()));
+    Box::pin(apply(&context.source, changes.collect())).await
 }
 
 fn holds_final_settings(partition: &Partition) -> bool {

@@ -1,11 +1,10 @@
 //! Makes the standby copy the source into hidden staging topics while the backfill runs, so that
 //! it gives up its own logs only for complete replacements. `discards` deals with the records that
-//! the staging logs would lack, and `swap` puts those logs in place.
+//! the staging logs would lack.
 
 mod backlog;
-pub(super) mod discards;
-mod obstacles;
-mod swap;
+pub(crate) mod discards;
+pub(crate) mod obstacles;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -13,23 +12,21 @@ use std::time::Duration;
 
 use client::admin::offsets::OffsetSpec;
 use client::topic::Isolation;
-use mirror::staging::SwapObstacle;
 use mirror::truncation::{self, CommonPrefix};
 use operations::staging::{StagedLog, Staging, StagingPartition, StagingTopic, is_fenced};
 use protocol::ids::{Offset, TopicPartition};
 use tokio::time::Instant;
 
 use self::backlog::{Backlog, REPLICA_TIMEOUT, STALL_TIMEOUT};
-use self::discards::Consent;
 use super::concurrency::concurrently;
 use super::error::{Error, Result};
 use super::event::{Event, ProgressStep};
 use super::topics::partition::Partition;
-use super::{Backfill, Blocker};
+use super::{Backfill, Blocker, topics};
 use crate::backfill::offsets::{SourceOffset, SourceOffsets, StandbyOffset};
 
 /// Limits of the pause between two descriptions of the staging logs.
-const POLL_PAUSE_MIN: Duration = Duration::from_millis(50);
+pub const POLL_PAUSE_MIN: Duration = Duration::from_millis(50);
 const POLL_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The pause between two checks that the source still has what the staging logs are waiting for.
 const SOURCE_CHECK_PAUSE: Duration = Duration::from_secs(5);
@@ -37,17 +34,12 @@ const SOURCE_CHECK_PAUSE: Duration = Duration::from_secs(5);
 const SPACE_MARGIN_PERCENT: u64 = 25;
 const MEGABYTE: u64 = 1_000_000;
 
-/// What a run knows about its staging topics.
-#[derive(Default)]
-pub(super) struct Staged {
-    /// The offsets at which the logs diverged when the staging topics were created; empty if the
-    /// run has no staging topics.
+/// The staging topics of a run.
+pub struct StagingTopics {
+    /// The offsets at which the logs diverged when the staging topics were created.
     divergences: Vec<StandbyOffset>,
-    consents: BTreeMap<TopicPartition, Consent>,
-    /// What has kept the last attempt from swapping.
-    obstacles: Vec<(TopicPartition, SwapObstacle)>,
     /// Whether waits end as soon as the topics' minimum of replicas is in sync.
-    ignores_lagging_replicas: bool,
+    pub ignores_lagging_replicas: bool,
 }
 
 /// Returns a blocker for each broker that has no room for the topics' staging logs.
@@ -78,20 +70,17 @@ fn with_margin(bytes: u64) -> u64 {
     bytes + bytes / 100 * SPACE_MARGIN_PERCENT
 }
 
-impl<'a> Backfill<'a> {
-    /// The id under which the caller must renew the staging lease.
-    pub fn run_id(&self) -> i64 {
-        self.run_id
-    }
-
+impl StagingTopics {
     /// Gives every selected topic a staging topic. Those of an earlier run are kept if they fit.
-    pub async fn stage(&mut self) -> Result<()> {
-        let starts = self.standby_log_offsets(OffsetSpec::Earliest).await?;
+    pub async fn create(backfill: &mut Backfill<'_>) -> Result<StagingTopics> {
+        let Backfill { context, partitions, .. } = &*backfill;
+        let ids = topics::ids(partitions);
+        let starts = context.standby_offsets(partitions, OffsetSpec::Earliest).await?;
         let (source_starts, source_ends) = tokio::try_join!(
-            Box::pin(self.log_offsets_at_source(OffsetSpec::Earliest)),
-            Box::pin(self.log_offsets_at_source(OffsetSpec::Latest(Isolation::Uncommitted)))
+            Box::pin(context.source_offsets(&ids, OffsetSpec::Earliest)),
+            Box::pin(context.source_offsets(&ids, OffsetSpec::Latest(Isolation::Uncommitted)))
         )?;
-        let seed_ends = self.partitions.iter().map(async |partition| {
+        let seed_ends = partitions.iter().map(async |partition| {
             let id = &partition.id;
             Ok((id.clone(), seed_end(partition, source_starts[id]..source_ends[id]).await?))
         });
@@ -111,7 +100,7 @@ impl<'a> Backfill<'a> {
                     || (origin == first_new && partition.topic.has_tombstones_since(began_ms)),
             }
         };
-        let topics = self.partitions.chunk_by(|a, b| a.id.topic == b.id.topic);
+        let topics = partitions.chunk_by(|a, b| a.id.topic == b.id.topic);
         let topics = topics.map(|all| StagingTopic {
             name: all[0].topic.name().to_owned(),
             source_id: all[0].topic.source.id(),
@@ -119,50 +108,28 @@ impl<'a> Backfill<'a> {
             partitions: all.iter().map(start).collect(),
         });
         let topics = Vec::from_iter(topics);
-        self.staging().stage(&topics).await.map_err(staging_error)?;
-        self.staged.divergences = self.divergences();
-        for partition in &mut self.partitions {
+        backfill.staging().stage(&topics).await.map_err(staging_error)?;
+        for partition in &mut backfill.partitions {
             partition.checkpoint.is_staging_stale = false;
         }
-        Ok(())
-    }
-
-    /// The error of a run that gives up swapping.
-    pub fn swap_error(&self) -> Error {
-        obstacles::swap_error(&self.staged.obstacles)
-    }
-
-    pub(super) fn is_staged(&self) -> bool {
-        !self.staged.divergences.is_empty()
-    }
-
-    /// Prepares the swap for the records so far, so that little is left to do while the
-    /// applications are stopped. Returns false if the source has lost records, which need another
-    /// pass.
-    pub(super) async fn prepare_swap(&mut self) -> Result<bool> {
-        match Box::pin(self.delete_returned_padding(Partition::follows_loss)).await {
-            Err(error) if error.is_loss_at_source() => return Ok(false),
-            result => result?,
-        }
-        let ends =
-            self.partitions.iter().map(|it| (it.id.clone(), it.checkpoint.source_end)).collect();
-        if !Box::pin(self.wait_for_staging(&ends)).await? {
-            return Ok(false);
-        }
-        self.staging().describe(&self.topic_names, true).await.map_err(staging_error)?;
-        Ok(true)
+        Ok(StagingTopics { divergences: divergences(backfill), ignores_lagging_replicas: false })
     }
 
     /// Waits until enough replicas of the staging logs have reached `ends`. Returns false if the
     /// source no longer reaches them itself.
-    async fn wait_for_staging(&mut self, ends: &SourceOffsets) -> Result<bool> {
+    pub async fn wait_for(
+        &mut self,
+        backfill: &mut Backfill<'_>,
+        ends: &SourceOffsets,
+    ) -> Result<bool> {
         // The source may have lost records that the staging logs took from the live ones.
-        if self.divergences() != self.staged.divergences
-            || self.partitions.iter().any(|partition| partition.checkpoint.is_staging_stale)
+        if divergences(backfill) != self.divergences
+            || backfill.partitions.iter().any(|partition| partition.checkpoint.is_staging_stale)
         {
-            Box::pin(self.stage()).await?;
+            self.divergences = Box::pin(StagingTopics::create(backfill)).await?.divergences;
         }
-        let _step = self.events.begin(ProgressStep::Staging);
+        let (events, ids) = (backfill.context.events, topics::ids(&backfill.partitions));
+        let _step = events.begin(ProgressStep::Staging);
         let began = Instant::now();
         let mut source_check_at = began;
         let mut backlog = Backlog::default();
@@ -171,15 +138,14 @@ impl<'a> Backfill<'a> {
         loop {
             if source_check_at <= Instant::now() {
                 let latest = OffsetSpec::Latest(Isolation::Uncommitted);
-                let source_ends = self.log_offsets_at_source(latest).await?;
+                let source_ends = backfill.context.source_offsets(&ids, latest).await?;
                 if ends.iter().any(|(id, end)| source_ends[id] < *end) {
-                    Box::pin(self.recheck_source()).await?;
+                    Box::pin(backfill.recheck_source()).await?;
                     return Ok(false);
                 }
                 source_check_at = Instant::now() + SOURCE_CHECK_PAUSE;
             }
-            let logs = self.staging().describe(&self.topic_names, false).await;
-            let logs = logs.map_err(staging_error)?;
+            let logs = describe(backfill, false).await?;
             blocking.check(&logs, ends, Instant::now())?;
             let idle_time = backlog.update(logs, ends, Instant::now());
             let (logs, offsets_left) = (&backlog.awaited, backlog.offsets_left);
@@ -189,14 +155,14 @@ impl<'a> Backfill<'a> {
             if let Some(broker) = logs.values().find_map(|log| log.full_brokers.first()) {
                 // Delete the staging topics to free the space for the applications, and for a
                 // later run with fewer topics.
-                self.staging().release().await?;
+                backfill.staging().release().await?;
                 return Err(Error::Refused(vec![Blocker::StagingDiskFull { broker: broker.0 }]));
             }
             if backlog.allows_swap
-                && (self.staged.ignores_lagging_replicas || idle_time > REPLICA_TIMEOUT)
+                && (self.ignores_lagging_replicas || idle_time > REPLICA_TIMEOUT)
             {
-                self.staged.ignores_lagging_replicas = true;
-                self.events.send(Event::ReplicasLeftOut(&Vec::from_iter(logs.keys().cloned())));
+                self.ignores_lagging_replicas = true;
+                events.send(Event::ReplicasLeftOut(&Vec::from_iter(logs.keys().cloned())));
                 return Ok(true);
             }
             let problem = logs.values().find_map(|log| log.problem.as_ref());
@@ -205,7 +171,7 @@ impl<'a> Backfill<'a> {
             }
             offsets_total = offsets_left.max(offsets_total);
             let transaction = blocking.get();
-            self.events.send(Event::StagingBacklog {
+            events.send(Event::StagingBacklog {
                 offsets_left,
                 offsets_total,
                 problem,
@@ -214,18 +180,19 @@ impl<'a> Backfill<'a> {
             tokio::time::sleep((began.elapsed() / 8).clamp(POLL_PAUSE_MIN, POLL_PAUSE_MAX)).await;
         }
     }
+}
 
-    fn divergences(&self) -> Vec<StandbyOffset> {
-        self.partitions.iter().map(|partition| partition.checkpoint.start).collect()
-    }
+/// Describes the staging logs. With `sync`, the brokers also write them to disk.
+pub async fn describe(
+    backfill: &Backfill<'_>,
+    sync: bool,
+) -> Result<BTreeMap<TopicPartition, StagedLog>> {
+    let names = Vec::from_iter(topics::of(&backfill.partitions).map(|it| it.name().to_owned()));
+    backfill.staging().describe(&names, sync).await.map_err(staging_error)
+}
 
-    fn staging(&self) -> Staging<'a> {
-        Staging::new(self.admin, &self.options.mirror, self.run_id)
-    }
-
-    async fn log_offsets_at_source(&self, spec: OffsetSpec) -> Result<SourceOffsets> {
-        self.source_log_offsets(&self.ids(), spec).await.map_err(Error::at_source)
-    }
+fn divergences(backfill: &Backfill<'_>) -> Vec<StandbyOffset> {
+    backfill.partitions.iter().map(|partition| partition.checkpoint.start).collect()
 }
 
 /// The offset up to which a staging log is seeded with the records of the live log. That is the
@@ -256,6 +223,7 @@ fn stall_error(logs: &BTreeMap<TopicPartition, StagedLog>) -> Error {
     Error::StagingStalled { partitions, reason }
 }
 
-fn staging_error(error: client::Error) -> Error {
+/// Recognises the refusal that means that another run has taken over.
+pub fn staging_error(error: client::Error) -> Error {
     if is_fenced(&error) { Error::Fenced } else { Error::Client(error) }
 }

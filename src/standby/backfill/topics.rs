@@ -3,7 +3,7 @@
 pub(super) mod frozen;
 pub(super) mod log_offsets;
 pub(super) mod logs;
-pub(super) mod partition;
+pub(crate) mod partition;
 pub(super) mod topic_pair;
 
 use std::rc::Rc;
@@ -44,7 +44,7 @@ pub fn selected(options: &Options, mut rows: Vec<PartitionRow>) -> Result<Vec<Pa
         return Err(SelectionError::NoStoppedTopics.into());
     }
     let is_usable = |row: &PartitionRow| {
-        row.is(MirroringState::Stopped) || (options.is_restore && !row.has_left_source())
+        row.is(MirroringState::Stopped) || (options.are_frozen && !row.has_left_source())
     };
     if let Some(row) = rows.iter().find(|row| !is_usable(row)) {
         let partition = TopicPartition::new(&row.topic, row.partition);
@@ -157,6 +157,16 @@ async fn why_no_fillers(options: &Options, topics: &[TopicPair]) -> Result<Optio
 /// The topics of sorted partitions, each once.
 pub fn of(partitions: &[Partition]) -> impl Iterator<Item = &TopicPair> {
     partitions.chunk_by(|a, b| a.id.topic == b.id.topic).map(|partitions| &*partitions[0].topic)
+}
+
+pub fn ids(partitions: &[Partition]) -> Vec<TopicPartition> {
+    partitions.iter().map(|partition| partition.id.clone()).collect()
+}
+
+/// The partitions that the source had when this run began.
+pub fn ids_at_source(partitions: &[Partition]) -> Vec<TopicPartition> {
+    let existing = partitions.iter().filter(|partition| partition.existed_at_source());
+    existing.map(|partition| partition.id.clone()).collect()
 }
 
 /// Adds the partitions at the source that were added on the standby, and waits for their leaders.

@@ -14,7 +14,8 @@ pub(super) fn of_plan(
     is_forced: bool,
 ) -> Vec<Blocker> {
     let missing = |permission, names| Blocker::MissingPermission { permission, names };
-    let mut blockers = with_taken_names_first([&creation.blockers, preview.refusals()].concat());
+    let mut blockers =
+        with_taken_names_first([&creation.blockers[..], &preview.refusals].concat());
     let needs_fillers =
         !new_topics.returning.is_empty() || preview.partitions.iter().any(could_keep_offsets);
     if preview.lacks_filler_permission && needs_fillers {
@@ -60,7 +61,7 @@ mod tests {
     use protocol::ids::TopicPartition;
 
     use super::*;
-    use crate::backfill::{Ending, SourceOffset, StandbyOffset, Totals};
+    use crate::backfill::{SourceOffset, StandbyOffset, Totals};
 
     fn preview(topic: &str, records: usize, only_at_source: u64) -> Report {
         let partition = PartitionReport {
@@ -84,7 +85,7 @@ mod tests {
             mapping: Vec::new(),
         };
         Report {
-            ending: Ending::Complete,
+            refusals: Vec::new(),
             topics: Vec::new(),
             partitions: vec![partition],
             groups: Vec::new(),
@@ -132,9 +133,8 @@ mod tests {
     #[test]
     fn changed_topic_that_stays_behind_blocks_even_a_forced_failback() {
         let topics = vec!["output".to_owned()];
-        let ending =
-            Ending::Refused(vec![Blocker::UnselectedTopicsChanged { topics: topics.clone() }]);
-        let preview = Report { ending, ..preview("orders", 1, 0) };
+        let refusals = vec![Blocker::UnselectedTopicsChanged { topics: topics.clone() }];
+        let preview = Report { refusals, ..preview("orders", 1, 0) };
         assert_eq!(blockers(&preview, true), [Blocker::UnselectedTopicsChanged { topics }]);
     }
 }

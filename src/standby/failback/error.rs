@@ -83,6 +83,9 @@ impl<E> From<client::Error> for Error<E> {
 
 impl<E> From<backfill::Error> for Error<E> {
     fn from(error: backfill::Error) -> Error<E> {
+        if let backfill::Error::Refused(blockers) = error {
+            return Error::Blocked(blockers);
+        }
         Failure::Backfill(error).into()
     }
 }

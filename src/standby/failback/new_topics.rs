@@ -15,7 +15,7 @@ use operations::rows::PartitionRow;
 use operations::stop::INCLUDE;
 use tokio::time::Instant;
 
-use crate::backfill::unmirrored::changed_since;
+use crate::backfill::staying_topics::changed_since;
 use crate::settings::{EXCLUDE, StoredSettings};
 
 /// Polling interval until the brokers describe the attached topics.

@@ -1,17 +1,19 @@
 //! What a failback needs from its caller, and what it reports to the caller.
 
+use std::time::Duration;
+
 use client::admin::Admin;
 use operations::export::sink::{Sink, SinkError};
 use operations::outcome::Outcome;
 use operations::wait::{WaitOptions, WaitStatus};
-use protocol::ids::TimestampMs;
+use protocol::ids::{TimestampMs, TopicPartition};
 
-use super::Plan;
 use super::blocker::Blocker;
 use super::error::Failure;
-use super::phase::Phase;
+use super::phases::Phase;
+use super::plan::Plan;
 use super::scope::Scope;
-use crate::backfill::{self, BacklogChoice, Discards, GrowingBacklog, Report};
+use crate::backfill::{self, Discards, Report};
 
 /// The caller of a failback. It can end a run, but cannot skip a phase or a check.
 pub trait Operator {
@@ -57,6 +59,24 @@ pub enum Question<'a> {
     Discard(&'a Discards),
 }
 
+/// Clients write at least as fast as their records are backfilled.
+#[derive(Clone, Debug)]
+pub struct GrowingBacklog {
+    /// If the clients left now, the rest would take at least this long.
+    pub last_pass: Duration,
+    /// The partitions that would be backfilled faster if their offsets could shift.
+    pub slowed_by_fillers: Vec<TopicPartition>,
+}
+
+/// What the operator wants to do about a [`GrowingBacklog`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BacklogChoice {
+    /// Write no more fillers in the partitions that they slow down.
+    ShiftOffsets,
+    /// Go on as before. The run catches up once the clients write less, or are stopped.
+    KeepOffsets,
+}
+
 /// Something that the operator may want to see.
 pub enum Event<'a> {
     /// The run has read the state of the standby. This is the first event.
@@ -76,8 +96,10 @@ pub enum Event<'a> {
     Exported {
         records: u64,
     },
-    /// The backfill is over, whether or not it has succeeded.
-    BackfillEnded(&'a Report),
+    /// The source has the records and the groups' offsets.
+    GroupsMoved(&'a Report),
+    /// The run fails, after it has come this far.
+    BackfillFailed(&'a Report),
     /// These topics are in no mirror, and stay on the standby.
     TopicsRemain(&'a [String]),
     /// The records that the swap will discard are saved.

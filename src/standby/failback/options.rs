@@ -1,9 +1,10 @@
 //! What the operator decides before a failback begins.
 
+use std::time::Duration;
+
 use operations::request::TopicSelector;
 
-use super::phase::Goal;
-use crate::backfill::{Cluster, Drain};
+use crate::backfill::Cluster;
 
 /// The options of one run.
 #[derive(Clone, Debug)]
@@ -38,6 +39,31 @@ pub struct Options {
     pub rate_mb: Option<u32>,
     /// How to wait for the standby's clients. The timeout also applies to the source's consumers.
     pub drain: Drain,
+}
+
+impl Options {
+    /// What messages call the run.
+    pub fn noun(&self) -> &'static str {
+        if self.is_restore { "restore" } else { "failback" }
+    }
+}
+
+/// How far a run goes. A later run can continue from there.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Goal {
+    /// The source has the records so far, and the offsets of groups without members. The
+    /// applications keep running on the standby.
+    Copied,
+    /// The standby mirrors the source again.
+    Mirroring,
+}
+
+/// How a run waits for the standby's clients to leave.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Drain {
+    /// How long there must be no new record or commit.
+    pub quiet_period: Duration,
+    pub timeout: Duration,
 }
 
 /// Which ACLs both clusters have afterwards.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use client::Result;
 use client::admin::Admin;
-use client::stall::StallTimer;
+use client::wait::Wait;
 use mirror::MirroringState;
 use mirror::backfill::BackfillPhase;
 use mirror::bootstrap::BootstrapTarget;
@@ -20,8 +20,7 @@ use protocol::error_code::ErrorCode;
 use super::blocker::Blocker;
 use super::losses::{LostTopics, has_lost_tail, shortened_topics};
 use super::new_topics::{NewTopics, is_only_attached};
-use super::options::Options;
-use super::phase::{Goal, Route};
+use super::options::{Goal, Options};
 use crate::backfill;
 use crate::settings::{EXCLUDE, StoredSettings, exact_pattern};
 
@@ -70,6 +69,18 @@ pub struct Scope {
     grown_topics: BTreeSet<String>,
     /// The patterns that Resuming adds to the mirror's exclusions.
     newly_excluded: Vec<String>,
+}
+
+/// How applications reach the source after the failback.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Route {
+    /// They connect to the source.
+    #[default]
+    Direct,
+    /// The standby's bootstrap port sends them to the source.
+    BootstrapPort,
+    /// They stay on the standby, which forwards their writes.
+    Forwarded { with_transactions: bool },
 }
 
 /// What the standby reports, before the operator's selection is applied.
@@ -317,7 +328,7 @@ impl Scope {
         backfill::Options {
             mirror: self.mirror.clone(),
             topics: Some(TopicSelector::names(self.returning_topics())),
-            is_restore: options.is_restore,
+            are_frozen: false,
             accepts_new_cluster: false,
             shifts_offsets: options.shifts_offsets,
             shifted_topics: options.shifted_topics.clone(),
@@ -325,7 +336,10 @@ impl Scope {
             is_forced: options.is_forced,
             left_behind: self.left_behind.clone(),
             rate_mb: options.rate_mb,
-            drain: (options.goal != Goal::Copied).then_some(options.drain),
+            timeout: match options.goal {
+                Goal::Copied => Duration::ZERO,
+                Goal::Mirroring => options.drain.timeout,
+            },
         }
     }
 
@@ -416,13 +430,14 @@ async fn compared_rows(admin: &MirrorAdmin, mirror: &str) -> Result<Vec<Partitio
         row.is(MirroringState::Unknown)
             || (row.is(MirroringState::Preparing) && row.stop.failover.time_ms.is_some())
     };
-    let mut timer = StallTimer::new(COMPARISON_TIMEOUT);
+    let mut wait = Wait::new(COMPARISON_TIMEOUT, POLL_PAUSE);
     loop {
         let rows = admin.describe(Some(mirror)).await?;
-        if timer.is_over(rows.iter().filter(|row| is_comparing(row)).count()) {
+        let comparing = rows.iter().filter(|row| is_comparing(row)).count();
+        wait.note_left(comparing);
+        if comparing == 0 || !wait.pause().await {
             return Ok(rows);
         }
-        tokio::time::sleep(POLL_PAUSE).await;
     }
 }
 
@@ -431,6 +446,7 @@ mod tests {
     use config::schema::split_list;
 
     use super::*;
+    use crate::failback::options::Drain;
     use operations::rows::PartitionState;
 
     /// `a` and `b` have failed over, `moved` is excluded too, and `running` is mirrored.
@@ -473,7 +489,7 @@ mod tests {
             preferred_offsets: None,
             is_forced: false,
             rate_mb: None,
-            drain: backfill::Drain { quiet_period: Duration::ZERO, timeout: Duration::MAX },
+            drain: Drain { quiet_period: Duration::ZERO, timeout: Duration::MAX },
         };
         Scope::of(standby, &options).unwrap()
     }

@@ -17,8 +17,8 @@ use std::sync::Arc;
 use config::schema::split_list;
 use operations::request::TopicSelector;
 use standby::failback;
-use standby::failback::options::Options;
-use standby::failback::phase::{Goal, Phase};
+use standby::failback::options::{Goal, Options};
+use standby::failback::phases::Phase;
 
 pub(super) use self::arguments::{CommonArguments, TOPICS};
 use self::conversation::Conversation;

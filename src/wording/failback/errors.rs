@@ -42,14 +42,13 @@ pub fn blocker_text(blocker: &Blocker, options: &Options) -> String {
             leave_behind(options, topics)
         ),
         Blocker::MissingPermission { permission, names } => {
-            permission_text(*permission, names, options.is_restore)
+            permission_text(*permission, names, options.noun())
         }
         _ => text,
     }
 }
 
-fn permission_text(permission: Permission, names: &[String], is_restore: bool) -> String {
-    let run = if is_restore { "restore" } else { "failback" };
+fn permission_text(permission: Permission, names: &[String], run: &str) -> String {
     if permission == Permission::WriteFillers {
         return format!(
             "The {run} needs ClusterAction to give the copied records the same offsets on \

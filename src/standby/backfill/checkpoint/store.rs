@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use super::Checkpoint;
 use crate::backfill::concurrency::{CONCURRENCY, concurrently};
 use crate::backfill::error::{Error, Result};
+use crate::backfill::options::Options;
 use crate::backfill::topics::partition::Partition;
 
 /// The write lease: a run may write to a partition of the source only for this long after it has
@@ -40,14 +41,16 @@ type Update = (TopicPartition, BackfillUpdate);
 /// The checkpoints of one mirror.
 pub struct Store<'a> {
     admin: &'a MirrorAdmin,
-    mirror: &'a str,
-    is_restore: bool,
+    mirror: String,
+    /// Makes the controller refuse the updates once somebody has failed over.
+    are_frozen: bool,
     saves: Batcher<Update, StoredBackfill>,
 }
 
 impl<'a> Store<'a> {
-    pub fn new(admin: &'a MirrorAdmin, mirror: &'a str, is_restore: bool) -> Store<'a> {
-        Store { admin, mirror, is_restore, saves: Batcher::new(PARTITIONS_MAX) }
+    pub fn new(admin: &'a MirrorAdmin, options: &Options) -> Store<'a> {
+        let (mirror, are_frozen) = (options.mirror.clone(), options.are_frozen);
+        Store { admin, mirror, are_frozen, saves: Batcher::new(PARTITIONS_MAX) }
     }
 
     /// Reads what earlier runs have stored.
@@ -55,7 +58,7 @@ impl<'a> Store<'a> {
         // An update with version 0 is never stored, so it only reads.
         let read = |partition: &Partition| (partition.id.clone(), BackfillUpdate::default());
         let reads = Vec::from_iter(partitions.iter().map(read));
-        let stored = self.admin.update_backfill(self.mirror, &reads).await?;
+        let stored = self.admin.update_backfill(&self.mirror, &reads).await?;
         partitions.iter_mut().try_for_each(|partition| adopt(stored.get(&partition.id), partition))
     }
 
@@ -116,8 +119,8 @@ impl<'a> Store<'a> {
         updates: &[Update],
     ) -> Result<BTreeMap<TopicPartition, StoredBackfill>> {
         let mut updates = updates.to_vec();
-        updates.iter_mut().for_each(|(_, update)| update.is_restore = self.is_restore);
-        match Box::pin(self.admin.update_backfill(self.mirror, &updates)).await {
+        updates.iter_mut().for_each(|(_, update)| update.is_restore = self.are_frozen);
+        match Box::pin(self.admin.update_backfill(&self.mirror, &updates)).await {
             Err(error) if is_fenced(&error) => Err(Error::Fenced),
             stored => Ok(stored?),
         }

@@ -11,12 +11,12 @@ use mirror::keys::coordinator_of;
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicPartition;
 
-use super::choice::Position;
 use crate::backfill::concurrency::concurrently;
 use crate::backfill::error::{Error, Result};
 use crate::backfill::offsets::LogOffset;
 use crate::backfill::report::{Cost, OffsetConflict};
 use crate::backfill::rereading::despite_deletions;
+use crate::backfill::rules::choice::Position;
 use crate::backfill::topics::logs::Logs;
 use crate::backfill::topics::partition::Partition;
 

@@ -12,30 +12,25 @@ use client::admin::offsets::OffsetSpec;
 use client::topic::Isolation;
 use protocol::error_code::ErrorCode;
 
-use super::search::PendingOffsets;
+use super::search::{PendingOffsets, find_groups};
 use super::{Group, source_offset_in};
-use crate::backfill::Backfill;
 use crate::backfill::checkpoint::{Checkpoint, Fillers};
 use crate::backfill::concurrency::concurrently;
+use crate::backfill::context::Context;
 use crate::backfill::error::{Error, Result};
 use crate::backfill::event::Event;
 use crate::backfill::offsets::SourceOffset;
 use crate::backfill::report::Warning;
+use crate::backfill::topics;
 use crate::backfill::topics::partition::Partition;
 
 /// The groups that this run has found beyond the end of a log at the source.
 #[derive(Default)]
-pub(crate) struct GroupsBeyondEnd {
+pub struct GroupsBeyondEnd {
     /// The groups that were lowered, each with the offsets that it had before.
     lowered: BTreeMap<String, Commits>,
     /// The groups for which the source has refused the last attempt.
     refused: BTreeSet<String>,
-}
-
-impl GroupsBeyondEnd {
-    pub(super) fn lowered_from(&self, group: &str) -> Commits {
-        self.lowered.get(group).cloned().unwrap_or_default()
-    }
 }
 
 /// The offsets of one group that have to be lowered.
@@ -45,29 +40,33 @@ struct Lowering<'g> {
     to: Commits,
 }
 
-impl Backfill<'_> {
-    /// Moves those groups to the end of the source's log, before any record is appended to it.
-    pub(crate) async fn lower_lost_offsets(&mut self) -> Result<()> {
-        // A restore writes the lost records themselves again, so it makes those offsets right.
-        if self.options.is_restore || !self.partitions.iter().any(has_offsets_to_lower) {
+impl GroupsBeyondEnd {
+    /// Moves such groups to the end of the source's log, before any record is appended to it.
+    pub async fn lower(
+        &mut self,
+        context: &Context<'_>,
+        partitions: &mut [Partition],
+    ) -> Result<()> {
+        if !partitions.iter().any(has_offsets_to_lower) {
             return Ok(());
         }
-        let mut groups = self.find_groups(PendingOffsets::Ignore).await?;
+        let mut groups = find_groups(context, partitions, PendingOffsets::Ignore).await?;
         groups.retain(|group| !group.is_local());
-        let plans = Box::pin(self.plan_lowering(&groups)).await?;
+        let plans = Box::pin(plan_lowering(context, partitions, &groups)).await?;
         if plans.is_empty() {
             return Ok(());
         }
         // This is stored first, so that no run mistakes these commits for those of clients.
-        for Partition { id, checkpoint, .. } in &mut self.partitions {
+        for Partition { id, checkpoint, .. } in &mut *partitions {
             let moved = plans.iter().filter_map(|plan| {
                 Some((plan.group.id.as_str(), source_offset_in(&plan.to, id)?))
             });
             checkpoint.known_offsets.note_moved(moved);
         }
-        self.store.save(&mut self.partitions).await?;
+        context.store.save(partitions).await?;
         let commits = plans.iter().map(async |plan| {
-            match self.group_at_source(plan.group).commit(&Committer::OUTSIDER, &plan.to).await {
+            match context.group_at_source(plan.group).commit(&Committer::OUTSIDER, &plan.to).await
+            {
                 Ok(()) => Ok((plan, true)),
                 Err(error) if is_refusal(&error) => Ok((plan, false)),
                 Err(error) => Err(Error::MoveGroup(error)),
@@ -75,62 +74,68 @@ impl Backfill<'_> {
         });
         let mut newly_refused = Vec::new();
         for (Lowering { group, from, .. }, is_lowered) in concurrently(commits).await? {
-            let GroupsBeyondEnd { lowered, refused } = &mut self.groups_beyond_end;
             if is_lowered {
-                lowered.entry(group.id.clone()).or_default().extend(from.clone());
-                refused.remove(&group.id);
-            } else if refused.insert(group.id.clone()) {
+                self.lowered.entry(group.id.clone()).or_default().extend(from.clone());
+                self.refused.remove(&group.id);
+            } else if self.refused.insert(group.id.clone()) {
                 newly_refused.push(group.id.clone());
             }
         }
         // An interrupted run has no report, and these offsets will look valid to the next run.
         if !newly_refused.is_empty() {
-            self.events.send(Event::OffsetsNotLowered(&newly_refused));
+            context.events.send(Event::OffsetsNotLowered(&newly_refused));
         }
         Ok(())
     }
 
-    /// Finds the groups that are beyond the end of a log.
-    async fn plan_lowering<'g>(&self, groups: &'g [Group]) -> Result<Vec<Lowering<'g>>> {
-        let offsets = concurrently(groups.iter().map(|it| self.offsets_at_source(it))).await?;
-        // The ends are read after the offsets, because applications may still run at the source.
-        let (ids, latest) = (self.ids_at_source(), OffsetSpec::Latest(Isolation::Uncommitted));
-        let read = async |spec| self.source_log_offsets(&ids, spec).await;
-        let starts = read(OffsetSpec::Earliest).await.map_err(Error::at_source)?;
-        let ends = read(latest).await.map_err(Error::at_source)?;
-        let partitions = self.partitions.iter().filter(|it| has_offsets_to_lower(it));
-        let partitions = BTreeMap::from_iter(partitions.map(|it| (&it.id, it)));
-        let plans = groups.iter().zip(offsets).map(|(group, mut from)| {
-            let commits = group.commits.keys().filter_map(|id| {
-                let log = *starts.get(id)?..*ends.get(id)?;
-                let offset =
-                    lowered(partitions.get(id)?, source_offset_in(&from, id)?, log)?.get();
-                Some((id.clone(), Commit { offset, leader_epoch: -1 }))
-            });
-            let to = Commits::from_iter(commits);
-            from.retain(|id, _| to.contains_key(id));
-            Lowering { group, from, to }
-        });
-        Ok(plans.filter(|plan| !plan.to.is_empty()).collect())
-    }
-
     /// Names the groups that were lowered, and those that not even the hand-over could move.
-    pub(crate) fn lost_offset_warnings(&self) -> Vec<Warning> {
-        let GroupsBeyondEnd { lowered, refused } = &self.groups_beyond_end;
-        let is_moved = |id: &str| self.groups.iter().any(|it| it.id == id && !it.moved.is_empty());
+    pub fn warnings(&self, groups: &[Group]) -> Vec<Warning> {
+        let GroupsBeyondEnd { lowered, refused } = self;
+        let is_moved = |id: &str| groups.iter().any(|it| it.id == id && !it.moved.is_empty());
         let lowered = Vec::from_iter(lowered.keys().filter(|id| !refused.contains(*id)).cloned());
         let left = Vec::from_iter(refused.iter().filter(|id| !is_moved(id)).cloned());
         let lowered = (!lowered.is_empty()).then_some(Warning::GroupsMovedToEnd(lowered));
         let left = (!left.is_empty()).then_some(Warning::GroupsBeyondEnd(left));
         lowered.into_iter().chain(left).collect()
     }
+
+    pub(super) fn lowered_from(&self, group: &str) -> Commits {
+        self.lowered.get(group).cloned().unwrap_or_default()
+    }
 }
 
-/// Whether groups may have offsets beyond the source's end that must be lowered. If the whole log
-/// is written again, a lowered offset would not stay valid, because the padding is deleted.
-fn has_offsets_to_lower(Partition { topic, checkpoint, .. }: &Partition) -> bool {
+/// Finds the groups that are beyond the end of a log.
+async fn plan_lowering<'g>(
+    context: &Context<'_>,
+    partitions: &[Partition],
+    groups: &'g [Group],
+) -> Result<Vec<Lowering<'g>>> {
+    let offsets = concurrently(groups.iter().map(|it| context.commits_at_source(it))).await?;
+    // The ends are read after the offsets, because applications may still run at the source.
+    let ids = topics::ids_at_source(partitions);
+    let starts = context.source_offsets(&ids, OffsetSpec::Earliest).await?;
+    let ends = context.source_offsets(&ids, OffsetSpec::Latest(Isolation::Uncommitted)).await?;
+    let partitions = partitions.iter().filter(|it| has_offsets_to_lower(it));
+    let partitions = BTreeMap::from_iter(partitions.map(|it| (&it.id, it)));
+    let plans = groups.iter().zip(offsets).map(|(group, mut from)| {
+        let commits = group.commits.keys().filter_map(|id| {
+            let log = *starts.get(id)?..*ends.get(id)?;
+            let offset = lowered(partitions.get(id)?, source_offset_in(&from, id)?, log)?.get();
+            Some((id.clone(), Commit { offset, leader_epoch: -1 }))
+        });
+        let to = Commits::from_iter(commits);
+        from.retain(|id, _| to.contains_key(id));
+        Lowering { group, from, to }
+    });
+    Ok(plans.filter(|plan| !plan.to.is_empty()).collect())
+}
+
+/// Whether groups may have offsets beyond the source's end that must be lowered. A frozen copy has
+/// the lost records themselves, so its restore makes those offsets right. If the whole log is
+/// written again, a lowered offset would not stay valid, because the padding is deleted.
+fn has_offsets_to_lower(Partition { topic, checkpoint, is_frozen, .. }: &Partition) -> bool {
     let is_rewritten = topic.is_lost || checkpoint.restored_from.is_some();
-    checkpoint.known_offsets.has_lost_offsets() && !is_rewritten
+    checkpoint.known_offsets.has_lost_offsets() && !is_frozen && !is_rewritten
 }
 
 /// The replacement for a group's offset at the source, if it needs one.

@@ -6,15 +6,18 @@ use client::admin::group::commits::{Commit, Commits, Committer};
 use client::admin::offsets::OffsetSpec;
 use protocol::ids::TopicPartition;
 
-use super::placement::{LogStarts, Translation, place};
+use super::lost_offsets::GroupsBeyondEnd;
 use super::translate::{ShiftedOffsets, translate};
 use super::{Group, Obstacle, source_offset_in};
-use crate::backfill::Backfill;
 use crate::backfill::checkpoint::Checkpoint;
 use crate::backfill::concurrency::concurrently;
+use crate::backfill::context::Context;
 use crate::backfill::error::{Error, Result};
 use crate::backfill::event::ProgressStep;
 use crate::backfill::offsets::StandbyOffset;
+use crate::backfill::rules::placement::{LogStarts, Translation, place};
+use crate::backfill::topics;
+use crate::backfill::topics::partition::Partition;
 
 /// What is needed to place groups in one partition.
 struct TranslatedPartition<'a> {
@@ -27,132 +30,145 @@ struct TranslatedPartition<'a> {
 
 type Translations<'a> = BTreeMap<&'a TopicPartition, TranslatedPartition<'a>>;
 
-impl Backfill<'_> {
-    /// Places the groups that will move once their members on the standby have left, and commits
-    /// nothing.
-    pub(crate) async fn preview_moves(&self, groups: &mut [Group]) -> Result<()> {
-        let groups = groups
-            .iter_mut()
-            .filter(|group| matches!(group.obstacle, None | Some(Obstacle::MembersAtDestination)));
-        let groups = Vec::from_iter(groups);
-        let translations = self.translate_commits(&groups, ShiftedOffsets::Estimate).await?;
-        let previews = groups.into_iter().map(async |group| {
-            let theirs = self.group_at_source(group).committed(false).await;
-            place_group(group, &theirs.map_err(Error::MoveGroup)?, &translations);
-            Ok(())
-        });
-        concurrently(previews).await?;
+/// Places the groups that will move once their members on the standby have left, and commits
+/// nothing.
+pub async fn preview_moves(
+    context: &Context<'_>,
+    partitions: &[Partition],
+    groups: &mut [Group],
+) -> Result<()> {
+    let groups = groups
+        .iter_mut()
+        .filter(|group| matches!(group.obstacle, None | Some(Obstacle::MembersAtDestination)));
+    let groups = Vec::from_iter(groups);
+    let translations =
+        translate_commits(context, partitions, &groups, ShiftedOffsets::Estimate).await?;
+    let previews = groups.into_iter().map(async |group| {
+        let theirs = context.group_at_source(group).committed(false).await;
+        place_group(group, &theirs.map_err(Error::MoveGroup)?, &translations);
         Ok(())
-    }
+    });
+    concurrently(previews).await?;
+    Ok(())
+}
 
-    /// Places the groups that have no obstacle, and commits their offsets at the source.
-    pub(crate) async fn move_groups(&mut self, groups: &mut [Group]) -> Result<()> {
-        let _step = self.events.begin(ProgressStep::MovingGroups);
-        let mut groups = Vec::from_iter(groups.iter_mut().filter(|it| it.obstacle.is_none()));
-        let translations = self.translate_commits(&groups, ShiftedOffsets::LookUp).await?;
-        let has_lost_records = translations.values().any(|partition| partition.has_lost_records);
-        let placing = groups.iter_mut().map(async |group| {
-            let theirs = self.group_at_source(group).committed(true).await;
-            let theirs = theirs.map_err(Error::MoveGroup)?;
-            place_group(group, &theirs, &translations);
-            Ok(theirs)
+/// Places the groups that have no obstacle, and commits their offsets at the source.
+pub async fn move_groups(
+    context: &Context<'_>,
+    partitions: &mut [Partition],
+    groups: &mut [Group],
+    beyond_end: &GroupsBeyondEnd,
+) -> Result<()> {
+    let _step = context.events.begin(ProgressStep::MovingGroups);
+    let mut groups = Vec::from_iter(groups.iter_mut().filter(|it| it.obstacle.is_none()));
+    let translations =
+        translate_commits(context, partitions, &groups, ShiftedOffsets::LookUp).await?;
+    let has_lost_records = translations.values().any(|partition| partition.has_lost_records);
+    let placing = groups.iter_mut().map(async |group| {
+        let theirs = context.group_at_source(group).committed(true).await;
+        let theirs = theirs.map_err(Error::MoveGroup)?;
+        place_group(group, &theirs, &translations);
+        group.lowered_from = beyond_end.lowered_from(&group.id);
+        Ok(theirs)
+    });
+    let at_source = concurrently(placing).await?;
+    save_placements(context, partitions, &groups).await?;
+    let moves = groups.into_iter().zip(&at_source);
+    let moves = moves.map(|(group, theirs)| move_group(context, group, theirs, has_lost_records));
+    concurrently(moves).await?;
+    if partitions.iter().any(|partition| partition.topic.is_lost) {
+        for partition in partitions.iter_mut().filter(|it| it.topic.is_lost) {
+            partition.checkpoint.known_offsets.note_restored();
+        }
+        context.store.save(partitions).await?;
+    }
+    Ok(())
+}
+
+/// Stores what this run is about to commit, so that the next run does not mistake it for the
+/// commits of clients. Fails if another run has fenced this one, which must then move nothing.
+async fn save_placements(
+    context: &Context<'_>,
+    partitions: &mut [Partition],
+    groups: &[&mut Group],
+) -> Result<()> {
+    for partition in &mut *partitions {
+        let placed = groups.iter().filter_map(|group| {
+            Some((group.id.as_str(), group.placements.get(&partition.id)?.offset))
         });
-        let at_source = concurrently(placing).await?;
-        self.save_placements(&groups).await?;
-        let moves = groups.into_iter().zip(&at_source);
-        let moves = moves.map(|(group, theirs)| self.move_group(group, theirs, has_lost_records));
-        concurrently(moves).await?;
-        if self.partitions.iter().any(|partition| partition.topic.is_lost) {
-            for partition in self.partitions.iter_mut().filter(|it| it.topic.is_lost) {
-                partition.checkpoint.known_offsets.note_restored();
-            }
-            self.store.save(&mut self.partitions).await?;
-        }
-        Ok(())
+        partition.checkpoint.known_offsets.note_moved(placed);
     }
+    context.store.save(partitions).await
+}
 
-    /// Stores what this run is about to commit, so that the next run does not mistake it for the
-    /// commits of clients. Fails if another run has fenced this one, which must then move nothing.
-    async fn save_placements(&mut self, groups: &[&mut Group]) -> Result<()> {
-        for partition in &mut self.partitions {
-            let placed = groups.iter().filter_map(|group| {
-                Some((group.id.as_str(), group.placements.get(&partition.id)?.offset))
-            });
-            partition.checkpoint.known_offsets.note_moved(placed);
+/// Commits the placements of a group that has the offsets `theirs` at the source.
+async fn move_group(
+    context: &Context<'_>,
+    group: &mut Group,
+    theirs: &Commits,
+    has_lost_records: bool,
+) -> Result<()> {
+    let mut commits = Commits::new();
+    for (id, placement) in &group.placements {
+        let offset = placement.offset.get();
+        if let Some(later) = theirs.get(id).filter(|commit| commit.offset > offset) {
+            group.replaced.insert(id.clone(), *later);
         }
-        self.store.save(&mut self.partitions).await
+        // The leader epoch is left out, because the standby's epochs are higher than the
+        // source's.
+        commits.insert(id.clone(), Commit { offset, leader_epoch: -1 });
     }
-
-    /// Commits the placements of a group that has the offsets `theirs` at the source.
-    async fn move_group(
-        &self,
-        group: &mut Group,
-        theirs: &Commits,
-        has_lost_records: bool,
-    ) -> Result<()> {
-        let mut commits = Commits::new();
-        for (id, placement) in &group.placements {
-            let offset = placement.offset.get();
-            if let Some(later) = theirs.get(id).filter(|commit| commit.offset > offset) {
-                group.replaced.insert(id.clone(), *later);
-            }
-            // The leader epoch is left out, because the standby's epochs are higher than the
-            // source's.
-            commits.insert(id.clone(), Commit { offset, leader_epoch: -1 });
-        }
-        // A source that has gone back in time can have the right offset with the leader epoch of
-        // records that were backfilled since. A consumer would go back to that epoch's end.
-        let mut requested = commits.clone();
-        if has_lost_records {
-            for (id, &Commit { offset, leader_epoch }) in theirs {
-                let is_same = group.commits.get(id).is_some_and(|ours| ours.offset == offset);
-                if is_same && leader_epoch >= 0 {
-                    requested.entry(id.clone()).or_insert(Commit { offset, leader_epoch: -1 });
-                }
+    // A source that has gone back in time can have the right offset with the leader epoch of
+    // records that were backfilled since. A consumer would go back to that epoch's end.
+    let mut requested = commits.clone();
+    if has_lost_records {
+        for (id, &Commit { offset, leader_epoch }) in theirs {
+            let is_same = group.commits.get(id).is_some_and(|ours| ours.offset == offset);
+            if is_same && leader_epoch >= 0 {
+                requested.entry(id.clone()).or_insert(Commit { offset, leader_epoch: -1 });
             }
         }
-        self.group_at_source(group)
-            .commit_with_metadata(&Committer::OUTSIDER, &requested, &group.metadata)
-            .await
-            .map_err(Error::MoveGroup)?;
-        group.moved = commits;
-        group.lowered_from = self.groups_beyond_end.lowered_from(&group.id);
-        Ok(())
     }
+    context
+        .group_at_source(group)
+        .commit_with_metadata(&Committer::OUTSIDER, &requested, &group.metadata)
+        .await
+        .map_err(Error::MoveGroup)?;
+    group.moved = commits;
+    Ok(())
+}
 
-    async fn translate_commits(
-        &self,
-        groups: &[&mut Group],
-        shifted: ShiftedOffsets,
-    ) -> Result<Translations<'_>> {
-        let mut translations = Translations::new();
-        if groups.is_empty() {
-            return Ok(translations);
-        }
-        let searches = self.partitions.iter().map(async |partition| {
-            let offsets = groups.iter().filter_map(|it| it.offset_in(&partition.id)).collect();
-            let translated = translate(partition, offsets, shifted).await;
-            translated.map_err(|error| error.in_partition(&partition.id))
-        });
-        let translated = concurrently(searches).await?;
-        // The starts are read as late as possible, because the source's retention moves them.
-        let source_starts = self
-            .source_log_offsets(&self.ids_at_source(), OffsetSpec::Earliest)
-            .await
-            .map_err(Error::at_source)?;
-        for (partition, offsets) in self.partitions.iter().zip(translated) {
-            let source = source_starts.get(&partition.id).copied().unwrap_or_default();
-            let starts = LogStarts { source, copy: partition.start_at_failover() };
-            let checkpoint = &partition.checkpoint;
-            let has_lost_records = partition.source_lost_mirrored_records()
-                || checkpoint.known_offsets.has_lost_offsets();
-            translations.insert(
-                &partition.id,
-                TranslatedPartition { checkpoint, starts, has_lost_records, offsets },
-            );
-        }
-        Ok(translations)
+async fn translate_commits<'p>(
+    context: &Context<'_>,
+    partitions: &'p [Partition],
+    groups: &[&mut Group],
+    shifted: ShiftedOffsets,
+) -> Result<Translations<'p>> {
+    let mut translations = Translations::new();
+    if groups.is_empty() {
+        return Ok(translations);
     }
+    let searches = partitions.iter().map(async |partition| {
+        let offsets = groups.iter().filter_map(|it| it.offset_in(&partition.id)).collect();
+        let translated = translate(partition, offsets, shifted).await;
+        translated.map_err(|error| error.in_partition(&partition.id))
+    });
+    let translated = concurrently(searches).await?;
+    // The starts are read as late as possible, because the source's retention moves them.
+    let existing = topics::ids_at_source(partitions);
+    let source_starts = context.source_offsets(&existing, OffsetSpec::Earliest).await?;
+    for (partition, offsets) in partitions.iter().zip(translated) {
+        let source = source_starts.get(&partition.id).copied().unwrap_or_default();
+        let starts = LogStarts { source, copy: partition.start_at_failover() };
+        let checkpoint = &partition.checkpoint;
+        let has_lost_records = partition.source_lost_mirrored_records()
+            || checkpoint.known_offsets.has_lost_offsets();
+        translations.insert(
+            &partition.id,
+            TranslatedPartition { checkpoint, starts, has_lost_records, offsets },
+        );
+    }
+    Ok(translations)
 }
 
 /// Fills in the placements of a group that has the offsets `theirs` at the source.

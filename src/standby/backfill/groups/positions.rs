@@ -11,15 +11,16 @@ use client::topic::Isolation;
 use mirror::positions::{Point, Translation};
 use protocol::ids::TopicPartition;
 
-use super::choice::is_progress;
-use super::search::{PendingOffsets, group_patterns};
+use super::search::{PendingOffsets, find_groups, group_patterns};
 use super::translate::{ShiftedOffsets, translate};
 use super::{Group, Obstacle, source_offset_in};
-use crate::backfill::Backfill;
 use crate::backfill::concurrency::concurrently;
-use crate::backfill::error::{Error, Result};
-use crate::backfill::offsets::{SourceOffset, SourceOffsets, StandbyOffset};
+use crate::backfill::context::Context;
+use crate::backfill::error::Result;
+use crate::backfill::offsets::{SourceOffset, StandbyOffset};
 use crate::backfill::options::Cluster;
+use crate::backfill::rules::choice::is_progress;
+use crate::backfill::topics;
 use crate::backfill::topics::partition::Partition;
 
 /// What a swap needs to know about the groups.
@@ -53,149 +54,137 @@ struct Reader<'a> {
     at_source: Commits,
 }
 
-impl Backfill<'_> {
-    /// Looks up the groups' current offsets, so that little is left to read once the applications
-    /// have stopped.
-    pub async fn locate_groups(&self) -> Result<()> {
-        let groups = self.find_groups(PendingOffsets::Ignore).await?;
-        Box::pin(self.locate(&groups)).await
-    }
+/// Looks up the groups' current offsets, so that little is left to read once the applications
+/// have stopped.
+pub async fn locate(partitions: &[Partition], groups: &[Group]) -> Result<()> {
+    let lookups = partitions.iter().map(async |partition| {
+        // A group that has caught up for now may still stop in front of its last records.
+        let last_record =
+            (partition.checkpoint.after_last_at_destination - 1).max(StandbyOffset::ZERO);
+        let offsets = groups.iter().filter_map(|group| group.offset_in(&partition.id));
+        let offsets = offsets.map(|offset| offset.min(last_record)).collect();
+        let translated = translate(partition, offsets, ShiftedOffsets::LookUp).await;
+        translated.map(drop).map_err(|error| error.in_partition(&partition.id))
+    });
+    concurrently(lookups).await.map(drop)
+}
 
-    /// Like [`Backfill::locate_groups`], for groups that have already been found.
-    pub(crate) async fn locate(&self, groups: &[Group]) -> Result<()> {
-        let lookups = self.partitions.iter().map(async |partition| {
-            // A group that has caught up for now may still stop in front of its last records.
-            let last_record =
-                (partition.checkpoint.after_last_at_destination - 1).max(StandbyOffset::ZERO);
-            let offsets = groups.iter().filter_map(|group| group.offset_in(&partition.id));
-            let offsets = offsets.map(|offset| offset.min(last_record)).collect();
-            let translated = translate(partition, offsets, ShiftedOffsets::LookUp).await;
-            translated.map(drop).map_err(|error| error.in_partition(&partition.id))
-        });
-        concurrently(lookups).await.map(drop)
-    }
+/// Finds the groups' positions in all partitions. `moved` has the groups as their move has left
+/// them. It reads the logs, so it must run before the topics are sealed.
+pub async fn find(
+    context: &Context<'_>,
+    partitions: &[Partition],
+    moved: &[Group],
+) -> Result<Positions> {
+    let ids = topics::ids(partitions);
+    // These are read first, so that the check after the seal notices any later commit.
+    let stored = Box::pin(stored_offsets(context, &ids.iter().collect(), |_| true)).await?;
+    let groups = Box::pin(find_groups(context, partitions, PendingOffsets::Await)).await?;
+    let readers = Box::pin(readers(context, &groups, moved, &stored)).await?;
+    let source_ends =
+        context.source_offsets(&ids, OffsetSpec::Latest(Isolation::Uncommitted)).await?;
+    let preferred = context.options.preferred_offsets;
+    let translations = partitions.iter().map(async |partition| {
+        let translation =
+            translation(partition, &readers, source_ends[&partition.id], preferred).await;
+        translation.map_err(|error| error.in_partition(&partition.id))
+    });
+    let translations = Box::pin(concurrently(translations)).await?;
+    // A group that has gone on at the source may have written its results to any partition.
+    let has_gone_on = translations.iter().any(|(_, has_gone_on)| *has_gone_on);
+    let positions = ids.iter().zip(translations).map(|(id, (translation, _))| {
+        let results_end = if has_gone_on { source_ends[id] } else { SourceOffset::ZERO };
+        let required_end = SourceOffset::new(translation.highest_offset()).max(results_end);
+        (id.clone(), PartitionPositions { translation, required_end })
+    });
+    let unsupported = groups.iter().filter(|group| group.obstacle == Some(Obstacle::Unsupported));
+    let is_handed_over = readers.iter().all(|reader| reader.is_handed_over(partitions));
+    Ok(Positions {
+        partitions: positions.collect(),
+        unsupported: unsupported.map(|group| group.id.clone()).collect(),
+        translated: is_handed_over.then_some(stored),
+    })
+}
 
-    /// Finds the groups' positions in all partitions. It reads the logs, so it must run after
-    /// [`Backfill::hand_over`], and before the topics are sealed.
-    pub async fn positions(&self) -> Result<Positions> {
-        let ids = self.ids();
-        // These are read first, so that the check after the seal notices any later commit.
-        let stored = Box::pin(self.stored_offsets(&ids.iter().collect(), |_| true)).await?;
-        let search = self.find_groups(PendingOffsets::Await);
-        let groups = Box::pin(search).await?;
-        let readers = Box::pin(self.readers(&groups, &stored)).await?;
-        let source_ends =
-            self.source_log_offsets(&ids, OffsetSpec::Latest(Isolation::Uncommitted));
-        let source_ends = source_ends.await.map_err(Error::at_source)?;
-        let translations = self.partitions.iter().map(async |partition| {
-            let translation = self.translation(partition, &readers, &source_ends).await;
-            translation.map_err(|error| error.in_partition(&partition.id))
-        });
-        let translations = Box::pin(concurrently(translations)).await?;
-        // A group that has gone on at the source may have written its results to any partition.
-        let has_gone_on = translations.iter().any(|(_, has_gone_on)| *has_gone_on);
-        let partitions = ids.iter().zip(translations).map(|(id, (translation, _))| {
-            let results_end = if has_gone_on { source_ends[id] } else { SourceOffset::ZERO };
-            let required_end = SourceOffset::new(translation.highest_offset()).max(results_end);
-            (id.clone(), PartitionPositions { translation, required_end })
-        });
-        let unsupported =
-            groups.iter().filter(|group| group.obstacle == Some(Obstacle::Unsupported));
-        let is_handed_over = readers.iter().all(|reader| reader.is_handed_over(&self.partitions));
-        Ok(Positions {
-            partitions: partitions.collect(),
-            unsupported: unsupported.map(|group| group.id.clone()).collect(),
-            translated: is_handed_over.then_some(stored),
-        })
-    }
+/// Whether no group has committed since the hand-over. It works while the topics are sealed,
+/// and without the source. Groups that cannot move are ignored, because they need not stop.
+pub async fn are_current(context: &Context<'_>, positions: &Positions) -> Result<bool> {
+    let Some(before) = &positions.translated else { return Ok(false) };
+    let patterns = group_patterns(&context.standby, &context.options.mirror).await?;
+    let can_move = |id: &str| patterns.matches(id) && !positions.unsupported.contains(id);
+    let ids = positions.partitions.keys().collect();
+    let now = Box::pin(stored_offsets(context, &ids, can_move)).await?;
+    Ok(now.iter().all(|(id, offsets)| before.get(id) == Some(offsets)))
+}
 
-    /// Whether no group has committed since the hand-over. It works while the topics are sealed,
-    /// and without the source. Groups that cannot move are ignored, because they need not stop.
-    pub async fn are_positions_current(&self, positions: &Positions) -> Result<bool> {
-        let Some(before) = &positions.translated else { return Ok(false) };
-        let patterns = group_patterns(&self.destination, &self.options.mirror).await?;
-        let can_move = |id: &str| patterns.matches(id) && !positions.unsupported.contains(id);
-        let ids = positions.partitions.keys().collect();
-        let now = Box::pin(self.stored_offsets(&ids, can_move)).await?;
-        Ok(now.iter().all(|(id, offsets)| before.get(id) == Some(offsets)))
-    }
+async fn stored_offsets(
+    context: &Context<'_>,
+    ids: &BTreeSet<&TopicPartition>,
+    is_wanted: impl Fn(&str) -> bool,
+) -> Result<GroupOffsets> {
+    let mut listings = context.standby.groups().await?;
+    listings.retain(|listing| is_wanted(&listing.id));
+    let reads = listings.into_iter().map(async |listing| {
+        let group = context.standby_groups.get(&listing.id, &listing.group_type);
+        let mut stored = group.stored_offsets().await?;
+        stored.retain(|id, stored| ids.contains(id) && stored.offset >= 0);
+        Ok((!stored.is_empty()).then_some((listing.id, stored)))
+    });
+    Ok(concurrently(reads).await?.into_iter().flatten().collect())
+}
 
-    async fn stored_offsets(
-        &self,
-        ids: &BTreeSet<&TopicPartition>,
-        is_wanted: impl Fn(&str) -> bool,
-    ) -> Result<GroupOffsets> {
-        let mut listings = self.destination.groups().await?;
-        listings.retain(|listing| is_wanted(&listing.id));
-        let reads = listings.into_iter().map(async |listing| {
-            let group = self.destination_groups.get(&listing.id, &listing.group_type);
-            let mut stored = group.stored_offsets().await?;
-            stored.retain(|id, stored| ids.contains(id) && stored.offset >= 0);
-            Ok((!stored.is_empty()).then_some((listing.id, stored)))
-        });
-        Ok(concurrently(reads).await?.into_iter().flatten().collect())
-    }
+async fn readers<'a>(
+    context: &Context<'_>,
+    groups: &'a [Group],
+    moved: &'a [Group],
+    stored: &'a GroupOffsets,
+) -> Result<Vec<Reader<'a>>> {
+    let handed_over = BTreeMap::from_iter(moved.iter().map(|group| (&group.id, group)));
+    let readers = groups.iter().map(async |group| {
+        let Some(stored) = stored.get(&group.id) else { return Ok(None) };
+        let handed_over = handed_over.get(&group.id).copied();
+        let at_source = if group.is_local() {
+            Commits::new()
+        } else {
+            context.commits_at_source(group).await?
+        };
+        Ok(Some(Reader { group, stored, handed_over, at_source }))
+    });
+    Ok(concurrently(readers).await?.into_iter().flatten().collect())
+}
 
-    async fn readers<'a>(
-        &'a self,
-        groups: &'a [Group],
-        stored: &'a GroupOffsets,
-    ) -> Result<Vec<Reader<'a>>> {
-        let handed_over = BTreeMap::from_iter(self.groups.iter().map(|group| (&group.id, group)));
-        let readers = groups.iter().map(async |group| {
-            let Some(stored) = stored.get(&group.id) else { return Ok(None) };
-            let handed_over = handed_over.get(&group.id).copied();
-            let at_source = if group.is_local() {
-                Commits::new()
-            } else {
-                self.offsets_at_source(group).await?
-            };
-            Ok(Some(Reader { group, stored, handed_over, at_source }))
-        });
-        Ok(concurrently(readers).await?.into_iter().flatten().collect())
-    }
-
-    /// The translation of a partition, and whether any group is further at the source than on the
-    /// standby.
-    async fn translation(
-        &self,
-        partition: &Partition,
-        readers: &[Reader<'_>],
-        source_ends: &SourceOffsets,
-    ) -> Result<(Translation, bool)> {
-        let Partition { id, checkpoint, .. } = partition;
-        let commits = readers.iter().filter_map(|reader| reader.group.offset_in(id));
-        // The ends are translated too, because a group that keeps running will probably commit one
-        // of them next.
-        let ends = [checkpoint.after_last_at_destination, checkpoint.next];
-        let offsets = commits.chain(ends).collect();
-        let translated = translate(partition, offsets, ShiftedOffsets::LookUp).await?;
-        // The staging log keeps the records that the source deletes.
-        let after_swap = |old: StandbyOffset| translated[&old].offset - translated[&old].deleted;
-        let (mut groups, mut has_gone_on) = (Vec::new(), false);
-        for reader in readers {
-            if let Some((offset, stored)) = reader.group.offset_in(id).zip(reader.stored.get(id)) {
-                let ours = after_swap(offset);
-                let new = reader.resumes_at(
-                    partition,
-                    ours,
-                    source_ends[id],
-                    self.options.preferred_offsets,
-                );
-                has_gone_on |= new > ours;
-                groups.push((
-                    reader.group.id.as_str(),
-                    Point { old: stored.offset, new: new.get() },
-                ));
-            }
+/// The translation of a partition, and whether any group is further at the source than on the
+/// standby.
+async fn translation(
+    partition: &Partition,
+    readers: &[Reader<'_>],
+    source_end: SourceOffset,
+    preferred: Option<Cluster>,
+) -> Result<(Translation, bool)> {
+    let Partition { id, checkpoint, .. } = partition;
+    let commits = readers.iter().filter_map(|reader| reader.group.offset_in(id));
+    // The ends are translated too, because a group that keeps running will probably commit one
+    // of them next.
+    let ends = [checkpoint.after_last_at_destination, checkpoint.next];
+    let offsets = commits.chain(ends).collect();
+    let translated = translate(partition, offsets, ShiftedOffsets::LookUp).await?;
+    // The staging log keeps the records that the source deletes.
+    let after_swap = |old: StandbyOffset| translated[&old].offset - translated[&old].deleted;
+    let (mut groups, mut has_gone_on) = (Vec::new(), false);
+    for reader in readers {
+        if let Some((offset, stored)) = reader.group.offset_in(id).zip(reader.stored.get(id)) {
+            let ours = after_swap(offset);
+            let new = reader.resumes_at(partition, ours, source_end, preferred);
+            has_gone_on |= new > ours;
+            groups.push((reader.group.id.as_str(), Point { old: stored.offset, new: new.get() }));
         }
-        // A retried record can have another offset at the source, even between equal ones.
-        let equal_end =
-            if checkpoint.retried.is_empty() { checkpoint.equal_end } else { checkpoint.start };
-        let points =
-            translated.keys().map(|&old| Point { old: old.get(), new: after_swap(old).get() });
-        Ok((Translation::new(equal_end.get(), points, groups), has_gone_on))
     }
+    // A retried record can have another offset at the source, even between equal ones.
+    let equal_end =
+        if checkpoint.retried.is_empty() { checkpoint.equal_end } else { checkpoint.start };
+    let points =
+        translated.keys().map(|&old| Point { old: old.get(), new: after_swap(old).get() });
+    Ok((Translation::new(equal_end.get(), points, groups), has_gone_on))
 }
 
 impl Reader<'_> {

@@ -13,11 +13,12 @@ use protocol::error_code::ErrorCode;
 use protocol::ids::TopicPartition;
 use protocol::messages::{HeartbeatRequest, HeartbeatResponse};
 
-use super::choice::is_progress;
 use super::{Group, Obstacle};
-use crate::backfill::Backfill;
 use crate::backfill::concurrency::concurrently;
+use crate::backfill::context::Context;
 use crate::backfill::error::{Error, Result};
+use crate::backfill::rules::choice::is_progress;
+use crate::backfill::topics::partition::Partition;
 
 const INCLUDE_KEY: &str = "mirror.groups.include";
 const EXCLUDE_KEY: &str = "mirror.groups.exclude";
@@ -31,100 +32,101 @@ pub enum PendingOffsets {
 
 /// What is needed to examine each group.
 struct Search<'a> {
+    partitions: &'a [Partition],
     pending: PendingOffsets,
     patterns: TopicPatterns,
     backfilled: BTreeSet<&'a TopicPartition>,
     active_at_source: BTreeSet<String>,
 }
 
-impl Backfill<'_> {
-    /// The groups that have offsets or members in the backfilled partitions now.
-    pub(crate) async fn find_groups(&self, pending: PendingOffsets) -> Result<Vec<Group>> {
-        let patterns = group_patterns(&self.destination, &self.options.mirror).await?;
-        let at_source = self.source.groups().await.map_err(Error::at_source)?;
-        let active_at_source = at_source.into_iter().filter(GroupListing::has_members);
-        let search = Search {
-            pending,
-            patterns,
-            backfilled: self.partitions.iter().map(|partition| &partition.id).collect(),
-            active_at_source: active_at_source.map(|listing| listing.id).collect(),
-        };
-        let listings = self.destination.groups().await?;
-        let groups = listings.iter().map(|listing| self.examine_group(listing, &search));
-        Ok(concurrently(groups).await?.into_iter().flatten().collect())
-    }
+/// The groups that have offsets or members in the backfilled partitions now.
+pub async fn find_groups(
+    context: &Context<'_>,
+    partitions: &[Partition],
+    pending: PendingOffsets,
+) -> Result<Vec<Group>> {
+    let patterns = group_patterns(&context.standby, &context.options.mirror).await?;
+    let at_source = context.source.groups().await.map_err(Error::at_source)?;
+    let active_at_source = at_source.into_iter().filter(GroupListing::has_members);
+    let search = Search {
+        partitions,
+        pending,
+        patterns,
+        backfilled: partitions.iter().map(|partition| &partition.id).collect(),
+        active_at_source: active_at_source.map(|listing| listing.id).collect(),
+    };
+    let listings = context.standby.groups().await?;
+    let groups = listings.iter().map(|listing| examine_group(context, listing, &search));
+    Ok(concurrently(groups).await?.into_iter().flatten().collect())
+}
 
-    /// Returns `None` if the group has nothing to do with the backfilled partitions.
-    async fn examine_group(
-        &self,
-        listing: &GroupListing,
-        search: &Search<'_>,
-    ) -> Result<Option<Group>> {
-        let destination = self.destination_groups.get(&listing.id, &listing.group_type);
-        let description = if listing.has_members() { destination.describe().await? } else { None };
-        let requires_stable = search.pending == PendingOffsets::Await && description.is_none();
-        let is_backfilled = |id: &TopicPartition| search.backfilled.contains(id);
-        let (commits, metadata) =
-            destination.committed_with_metadata(requires_stable, is_backfilled).await?;
-        let is_reading_at_destination = description.is_some_and(|description| {
-            let mut assigned = description.members.iter().flat_map(|member| &member.assignment);
-            // During a rebalance, the assignments do not show what the group reads.
-            let is_rebalancing = description.state != "Stable";
-            assigned.any(|id| search.backfilled.contains(id))
-                || (is_rebalancing && !commits.is_empty())
-        });
-        let mut group = Group {
-            id: listing.id.clone(),
-            group_type: listing.group_type.clone(),
-            commits,
-            metadata,
-            ..Group::default()
-        };
+/// Returns `None` if the group has nothing to do with the backfilled partitions.
+async fn examine_group(
+    context: &Context<'_>,
+    listing: &GroupListing,
+    search: &Search<'_>,
+) -> Result<Option<Group>> {
+    let on_standby = context.standby_groups.get(&listing.id, &listing.group_type);
+    let description = if listing.has_members() { on_standby.describe().await? } else { None };
+    let requires_stable = search.pending == PendingOffsets::Await && description.is_none();
+    let is_backfilled = |id: &TopicPartition| search.backfilled.contains(id);
+    let (commits, metadata) =
+        on_standby.committed_with_metadata(requires_stable, is_backfilled).await?;
+    let is_reading_on_standby = description.is_some_and(|description| {
+        let mut assigned = description.members.iter().flat_map(|member| &member.assignment);
+        // During a rebalance, the assignments do not show what the group reads.
+        let is_rebalancing = description.state != "Stable";
+        assigned.any(|id| search.backfilled.contains(id))
+            || (is_rebalancing && !commits.is_empty())
+    });
+    let mut group = Group {
+        id: listing.id.clone(),
+        group_type: listing.group_type.clone(),
+        commits,
+        metadata,
+        ..Group::default()
+    };
 
-        let at_source = self.group_at_source(&group);
-        let is_unsupported = group.is_share_group()
-            && at_source.committed(false).await.is_err_and(|error| is_absent(&error));
-        let is_active_at_source = search.active_at_source.contains(&group.id);
-        // The source has no position in a lost topic, and accepts one only for an empty group.
-        let reads_lost_topic = self
-            .partitions
-            .iter()
-            .any(|it| it.topic.is_lost && group.commits.contains_key(&it.id));
-        let stays_at_source = is_active_at_source
-            && !reads_lost_topic
-            && !has_progress(&destination, &group.commits).await?;
-        group.obstacle = if !search.patterns.matches(&group.id) {
-            Some(Obstacle::Excluded)
-        } else if is_unsupported {
-            Some(Obstacle::Unsupported)
-        } else if is_reading_at_destination {
-            Some(Obstacle::MembersAtDestination)
-        } else if stays_at_source {
-            Some(Obstacle::StaysAtSource)
-        } else if is_active_at_source {
-            Some(Obstacle::MembersAtSource)
-        } else {
-            None
-        };
-        Ok((is_reading_at_destination || !group.commits.is_empty()).then_some(group))
-    }
+    let at_source = context.group_at_source(&group);
+    let is_unsupported = group.is_share_group()
+        && at_source.committed(false).await.is_err_and(|error| is_absent(&error));
+    let is_active_at_source = search.active_at_source.contains(&group.id);
+    // The source has no position in a lost topic, and accepts one only for an empty group.
+    let reads_lost_topic =
+        search.partitions.iter().any(|it| it.topic.is_lost && group.commits.contains_key(&it.id));
+    let stays_at_source = is_active_at_source
+        && !reads_lost_topic
+        && !has_progress(&on_standby, &group.commits).await?;
+    group.obstacle = if !search.patterns.matches(&group.id) {
+        Some(Obstacle::Excluded)
+    } else if is_unsupported {
+        Some(Obstacle::Unsupported)
+    } else if is_reading_on_standby {
+        Some(Obstacle::MembersAtDestination)
+    } else if stays_at_source {
+        Some(Obstacle::StaysAtSource)
+    } else if is_active_at_source {
+        Some(Obstacle::MembersAtSource)
+    } else {
+        None
+    };
+    Ok((is_reading_on_standby || !group.commits.is_empty()).then_some(group))
+}
 
-    /// The groups whose commits the source would refuse. The test is a heartbeat of an unknown
-    /// member, which needs the same permission as a commit, and changes nothing.
-    pub(crate) async fn denied_groups(&self) -> Result<Vec<String>> {
-        let mut groups = self.find_groups(PendingOffsets::Ignore).await?;
-        groups.retain(|group| !group.is_left_out());
-        let denied = concurrently(groups.into_iter().map(async |Group { id, .. }| {
-            let request = HeartbeatRequest { group_id: id.clone(), ..Default::default() };
-            let response: HeartbeatResponse = self.source.send(request).await?;
-            Ok((response.error_code == ErrorCode::GroupAuthorizationFailed.code()).then_some(id))
-        }));
-        Ok(denied.await?.into_iter().flatten().collect())
-    }
-
-    pub(crate) fn group_at_source(&self, group: &Group) -> GroupClient {
-        self.source_groups.get(&group.id, &group.group_type)
-    }
+/// The groups whose commits the source would refuse. The test is a heartbeat of an unknown
+/// member, which needs the same permission as a commit, and changes nothing.
+pub async fn denied_groups(
+    context: &Context<'_>,
+    partitions: &[Partition],
+) -> Result<Vec<String>> {
+    let mut groups = find_groups(context, partitions, PendingOffsets::Ignore).await?;
+    groups.retain(|group| !group.is_left_out());
+    let denied = concurrently(groups.into_iter().map(async |Group { id, .. }| {
+        let request = HeartbeatRequest { group_id: id.clone(), ..Default::default() };
+        let response: HeartbeatResponse = context.source.send(request).await?;
+        Ok((response.error_code == ErrorCode::GroupAuthorizationFailed.code()).then_some(id))
+    }));
+    Ok(denied.await?.into_iter().flatten().collect())
 }
 
 /// Selects the groups whose offsets the mirror copies.

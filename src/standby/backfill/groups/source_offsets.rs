@@ -10,20 +10,21 @@ use client::topic::Isolation;
 use protocol::error_code::ErrorCode;
 use tokio::time::Instant;
 
-use super::choice::{self, CommitTime, Finding, Position};
 use super::conflicts::{self, Reader};
 use super::{Group, Obstacle, source_offset_in};
 use crate::backfill::concurrency::concurrently;
+use crate::backfill::context::Context;
 use crate::backfill::error::{Error, Result};
 use crate::backfill::event::ProgressStep;
 use crate::backfill::offsets::{SourceOffset, SourceOffsets, StandbyOffset};
 use crate::backfill::options::Cluster;
 use crate::backfill::report::{OffsetConflict, Warning};
+use crate::backfill::rules::choice::{self, CommitTime, Finding, Position};
+use crate::backfill::topics;
 use crate::backfill::topics::partition::Partition;
-use crate::backfill::{Backfill, Blocker};
 
-/// What a group's offsets on the standby are compared with.
-struct Comparison {
+/// What both clusters know about a group's offsets.
+struct BothOffsets {
     /// For each offset on the standby, whether the mirror has copied it or a client has committed
     /// it.
     origins: Origins,
@@ -46,7 +47,7 @@ impl Compared<'_> {
     }
 }
 
-impl Comparison {
+impl BothOffsets {
     /// Returns `None` unless the source has an offset that refers to the partition's records.
     fn compare<'a>(&self, group: &'a Group, partition: &'a Partition) -> Option<Compared<'a>> {
         let Partition { id, topic, checkpoint, .. } = partition;
@@ -88,180 +89,171 @@ impl Comparison {
     }
 }
 
-impl Backfill<'_> {
-    /// Marks the offsets to leave alone at the source. Returns a refusal if groups have worked on
-    /// both clusters, and the operator has not chosen between their offsets.
-    pub(crate) async fn compare_offsets(
-        &mut self,
-        groups: &mut [Group],
-    ) -> Result<Option<Blocker>> {
-        Box::pin(self.warn_of_other_lost_offsets(groups)).await?;
-        let mut groups = Vec::from_iter(groups.iter_mut().filter(|group| !group.is_local()));
-        let reads = groups.iter().map(|group| self.read_comparison(group));
-        let comparisons = Box::pin(concurrently(reads)).await?;
-        Box::pin(self.note_offsets_before_first_backfill(&comparisons)).await?;
+/// Marks the offsets to leave alone at the source. Returns the partitions in which groups have
+/// worked on both clusters.
+pub async fn compare_offsets(
+    context: &Context<'_>,
+    partitions: &mut [Partition],
+    groups: &mut [Group],
+) -> Result<Vec<OffsetConflict>> {
+    Box::pin(warn_of_other_lost_offsets(context, partitions, groups)).await?;
+    let mut groups = Vec::from_iter(groups.iter_mut().filter(|group| !group.is_local()));
+    let reads = groups.iter().map(|group| read_offsets(context, group));
+    let comparisons = Box::pin(concurrently(reads)).await?;
+    Box::pin(note_offsets_before_first_backfill(context, partitions, &comparisons)).await?;
 
-        let before = Vec::from_iter(groups.iter().map(|group| Group::clone(group)));
-        let compare = |(group, comparison): (_, &Comparison)| {
-            Vec::from_iter(self.partitions.iter().filter_map(|it| comparison.compare(group, it)))
-        };
-        let mut all = Vec::from_iter(before.iter().zip(&comparisons).map(compare));
-        Box::pin(self.find_work_on_both(all.iter_mut().flatten())).await?;
-        let preferred = self.options.preferred_offsets;
-        for ((group, comparison), compared) in groups.iter_mut().zip(&comparisons).zip(&all) {
-            let cluster = |it: &Compared<'_>| it.finding.cluster(it.has_worked_on_both, preferred);
-            if group.obstacle == Some(Obstacle::StaysAtSource) {
-                // A missing offset is no reason to move the group. The offset may just have
-                // expired, in a topic that the group no longer reads.
-                if !compared.iter().any(|it| must_leave_source(it, cluster(it))) {
-                    continue;
-                }
-                group.obstacle = Some(Obstacle::MembersAtSource);
+    let before = Vec::from_iter(groups.iter().map(|group| Group::clone(group)));
+    let compare = |(group, comparison): (_, &BothOffsets)| {
+        Vec::from_iter(partitions.iter().filter_map(|it| comparison.compare(group, it)))
+    };
+    let mut all = Vec::from_iter(before.iter().zip(&comparisons).map(compare));
+    Box::pin(find_work_on_both(context, all.iter_mut().flatten())).await?;
+    let preferred = context.options.preferred_offsets;
+    for ((group, comparison), compared) in groups.iter_mut().zip(&comparisons).zip(&all) {
+        let cluster = |it: &Compared<'_>| it.finding.cluster(it.has_worked_on_both, preferred);
+        if group.obstacle == Some(Obstacle::StaysAtSource) {
+            // A missing offset is no reason to move the group. The offset may just have
+            // expired, in a topic that the group no longer reads.
+            if !compared.iter().any(|it| must_leave_source(it, cluster(it))) {
+                continue;
             }
-            comparison.note_missing(group, &self.partitions);
-            compared.iter().for_each(|it| apply(group, it, cluster(it)));
+            group.obstacle = Some(Obstacle::MembersAtSource);
         }
-
-        let on_both = Vec::from_iter(all.iter().flatten().filter(|it| it.has_worked_on_both));
-        let needs_choice = preferred.is_none() && !on_both.is_empty();
-        let counts = on_both.iter().map(|it| conflicts::describe(it.partition, &it.position));
-        self.offset_conflicts = Box::pin(concurrently(counts)).await?;
-        Ok(needs_choice.then(|| OffsetConflict::blocker(&self.offset_conflicts)))
+        comparison.note_missing(group, partitions);
+        compared.iter().for_each(|it| apply(group, it, cluster(it)));
     }
 
-    /// Among the offsets that have moved on both clusters, marks those that have moved at the
-    /// source since the failover. Without a failover, there are none.
-    async fn find_work_on_both<'c, 'p: 'c>(
-        &self,
-        all: impl Iterator<Item = &'c mut Compared<'p>>,
-    ) -> Result<()> {
-        let failover_ms = |it: &Compared<'_>| it.partition.failover.time_ms;
-        let moved =
-            all.filter(|it| it.finding == Finding::MovedOnBoth && failover_ms(it).is_some());
-        let moved = Vec::from_iter(moved);
-        let Some(time_ms) = moved.iter().filter_map(|it| failover_ms(it)).min() else {
-            return Ok(());
-        };
-        let readers = moved.iter().map(|it| it.reader()).collect();
-        let recent = Box::pin(conflicts::committed_since(&self.source, &readers, time_ms)).await?;
-        for compared in moved {
-            // The start offsets of share groups are not in the offsets topic.
-            let time = match recent.as_ref().filter(|_| !compared.position.is_share) {
-                None => CommitTime::Unknown,
-                Some(recent) if recent.contains(&compared.reader()) => CommitTime::SinceFailover,
-                Some(_) => CommitTime::BeforeFailover,
-            };
-            compared.has_worked_on_both = choice::has_worked_on_both(&compared.position, time);
-        }
-        Ok(())
-    }
-
-    /// Names the source's groups that are beyond the end of its log, and have no offset on the
-    /// standby that could replace theirs. That shows only before the first record is backfilled.
-    async fn warn_of_other_lost_offsets(&mut self, ours: &[Group]) -> Result<()> {
-        if self.partitions.iter().all(|partition| partition.is_stored) {
-            return Ok(());
-        }
-        let mut listings = self.source.groups().await.map_err(Error::at_source)?;
-        listings.retain(GroupListing::has_offsets);
-        let checks = listings.into_iter().map(async |GroupListing { id, group_type, .. }| {
-            // This is only a warning, and the group may have nothing to do with these topics.
-            let theirs = self.source_groups.get(&id, &group_type).committed(false).await;
-            let Ok(theirs) = theirs else { return Ok(None) };
-            let known = ours.iter().find(|group| group.id == id && !group.is_local());
-            let skips = self.partitions.iter().any(|partition| {
-                !partition.is_stored
-                    && known.is_none_or(|group| !group.commits.contains_key(&partition.id))
-                    && source_offset_in(&theirs, &partition.id)
-                        .is_some_and(|offset| offset > partition.checkpoint.origin)
-            });
-            Ok(skips.then_some(id))
-        });
-        let groups = Vec::from_iter(concurrently(checks).await?.into_iter().flatten());
-        self.warnings.extend((!groups.is_empty()).then_some(Warning::GroupsBeyondEnd(groups)));
-        Ok(())
-    }
-
-    /// Waits for the source's transactions that hold offsets of these groups. Moving a group waits
-    /// for them too, but by then the applications are down.
-    pub(crate) async fn wait_for_pending_offsets(
-        &self,
-        groups: &[Group],
-        timeout: Duration,
-    ) -> Result<()> {
-        let _step = self.events.begin(ProgressStep::AwaitingOffsets);
-        let began = Instant::now();
-        let unstable = Some(ErrorCode::UnstableOffsetCommit);
-        let moving = groups
-            .iter()
-            .filter(|group| matches!(group.obstacle, None | Some(Obstacle::MembersAtDestination)));
-        let waits = moving.map(async |group| {
-            loop {
-                // Each call retries for a while by itself.
-                match self.group_at_source(group).committed(true).await {
-                    Err(error) if error.code() == unstable && began.elapsed() < timeout => {}
-                    result => return result.map(drop).map_err(Error::MoveGroup),
-                }
-            }
-        });
-        concurrently(waits).await?;
-        Ok(())
-    }
-
-    async fn read_comparison(&self, group: &Group) -> Result<Comparison> {
-        let origins = self.destination_groups.get(&group.id, &group.group_type).origins().await?;
-        let at_source = self.offsets_at_source(group).await?;
-        let mut read_at_source = SourceOffsets::new();
-        if group.is_share_group() && !at_source.is_empty() {
-            let mut lags =
-                self.group_at_source(group).share_lags().await.map_err(Error::at_source)?;
-            lags.retain(|id, _| group.commits.contains_key(id));
-            let ids = Vec::from_iter(lags.keys().cloned());
-            let ends = self.source_log_offsets(&ids, OffsetSpec::Latest(Isolation::Uncommitted));
-            let ends = ends.await.map_err(Error::at_source)?;
-            read_at_source.extend(lags.iter().map(|(id, lag)| (id.clone(), ends[id] - *lag)));
-        }
-        Ok(Comparison { origins, at_source, read_at_source })
-    }
-
-    pub(super) async fn offsets_at_source(&self, group: &Group) -> Result<Commits> {
-        match self.group_at_source(group).committed(false).await {
-            // The plan reports this missing permission together with the others.
-            Err(error) if is_denied(&error) => Ok(Commits::new()),
-            result => result.map_err(Error::at_source),
-        }
-    }
-
-    /// Notes which of the source's offsets follow records that it has lost.
-    async fn note_offsets_before_first_backfill(
-        &mut self,
-        comparisons: &[Comparison],
-    ) -> Result<()> {
-        if self.partitions.iter().all(|partition| partition.is_stored) {
-            return Ok(());
-        }
-        // Applications may be running at the source, so its ends must be newer than their commits.
-        let (ids, latest) = (self.ids_at_source(), OffsetSpec::Latest(Isolation::Uncommitted));
-        let ends = self.source_log_offsets(&ids, latest).await.map_err(Error::at_source)?;
-        for partition in self.partitions.iter_mut().filter(|partition| !partition.is_stored) {
-            let has_lost_records = partition.source_lost_mirrored_records();
-            let Partition { id, checkpoint, .. } = partition;
-            let (intact_end, valid_end) = if has_lost_records {
-                (checkpoint.start.same_at_source(), None)
-            } else {
-                (checkpoint.origin, ends.get(id).copied())
-            };
-            let offsets = comparisons.iter().filter_map(|it| source_offset_in(&it.at_source, id));
-            for offset in offsets.filter(|offset| valid_end.is_none_or(|end| *offset > end)) {
-                checkpoint.known_offsets.note_first_seen(offset, intact_end);
-            }
-        }
-        Ok(())
-    }
+    let on_both = all.iter().flatten().filter(|it| it.has_worked_on_both);
+    Box::pin(concurrently(on_both.map(|it| conflicts::describe(it.partition, &it.position)))).await
 }
 
-fn is_denied(error: &client::Error) -> bool {
-    error.code() == Some(ErrorCode::GroupAuthorizationFailed)
+/// Among the offsets that have moved on both clusters, marks those that have moved at the
+/// source since the failover. Without a failover, there are none.
+async fn find_work_on_both<'c, 'p: 'c>(
+    context: &Context<'_>,
+    all: impl Iterator<Item = &'c mut Compared<'p>>,
+) -> Result<()> {
+    let failover_ms = |it: &Compared<'_>| it.partition.failover.time_ms;
+    let moved = all.filter(|it| it.finding == Finding::MovedOnBoth && failover_ms(it).is_some());
+    let moved = Vec::from_iter(moved);
+    let Some(time_ms) = moved.iter().filter_map(|it| failover_ms(it)).min() else {
+        return Ok(());
+    };
+    let readers = moved.iter().map(|it| it.reader()).collect();
+    let recent = Box::pin(conflicts::committed_since(&context.source, &readers, time_ms)).await?;
+    for compared in moved {
+        // The start offsets of share groups are not in the offsets topic.
+        let time = match recent.as_ref().filter(|_| !compared.position.is_share) {
+            None => CommitTime::Unknown,
+            Some(recent) if recent.contains(&compared.reader()) => CommitTime::SinceFailover,
+            Some(_) => CommitTime::BeforeFailover,
+        };
+        compared.has_worked_on_both = choice::has_worked_on_both(&compared.position, time);
+    }
+    Ok(())
+}
+
+/// Names the source's groups that are beyond the end of its log, and have no offset on the
+/// standby that could replace theirs. That shows only before the first record is backfilled.
+async fn warn_of_other_lost_offsets(
+    context: &Context<'_>,
+    partitions: &[Partition],
+    ours: &[Group],
+) -> Result<()> {
+    if partitions.iter().all(|partition| partition.is_stored) {
+        return Ok(());
+    }
+    let mut listings = context.source.groups().await.map_err(Error::at_source)?;
+    listings.retain(GroupListing::has_offsets);
+    let checks = listings.into_iter().map(async |GroupListing { id, group_type, .. }| {
+        // This is only a warning, and the group may have nothing to do with these topics.
+        let theirs = context.source_groups.get(&id, &group_type).committed(false).await;
+        let Ok(theirs) = theirs else { return Ok(None) };
+        let known = ours.iter().find(|group| group.id == id && !group.is_local());
+        let skips = partitions.iter().any(|partition| {
+            !partition.is_stored
+                && known.is_none_or(|group| !group.commits.contains_key(&partition.id))
+                && source_offset_in(&theirs, &partition.id)
+                    .is_some_and(|offset| offset > partition.checkpoint.origin)
+        });
+        Ok(skips.then_some(id))
+    });
+    let groups = Vec::from_iter(concurrently(checks).await?.into_iter().flatten());
+    if !groups.is_empty() {
+        context.warn(Warning::GroupsBeyondEnd(groups));
+    }
+    Ok(())
+}
+
+/// Waits for the source's transactions that hold offsets of these groups. Moving a group waits
+/// for them too, but by then the applications are down.
+pub async fn wait_for_pending_offsets(
+    context: &Context<'_>,
+    groups: &[Group],
+    timeout: Duration,
+) -> Result<()> {
+    let _step = context.events.begin(ProgressStep::AwaitingOffsets);
+    let began = Instant::now();
+    let unstable = Some(ErrorCode::UnstableOffsetCommit);
+    let moving = groups
+        .iter()
+        .filter(|group| matches!(group.obstacle, None | Some(Obstacle::MembersAtDestination)));
+    let waits = moving.map(async |group| {
+        loop {
+            // Each call retries for a while by itself.
+            match context.group_at_source(group).committed(true).await {
+                Err(error) if error.code() == unstable && began.elapsed() < timeout => {}
+                result => return result.map(drop).map_err(Error::MoveGroup),
+            }
+        }
+    });
+    concurrently(waits).await?;
+    Ok(())
+}
+
+async fn read_offsets(context: &Context<'_>, group: &Group) -> Result<BothOffsets> {
+    let origins = context.standby_groups.get(&group.id, &group.group_type).origins().await?;
+    let at_source = context.commits_at_source(group).await?;
+    let mut read_at_source = SourceOffsets::new();
+    if group.is_share_group() && !at_source.is_empty() {
+        let mut lags =
+            context.group_at_source(group).share_lags().await.map_err(Error::at_source)?;
+        lags.retain(|id, _| group.commits.contains_key(id));
+        let ids = Vec::from_iter(lags.keys().cloned());
+        let ends =
+            context.source_offsets(&ids, OffsetSpec::Latest(Isolation::Uncommitted)).await?;
+        read_at_source.extend(lags.iter().map(|(id, lag)| (id.clone(), ends[id] - *lag)));
+    }
+    Ok(BothOffsets { origins, at_source, read_at_source })
+}
+
+/// Notes which of the source's offsets follow records that it has lost.
+async fn note_offsets_before_first_backfill(
+    context: &Context<'_>,
+    partitions: &mut [Partition],
+    comparisons: &[BothOffsets],
+) -> Result<()> {
+    if partitions.iter().all(|partition| partition.is_stored) {
+        return Ok(());
+    }
+    // Applications may be running at the source, so its ends must be newer than their commits.
+    let (ids, latest) =
+        (topics::ids_at_source(partitions), OffsetSpec::Latest(Isolation::Uncommitted));
+    let ends = context.source_offsets(&ids, latest).await?;
+    for partition in partitions.iter_mut().filter(|partition| !partition.is_stored) {
+        let has_lost_records = partition.source_lost_mirrored_records();
+        let Partition { id, checkpoint, .. } = partition;
+        let (intact_end, valid_end) = if has_lost_records {
+            (checkpoint.start.same_at_source(), None)
+        } else {
+            (checkpoint.origin, ends.get(id).copied())
+        };
+        let offsets = comparisons.iter().filter_map(|it| source_offset_in(&it.at_source, id));
+        for offset in offsets.filter(|offset| valid_end.is_none_or(|end| *offset > end)) {
+            checkpoint.known_offsets.note_first_seen(offset, intact_end);
+        }
+    }
+    Ok(())
 }
 
 /// Notes in a group what follows from the finding in one of its partitions.

@@ -12,7 +12,6 @@ use client::topic::Isolation;
 use protocol::record::Record;
 
 use super::counts::{Counts, Position};
-use super::placement::Translation;
 use super::retries;
 use crate::backfill::checkpoint::{Checkpoint, SEQUENCES, records_between};
 use crate::backfill::concurrency::concurrently;
@@ -20,6 +19,7 @@ use crate::backfill::error::{Error, Result};
 use crate::backfill::offsets::{SourceOffset, StandbyOffset};
 use crate::backfill::records::Chunks;
 use crate::backfill::rereading::despite_deletions;
+use crate::backfill::rules::placement::Translation;
 use crate::backfill::topics::partition::Partition;
 
 /// Fetches are small, because the searches usually end in the first batch.

@@ -11,10 +11,10 @@ use protocol::record::Record;
 
 use crate::backfill::checkpoint::rewind::IntactRecords;
 use crate::backfill::checkpoint::{SEQUENCES, records_between};
+use crate::backfill::comparison::stranded;
 use crate::backfill::error::{Error, Result};
 use crate::backfill::groups::translate::removed_offsets;
 use crate::backfill::offsets::{LogOffset, SourceOffset, StandbyOffset};
-use crate::backfill::plan::stranded;
 use crate::backfill::records::{LocalRecord, content_hash};
 use crate::backfill::topics::partition::Partition;
 

@@ -7,123 +7,132 @@ use futures_util::FutureExt;
 use super::meter::Meter;
 use super::steps;
 use super::writer::Writer;
-use crate::backfill::Backfill;
+use crate::applications::SCHEMAS_TOPIC;
+use crate::backfill::Blocker;
+use crate::backfill::comparison::scan::reconcile;
 use crate::backfill::concurrency::concurrently;
+use crate::backfill::context::Context;
 use crate::backfill::error::{Error, Result};
 use crate::backfill::event::ProgressStep;
 use crate::backfill::offsets::StandbyOffsets;
-use crate::backfill::plan::scan::reconcile;
+use crate::backfill::padding::pad;
 use crate::backfill::rereading::despite_deletions;
+use crate::backfill::staying_topics::StayingTopics;
+use crate::backfill::topics;
 use crate::backfill::topics::partition::Partition;
 
-/// A run gives up if the source loses records in more passes than this in a row.
-const LOSSES_MAX: usize = 3;
-
-impl Backfill<'_> {
-    /// Backfills what is committed now, and whatever the source has lost. Returns whether there
-    /// was anything.
-    pub(crate) async fn backfill_all(&mut self) -> Result<bool> {
-        let mut losses = 0;
-        loop {
-            match Box::pin(self.make_pass()).await {
-                Err(error) if error.is_loss_at_source() && losses < LOSSES_MAX => losses += 1,
-                result => return Ok(result? || losses > 0),
-            }
-            Box::pin(self.recheck_source()).await?;
-        }
-    }
-
-    async fn make_pass(&mut self) -> Result<bool> {
-        // The source may have lost the padding too.
-        Box::pin(self.pad()).await?;
-        let ends = self.committed_ends().await?;
-        self.check_logs_at_destination(|partition| {
-            ends[&partition.id] < partition.checkpoint.next
-        })
+/// Backfills what is committed now. Returns whether there was anything.
+pub async fn make_pass(
+    context: &Context<'_>,
+    partitions: &mut [Partition],
+    staying_topics: &mut StayingTopics,
+) -> Result<bool> {
+    // The source may have lost the padding too.
+    Box::pin(pad(context, partitions)).await?;
+    let ends = committed_ends(context, partitions).await?;
+    check_standby_logs(partitions, |partition| ends[&partition.id] < partition.checkpoint.next)
         .await?;
-        let backlog = self.backlog(&ends);
-        if backlog > 0 {
-            Box::pin(self.check_schemas(&ends)).await?;
-            // Records can be positions too, as in Kafka Connect's topic of offsets.
-            Box::pin(self.check_nothing_stays_behind()).await?;
+    let backlog = backlog(partitions, &ends);
+    if backlog > 0 {
+        if !context.options.is_forced {
+            Box::pin(check_schemas(partitions, &ends)).await?;
         }
-        let _step = self.events.begin(ProgressStep::Backfilling);
-        let meter = &Meter::new(self.events, backlog, self.options.rate_mb);
-        let store = &self.store;
-        let partitions = self.partitions.iter_mut();
-        let due = partitions.filter(|partition| partition.is_due(ends[&partition.id]));
-        let backfills = due.map(async |partition| {
-            let end = ends[&partition.id];
-            let backfilled = Writer { partition, store, meter }.backfill(end).await;
-            backfilled.map_err(|error| error.in_partition(&partition.id))?;
-            store.save_one(partition).await
-        });
-        finish_despite_losses(backfills).await?;
-        self.check_for_other_writers().await?;
-        Ok(backlog > 0)
+        // Records can be positions too, as in Kafka Connect's topic of offsets.
+        Box::pin(staying_topics.check(context, partitions)).await?;
     }
+    let _step = context.events.begin(ProgressStep::Backfilling);
+    let meter = &Meter::new(context.events, backlog, context.options.rate_mb);
+    let store = &context.store;
+    let due = partitions.iter_mut().filter(|partition| partition.is_due(ends[&partition.id]));
+    let backfills = due.map(async |partition| {
+        let end = ends[&partition.id];
+        let backfilled = Writer { partition, store, meter }.backfill(end).await;
+        backfilled.map_err(|error| error.in_partition(&partition.id))?;
+        store.save_one(partition).await
+    });
+    finish_despite_losses(backfills).await?;
+    check_for_other_writers(context, partitions).await?;
+    Ok(backlog > 0)
+}
 
-    /// Counts what a pass would backfill now.
-    pub(crate) async fn count_all(&mut self) -> Result<()> {
-        self.partitions.iter_mut().for_each(|partition| partition.checkpoint.finish_padding());
-        let ends = self.committed_ends().await?;
-        let _step = self.events.begin(ProgressStep::Counting);
-        let meter = &Meter::new(self.events, self.backlog(&ends), None);
-        let partitions = self.partitions.iter_mut();
-        let due = partitions.filter(|partition| partition.is_due(ends[&partition.id]));
-        let counts = due.map(async |partition| {
-            let end = ends[&partition.id];
-            let counted =
-                despite_deletions(async || steps::count(partition, end, meter).await).await;
-            counted.map_err(|error| error.in_partition(&partition.id))
-        });
-        concurrently(counts).await?;
-        Ok(())
+/// Refuses a pass up to `ends` that would add schemas to the source's own. They may have been
+/// registered after the plan was made.
+async fn check_schemas(partitions: &[Partition], ends: &StandbyOffsets) -> Result<()> {
+    for partition in partitions {
+        if partition.id.topic.as_str() == SCHEMAS_TOPIC
+            && partition.checkpoint.has_exported()
+            && steps::has_records(partition, ends[&partition.id]).await?
+        {
+            return Err(Error::Refused(vec![Blocker::ConflictingSchemas]));
+        }
     }
+    Ok(())
+}
 
-    /// Notices another writer or a loss at the source, even where there was nothing to backfill.
-    async fn check_for_other_writers(&mut self) -> Result<()> {
-        let latest = OffsetSpec::Latest(Isolation::Uncommitted);
-        let ends = self.source_log_offsets(&self.ids(), latest).await.map_err(Error::at_source)?;
-        let store = &self.store;
-        let partitions = self.partitions.iter_mut();
-        let changed =
-            partitions.filter(|partition| ends[&partition.id] != partition.checkpoint.source_end);
-        let checks = changed.map(async |partition| {
-            // If the writer is a run that has taken over, this fails and says so.
-            store.save_one(partition).await?;
-            reconcile(partition).await.map_err(|error| error.in_partition(&partition.id))
-        });
-        finish_despite_losses(checks).await
-    }
+/// Counts what a pass would backfill now.
+pub async fn count_all(context: &Context<'_>, partitions: &mut [Partition]) -> Result<()> {
+    partitions.iter_mut().for_each(|partition| partition.checkpoint.finish_padding());
+    let ends = committed_ends(context, partitions).await?;
+    let _step = context.events.begin(ProgressStep::Counting);
+    let meter = &Meter::new(context.events, backlog(partitions, &ends), None);
+    let due = partitions.iter_mut().filter(|partition| partition.is_due(ends[&partition.id]));
+    let counts = due.map(async |partition| {
+        let end = ends[&partition.id];
+        let counted = despite_deletions(async || steps::count(partition, end, meter).await).await;
+        counted.map_err(|error| error.in_partition(&partition.id))
+    });
+    concurrently(counts).await?;
+    Ok(())
+}
 
-    /// Fails if one of the `selected` partitions has lost records on the standby that a run has
-    /// read. Other records may have their offsets now, and would never be backfilled.
-    pub(crate) async fn check_logs_at_destination(
-        &self,
-        selected: impl Fn(&Partition) -> bool,
-    ) -> Result<()> {
-        let partitions = self.partitions.iter().filter(|partition| selected(partition));
-        let checks = partitions.map(async |partition| {
-            let Some(read) = partition.checkpoint.read else { return Ok(()) };
-            if partition.topic.destination.has_kept(partition.index(), read).await? {
-                return Ok(());
-            }
-            Err(Error::StandbyLostRecords.in_partition(&partition.id))
-        });
-        concurrently(checks).await?;
-        Ok(())
-    }
+/// Notices another writer or a loss at the source, even where there was nothing to backfill.
+async fn check_for_other_writers(
+    context: &Context<'_>,
+    partitions: &mut [Partition],
+) -> Result<()> {
+    let latest = OffsetSpec::Latest(Isolation::Uncommitted);
+    let ends = context.source_offsets(&topics::ids(partitions), latest).await?;
+    let store = &context.store;
+    let changed = partitions
+        .iter_mut()
+        .filter(|partition| ends[&partition.id] != partition.checkpoint.source_end);
+    let checks = changed.map(async |partition| {
+        // If the writer is a run that has taken over, this fails and says so.
+        store.save_one(partition).await?;
+        reconcile(partition).await.map_err(|error| error.in_partition(&partition.id))
+    });
+    finish_despite_losses(checks).await
+}
 
-    async fn committed_ends(&self) -> Result<StandbyOffsets> {
-        let stable = OffsetSpec::Latest(Isolation::Committed);
-        let ends = self.standby_log_offsets(stable).await?;
-        Ok(self.partitions.iter().map(|it| (it.id.clone(), it.copy_end(ends[&it.id]))).collect())
-    }
+/// Fails if one of the `selected` partitions has lost records on the standby that a run has
+/// read. Other records may have their offsets now, and would never be backfilled.
+pub async fn check_standby_logs(
+    partitions: &[Partition],
+    selected: impl Fn(&Partition) -> bool,
+) -> Result<()> {
+    let partitions = partitions.iter().filter(|partition| selected(partition));
+    let checks = partitions.map(async |partition| {
+        let Some(read) = partition.checkpoint.read else { return Ok(()) };
+        if partition.topic.destination.has_kept(partition.index(), read).await? {
+            return Ok(());
+        }
+        Err(Error::StandbyLostRecords.in_partition(&partition.id))
+    });
+    concurrently(checks).await?;
+    Ok(())
+}
 
-    fn backlog(&self, ends: &StandbyOffsets) -> i64 {
-        self.partitions.iter().map(|partition| partition.backlog(ends[&partition.id])).sum()
-    }
+async fn committed_ends(
+    context: &Context<'_>,
+    partitions: &[Partition],
+) -> Result<StandbyOffsets> {
+    let stable = OffsetSpec::Latest(Isolation::Committed);
+    let ends = context.standby_offsets(partitions, stable).await?;
+    Ok(partitions.iter().map(|it| (it.id.clone(), it.copy_end(ends[&it.id]))).collect())
+}
+
+fn backlog(partitions: &[Partition], ends: &StandbyOffsets) -> i64 {
+    partitions.iter().map(|partition| partition.backlog(ends[&partition.id])).sum()
 }
 
 /// Like [`concurrently`], but a loss at the source cancels no other task. The run goes on after a

@@ -9,9 +9,9 @@ use client::topic::ReadSlot;
 use super::estimate;
 use super::meter::Meter;
 use crate::backfill::checkpoint::Unconfirmed;
+use crate::backfill::comparison::retried;
 use crate::backfill::error::Result;
 use crate::backfill::offsets::StandbyOffset;
-use crate::backfill::plan::retried;
 use crate::backfill::records::{self, BatchSize, Chunks, LocalRecord};
 use crate::backfill::topics::partition::Partition;
 

@@ -13,9 +13,9 @@ use client::topic::Pipeline;
 use super::BatchSize;
 use super::meter::Meter;
 use crate::backfill::checkpoint::Unconfirmed;
+use crate::backfill::comparison::scan::reconcile;
 use crate::backfill::error::{Error, Result};
 use crate::backfill::offsets::SourceOffset;
-use crate::backfill::plan::scan::reconcile;
 use crate::backfill::topics::partition::Partition;
 
 /// Kafka recognizes duplicates only among a producer's last five batches.

@@ -11,10 +11,10 @@ use super::meter::Meter;
 use super::steps::{Steps, WriteStep};
 use super::window::Window;
 use crate::backfill::checkpoint::store::Store;
+use crate::backfill::comparison::scan;
 use crate::backfill::error::{Error, Result};
 use crate::backfill::losses;
 use crate::backfill::offsets::{SourceOffset, StandbyOffset};
-use crate::backfill::plan::scan;
 use crate::backfill::records::{self, BatchSize, LocalRecord};
 use crate::backfill::topics::partition::Partition;
 

@@ -10,16 +10,17 @@ use operations::export::sink::{Discard, Sink};
 use operations::export::tail::save_batch;
 use protocol::ids::TopicPartition;
 
-use super::staging_error;
+use super::describe;
 use crate::backfill::Backfill;
 use crate::backfill::checkpoint::Checkpoint;
 use crate::backfill::concurrency::concurrently;
 use crate::backfill::error::{Error, Result};
 use crate::backfill::event::ProgressStep;
 use crate::backfill::groups::retries;
-use crate::backfill::groups::search::PendingOffsets;
+use crate::backfill::groups::search::{PendingOffsets, find_groups};
 use crate::backfill::offsets::{SourceOffset, SourceOffsets, StandbyOffset};
 use crate::backfill::rereading::despite_deletions;
+use crate::backfill::topics;
 use crate::backfill::topics::partition::Partition;
 
 /// Records that the standby may give up only with the operator's consent.
@@ -39,38 +40,50 @@ pub struct DiscardedRange {
     source_start: SourceOffset,
 }
 
-/// The records that the swap may discard in one partition.
+/// The records that the swap may discard.
+#[derive(Default)]
+pub struct Consents(BTreeMap<TopicPartition, Consent>);
+
+/// The same in one partition.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Consent {
+pub struct Consent {
     /// The staging log may begin at this offset.
     pub source_start: SourceOffset,
     /// The records below this offset on the standby are saved, or need not be.
     saved_end: StandbyOffset,
 }
 
-impl Backfill<'_> {
+impl Consents {
     /// Returns the records that the source has deleted and this run has not saved, if any.
-    pub async fn find_discards(&mut self) -> Result<Option<Discards>> {
-        let source_starts = self.log_offsets_at_source(OffsetSpec::Earliest).await?;
-        despite_deletions(async || self.discards_below(&source_starts).await).await
+    pub async fn find_discards(&mut self, backfill: &Backfill<'_>) -> Result<Option<Discards>> {
+        let ids = topics::ids(&backfill.partitions);
+        let source_starts = backfill.context.source_offsets(&ids, OffsetSpec::Earliest).await?;
+        despite_deletions(async || self.discards_below(backfill, &source_starts).await).await
     }
 
-    /// Like [`Backfill::find_discards`], but only for records that the staging logs lack. The swap
+    /// Like [`Consents::find_discards`], but only for records that the staging logs lack. The swap
     /// keeps the others, and the mirror then follows their deletion like any other.
-    pub async fn find_late_discards(&mut self) -> Result<Option<Discards>> {
+    pub async fn find_late_discards(
+        &mut self,
+        backfill: &Backfill<'_>,
+    ) -> Result<Option<Discards>> {
         let agreed =
-            self.partitions.iter().map(|it| (it.id.clone(), self.consent(&it.id).source_start));
+            backfill.partitions.iter().map(|it| (it.id.clone(), self.get(&it.id).source_start));
         let agreed: SourceOffsets = agreed.collect();
-        despite_deletions(async || self.discards_below(&agreed).await).await
+        despite_deletions(async || self.discards_below(backfill, &agreed).await).await
     }
 
-    async fn discards_below(&mut self, source_starts: &SourceOffsets) -> Result<Option<Discards>> {
-        let logs =
-            self.staging().describe(&self.topic_names, true).await.map_err(staging_error)?;
-        let starts = self.standby_log_offsets(OffsetSpec::Earliest).await?;
-        let searches = self.partitions.iter().map(async |partition| {
+    async fn discards_below(
+        &mut self,
+        backfill: &Backfill<'_>,
+        source_starts: &SourceOffsets,
+    ) -> Result<Option<Discards>> {
+        let Backfill { context, partitions, .. } = backfill;
+        let logs = describe(backfill, true).await?;
+        let starts = context.standby_offsets(partitions, OffsetSpec::Earliest).await?;
+        let searches = partitions.iter().map(async |partition| {
             let id = &partition.id;
-            let (consent, log) = (self.consent(id), logs.get(id));
+            let (consent, log) = (self.get(id), logs.get(id));
             let source_start =
                 source_starts[id].max(SourceOffset::new(log.map_or(0, |log| log.start)));
             if source_start == consent.source_start {
@@ -85,7 +98,7 @@ impl Backfill<'_> {
         let mut discards = Discards::default();
         for (id, range) in Box::pin(concurrently(searches)).await?.into_iter().flatten() {
             if range.records == 0 {
-                self.staged.consents.entry(id).or_default().source_start = range.source_start;
+                self.0.entry(id).or_default().source_start = range.source_start;
             } else {
                 discards.partitions.insert(id, range);
             }
@@ -93,7 +106,7 @@ impl Backfill<'_> {
         if discards.partitions.is_empty() {
             return Ok(None);
         }
-        for group in Box::pin(self.find_groups(PendingOffsets::Ignore)).await? {
+        for group in Box::pin(find_groups(context, partitions, PendingOffsets::Ignore)).await? {
             let is_behind = discards.partitions.iter().any(|(id, range)| {
                 group.offset_in(id).is_some_and(|offset| offset < range.offsets.end)
             });
@@ -105,25 +118,26 @@ impl Backfill<'_> {
     /// Saves the records, after which the swap may discard them. Returns their number.
     pub async fn save_discards(
         &mut self,
+        backfill: &Backfill<'_>,
         discards: Discards,
         mut sink: Box<dyn Sink>,
     ) -> Result<u64> {
-        let _step = self.events.begin(ProgressStep::Exporting);
+        let _step = backfill.context.events.begin(ProgressStep::Exporting);
         let mut records = 0;
-        for partition in &self.partitions {
+        for partition in &backfill.partitions {
             if let Some(DiscardedRange { offsets, .. }) = discards.partitions.get(&partition.id) {
                 records += save(partition, offsets, sink.as_mut()).await?;
             }
         }
         sink.finish()?;
         for (id, DiscardedRange { offsets, source_start, .. }) in discards.partitions {
-            self.staged.consents.insert(id, Consent { source_start, saved_end: offsets.end });
+            self.0.insert(id, Consent { source_start, saved_end: offsets.end });
         }
         Ok(records)
     }
 
-    pub(super) fn consent(&self, id: &TopicPartition) -> Consent {
-        self.staged.consents.get(id).copied().unwrap_or_default()
+    pub fn get(&self, id: &TopicPartition) -> Consent {
+        self.0.get(id).copied().unwrap_or_default()
     }
 }
 

@@ -7,9 +7,9 @@ use operations::staging::StagedLog;
 use protocol::ids::TopicPartition;
 use tokio::time::Instant;
 
+use crate::backfill::comparison::transactions::TRANSACTION_TIMEOUT_MAX;
 use crate::backfill::error::{Error, Result};
 use crate::backfill::offsets::SourceOffsets;
-use crate::backfill::plan::transactions::TRANSACTION_TIMEOUT_MAX;
 
 /// An open transaction that keeps a complete staging log from being stable, and the time when it
 /// was first seen. It is not an error until it has lasted longer than the source allows, whether
@@ -46,7 +46,7 @@ impl BlockingTransaction {
 }
 
 /// The error of a run whose last attempt to swap has met these obstacles.
-pub(super) fn swap_error(obstacles: &[(TopicPartition, SwapObstacle)]) -> Error {
+pub fn swap_error(obstacles: &[(TopicPartition, SwapObstacle)]) -> Error {
     let Some((_, first)) = obstacles.first() else { return Error::SwapFailed };
     let same = obstacles.iter().filter(|(_, obstacle)| obstacle == first);
     let ids = same.map(|(id, _)| id.clone()).collect();

@@ -12,12 +12,12 @@ use tokio::time::Instant;
 
 use super::topic_pair::TopicPair;
 use crate::backfill::checkpoint::{Checkpoint, Fillers, ProducerIds};
+use crate::backfill::comparison::outcomes::Disagreement;
+use crate::backfill::comparison::retried::RetrySearch;
+use crate::backfill::comparison::stranded::SpanningTransactions;
 use crate::backfill::error::{Error, Result};
 use crate::backfill::groups::translate::Lookups;
 use crate::backfill::offsets::{SourceOffset, StandbyOffset};
-use crate::backfill::plan::outcomes::Disagreement;
-use crate::backfill::plan::retried::RetrySearch;
-use crate::backfill::plan::stranded::SpanningTransactions;
 use crate::backfill::records::meter::Meter;
 use crate::backfill::records::{BatchSize, Chunks};
 

@@ -4,9 +4,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use config::schema::split_list;
-use standby::backfill::{Cluster, Drain};
-use standby::failback::options::{AclChoice, Options};
-use standby::failback::phase::Goal;
+use standby::backfill::Cluster;
+use standby::failback::options::{AclChoice, Drain, Goal, Options};
 use wording::remedy::shell_word;
 
 use crate::standby::endpoint::Endpoint;

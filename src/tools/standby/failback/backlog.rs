@@ -3,7 +3,7 @@
 use std::cell::Cell;
 
 use client::text::plural;
-use standby::backfill::{BacklogChoice, GrowingBacklog};
+use standby::failback::operator::{BacklogChoice, GrowingBacklog};
 use wording::failback::short_list;
 
 use crate::standby::dialog::Dialog;

@@ -14,15 +14,15 @@ use operations::outcome::Outcome;
 use operations::wait::{WaitOptions, WaitStatus};
 use protocol::ids::TimestampMs;
 use serde_json::json;
-use standby::backfill::{self, BacklogChoice, Cluster, Discards, GrowingBacklog, Report};
+use standby::backfill::{Cluster, Discards, Report};
 use standby::codes::FailbackFailure;
 use standby::failback::blocker::Blocker;
 use standby::failback::conflicts::Conflict;
 use standby::failback::error::Error;
-use standby::failback::operator::{Event, Operator, Question};
-use standby::failback::options::Options;
-use standby::failback::phase::{Goal, Phase, Route};
-use standby::failback::scope::Scope;
+use standby::failback::operator::{BacklogChoice, Event, GrowingBacklog, Operator, Question};
+use standby::failback::options::{Goal, Options};
+use standby::failback::phases::Phase;
+use standby::failback::scope::{Route, Scope};
 use standby::failback::{Ending, Plan};
 use wording::failback::errors::blocker_text;
 use wording::failback::{UNUSED, export_advice, losses, start_applications};
@@ -141,7 +141,8 @@ impl Operator for Conversation<'_> {
             Event::AddressChanged(address) => self.show_address(address),
             Event::BackfillProgress(event) => self.progress.borrow_mut().show(event, self.dialog),
             Event::Exported { records } => self.show_export(records),
-            Event::BackfillEnded(report) => self.show_backfill(report),
+            Event::GroupsMoved(report) => self.show_backfill(report),
+            Event::BackfillFailed(report) => json::set_result(self.dialog, report),
             Event::TopicsRemain([]) => {}
             Event::TopicsRemain(topics) => self.dialog.say(&format!(
                 "These topics are not mirrored, and stay on the standby: {}.",
@@ -180,7 +181,7 @@ impl<'a> Conversation<'a> {
         repetition: &'a str,
     ) -> Conversation<'a> {
         let time = utc(connection.machine.now().0).replace(':', "");
-        let run = if options.is_restore { "restore" } else { "failback" };
+        let run = options.noun();
         let dated = || connection.machine.working_file(&format!("only-on-kafka-{time}.jsonl"));
         Conversation {
             dialog,
@@ -435,11 +436,7 @@ impl<'a> Conversation<'a> {
 
     fn show_backfill(&self, report: &Report) {
         json::set_result(self.dialog, report);
-        let step = match report.ending {
-            backfill::Ending::Undrained => "2/4",
-            backfill::Ending::Complete => "3/4",
-            backfill::Ending::Refused(_) | backfill::Ending::Failed(_) => return,
-        };
+        let step = if self.options.goal == Goal::Copied { "2/4" } else { "3/4" };
         let noun = if self.continues_earlier_run.get() { "more record" } else { "record" };
         self.dialog.say(&format!(
             "{step}  Copied {} to Kafka, and moved {}.",
@@ -471,7 +468,7 @@ impl<'a> Conversation<'a> {
         let mut last_lines = self.last_lines.borrow_mut();
         if self.has_nothing_to_do.get() {
             // An earlier run may have been killed before it could say so.
-            let run = if self.options.is_restore { "restore" } else { "failback" };
+            let run = self.options.noun();
             last_lines.push(format!(
                 "\nIf you have stopped applications for a {run}, that {run} is complete. \
                  {instruction}"

@@ -7,7 +7,7 @@ use serde_json::json;
 use standby::failback::blocker::Blocker;
 use standby::failback::error::{Error, Failure};
 use standby::failback::options::Options;
-use standby::failback::phase::Phase;
+use standby::failback::phases::Phase;
 use standby::settings::exact_pattern;
 use wording::failback::errors::{blocker_text, failure_text, grant, leave_behind};
 use wording::remedy::{Command, Side, shell_word};

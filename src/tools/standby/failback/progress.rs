@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use mirror::problem::{Clusters, escape};
 use standby::backfill::{self, Activity, Event, ProgressStep};
 use standby::codes::{Blocker, FailbackDetail};
-use standby::failback::phase::Phase;
+use standby::failback::phases::Phase;
 use wording::failback::{drain_advice, short_list};
 
 use crate::layout::fit;
@@ -61,8 +61,7 @@ impl View {
             | Phase::Draining
             | Phase::MovingGroups
             | Phase::Swapping
-            | Phase::CatchingUp
-            | Phase::Done => None,
+            | Phase::CatchingUp => None,
         };
         self.spinner = label.map(Spinner::start);
     }

@@ -10,13 +10,11 @@ use operations::export::sink::{Sink, SinkError};
 use operations::wait::{WaitOptions, WaitStatus};
 use protocol::ids::TimestampMs;
 use protocol::record::Record;
-use standby::backfill::{
-    self, BacklogChoice, Cluster, Drain, Group, GrowingBacklog, PartitionReport,
-};
+use standby::backfill::{self, Cluster, Group, PartitionReport};
 use standby::failback::error::{Error, Failure};
-use standby::failback::operator::{Event, Operator, Question};
-use standby::failback::options::Options;
-use standby::failback::phase::{Goal, Phase};
+use standby::failback::operator::{BacklogChoice, Event, GrowingBacklog, Operator, Question};
+use standby::failback::options::{Drain, Goal, Options};
+use standby::failback::phases::Phase;
 use standby::failback::{self, Ending};
 use tokio::sync::Notify;
 use tokio::time::sleep;
@@ -184,7 +182,10 @@ impl Operator for Command {
             if phase == Phase::Swapping {
                 self.swap_begins.notify_waiters();
             }
-        } else if let Event::Previewed(report) | Event::BackfillEnded(report) = event {
+        } else if let Event::Previewed(report)
+        | Event::GroupsMoved(report)
+        | Event::BackfillFailed(report) = event
+        {
             self.report.replace(Report {
                 partitions: report.partitions.clone(),
                 records_exported: report.records_exported,

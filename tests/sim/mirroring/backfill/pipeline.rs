@@ -6,8 +6,9 @@ use protocol::api::ApiKey;
 use protocol::batch::BatchBuilder;
 use protocol::ids::{ProducerEpoch, ProducerId, Sequence, TopicPartition};
 use protocol::messages::update_backfill_request::BackfillUpdate;
-use standby::backfill::{BacklogChoice, Error, Shift};
-use standby::failback::phase::Phase;
+use standby::backfill::{Error, Shift};
+use standby::failback::operator::BacklogChoice;
+use standby::failback::phases::Phase;
 use tokio::join;
 use tokio::time::sleep;
 

@@ -11,7 +11,7 @@ use protocol::batch::BatchBuilder;
 use protocol::ids::TopicPartition;
 use protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use standby::backfill::Shift;
-use standby::failback::phase::Goal;
+use standby::failback::options::Goal;
 use tokio::time::sleep;
 
 use super::{Story, restore};

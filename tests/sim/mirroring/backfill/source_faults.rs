@@ -5,7 +5,8 @@ use std::time::Duration;
 use protocol::api::{Request, Response};
 use protocol::batch::BatchBuilder;
 use protocol::ids::TopicPartition;
-use standby::failback::phase::{Goal, Phase};
+use standby::failback::options::Goal;
+use standby::failback::phases::Phase;
 use tokio::time::sleep;
 use tokio::{join, select};
 

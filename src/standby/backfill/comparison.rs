@@ -1,15 +1,13 @@
 //! Compares the two clusters before anything is backfilled, and again after a loss at the source.
-//! It changes neither of them, except that a real run aborts the source's hanging transactions.
+//! The comparison changes neither of them. `transactions` also aborts the source's hanging ones.
 
 mod divergence;
-pub(super) mod exports;
 pub(super) mod outcomes;
 pub(super) mod restoration;
 pub(super) mod retried;
 pub(super) mod scan;
 pub(super) mod stranded;
-pub(super) mod transactions;
-pub(crate) mod unmirrored;
+pub(crate) mod transactions;
 
 use std::rc::Rc;
 
@@ -17,41 +15,74 @@ use client::admin::acls::Operation;
 use client::admin::transactions::OpenTransaction;
 use client::topic::Isolation;
 use operations::export::lost::LostRecords;
-use operations::export::sink::{Discard, OpenSink};
+use operations::export::sink::Discard;
 use protocol::ids::TopicPartition;
 
 use self::retried::RetrySearch;
 use self::scan::SourceScan;
 use self::stranded::SpanningTransactions;
 use self::transactions::{Settlement, SourceEnds};
-use super::Backfill;
 use super::checkpoint::Checkpoint;
 use super::concurrency::{COMPARISONS_MAX, concurrently_up_to};
-use super::error::{Error, Result};
+use super::context::Context;
+use super::error::Result;
 use super::event::ProgressStep;
+use super::exports;
+use super::groups::search::denied_groups;
 use super::losses;
 use super::rereading::despite_deletions;
+use super::staying_topics::StayingTopics;
 use super::topics::partition::{Partition, RestorationObstacle};
 use super::topics::{self, frozen};
 use super::{Blocker, Permission};
 use crate::backfill::offsets::{SourceOffset, SourceOffsets, StandbyOffset, untyped};
 
 /// What a run has to export, where it then begins to backfill, and what stands in its way.
-#[derive(Default)]
-pub struct Plan {
+pub struct Comparison {
     /// The offsets up to which the source's logs were read.
     pub source_ends: SourceOffsets,
     pub records_to_export: u64,
     /// A partition of the source in which a transaction is still open.
     pub open_transaction: Option<TopicPartition>,
-    hanging: Vec<OpenTransaction>,
+    pub hanging: Vec<OpenTransaction>,
     blockers: Vec<Blocker>,
     /// For each partition in order, its checkpoint once the records are exported.
     checkpoints: Vec<Checkpoint>,
 }
 
-impl Plan {
-    /// The reasons why the plan may not be executed.
+impl Comparison {
+    /// Compares the logs as the `settlement` has found them. Hanging transactions count as aborted.
+    pub async fn make(
+        context: &Context<'_>,
+        partitions: &mut [Partition],
+        staying_topics: &mut StayingTopics,
+        settlement: Settlement,
+    ) -> Result<Comparison> {
+        let Settlement { ends, hanging, missing_permission } = settlement;
+        let mut blockers = Vec::from_iter(missing_permission);
+        blockers.extend(Box::pin(missing_permissions(context, partitions)).await?);
+        let step = context.events.begin(ProgressStep::ReadingSource);
+        Box::pin(compare_logs(context, partitions, &ends.offsets, &hanging)).await?;
+        let scans = partitions.iter_mut().map(async |partition| {
+            let scan = async || scan_partition(partition, &ends, &hanging).await;
+            let scanned = despite_deletions(scan).await;
+            scanned.map_err(|error| error.in_partition(&partition.id))
+        });
+        let scans = concurrently_up_to(COMPARISONS_MAX, scans).await?;
+        drop(step);
+        blockers.extend(Box::pin(staying_topics.blocker(context, partitions)).await?);
+        blockers.extend(restoration::blockers(partitions, context.options.is_forced));
+        Ok(Comparison {
+            records_to_export: scans.iter().map(|scan| scan.foreign_records).sum(),
+            open_transaction: ends.open_transaction(&hanging),
+            source_ends: ends.offsets,
+            hanging,
+            blockers,
+            checkpoints: scans.into_iter().map(|scan| scan.checkpoint).collect(),
+        })
+    }
+
+    /// The reasons why the run may not go on.
     pub fn refusals(&self) -> Vec<Blocker> {
         let mut refusals = self.blockers.clone();
         refusals.extend(self.open_transaction.iter().map(|id| Blocker::OpenTransaction {
@@ -69,112 +100,53 @@ impl Plan {
     }
 }
 
-impl Backfill<'_> {
-    /// Makes the plan of a real run, after waiting for the source's transactions. Only the
-    /// `confirmed` ones may hang.
-    pub(crate) async fn plan(&mut self, confirmed: &[OpenTransaction]) -> Result<Plan> {
-        let settlement = Box::pin(self.wait_for_transactions(confirmed)).await?;
-        Box::pin(self.plan_after(settlement)).await
-    }
-
-    /// Saves the plan's records, and then aborts its hanging transactions. Returns the plan that
-    /// holds afterwards.
-    pub(crate) async fn export_and_abort(
-        &mut self,
-        plan: Plan,
-        open_sink: OpenSink<'_>,
-    ) -> Result<Plan> {
-        if plan.records_to_export > 0
-            || self.export_hanging(&plan.hanging, &mut Discard).await? > 0
-        {
-            self.records_exported = Box::pin(self.export_planned(&plan, open_sink()?)).await?;
-        }
-        if plan.hanging.is_empty() {
-            return Ok(plan);
-        }
-        Box::pin(self.abort_hanging(&plan.hanging)).await?;
-        let next = self.plan(&[]).await?;
-        match next.records_to_export.saturating_sub(plan.records_to_export) {
-            0 => Ok(next),
-            records => Err(Error::ForeignWriter { records }),
-        }
-    }
-
-    /// Makes the plan of a dry run. Like every plan, it treats hanging transactions as aborted.
-    pub(crate) async fn plan_dry_run(&mut self) -> Result<Plan> {
-        let settlement = Box::pin(self.preview_transactions()).await?;
-        Box::pin(self.plan_after(settlement)).await
-    }
-
-    async fn plan_after(&mut self, settlement: Settlement) -> Result<Plan> {
-        let Settlement { ends, hanging, missing_permission } = settlement;
-        let mut blockers = Vec::from_iter(missing_permission);
-        blockers.extend(Box::pin(self.missing_permissions()).await?);
-        let step = self.events.begin(ProgressStep::ReadingSource);
-        Box::pin(self.compare_logs(&ends.offsets, &hanging)).await?;
-        let scans = self.partitions.iter_mut().map(async |partition| {
-            let scan = async || scan_partition(partition, &ends, &hanging).await;
-            let scanned = despite_deletions(scan).await;
-            scanned.map_err(|error| error.in_partition(&partition.id))
-        });
-        let scans = concurrently_up_to(COMPARISONS_MAX, scans).await?;
-        drop(step);
-        blockers.extend(Box::pin(self.staying_topics()).await?);
-        blockers.extend(restoration::blockers(&self.partitions, self.options.is_forced));
-        Ok(Plan {
-            records_to_export: scans.iter().map(|scan| scan.foreign_records).sum(),
-            open_transaction: ends.open_transaction(&hanging),
-            source_ends: ends.offsets,
-            hanging,
-            blockers,
-            checkpoints: scans.into_iter().map(|scan| scan.checkpoint).collect(),
-        })
-    }
-
-    /// Gives each partition a checkpoint that counts only what the source has now. Also finds the
-    /// transactions that span the divergence, and the writes that both clusters have stored.
-    pub(crate) async fn compare_logs(
-        &mut self,
-        source_ends: &SourceOffsets,
-        hanging: &[OpenTransaction],
-    ) -> Result<()> {
-        let forwards_transactions = self.forwards_transactions;
-        let searches = self.partitions.iter_mut().map(async |partition| {
-            let (id, source_end) = (partition.id.clone(), source_ends[&partition.id]);
-            let before = (partition.checkpoint.clone(), partition.totals);
-            let compare = async || {
-                (partition.checkpoint, partition.totals) = before.clone();
-                Box::pin(find_divergence(partition, source_end, forwards_transactions)).await?;
-                Box::pin(compare_tails(partition, hanging)).await
-            };
-            despite_deletions(compare).await.map_err(|error| error.in_partition(&id))
-        });
-        concurrently_up_to(COMPARISONS_MAX, searches).await?;
-        Ok(())
-    }
-
-    /// Checks the permissions whose lack would otherwise show only in the middle of the run.
-    async fn missing_permissions(&self) -> Result<Vec<Blocker>> {
-        let grown = topics::of(&self.partitions).filter(|topic| topic.has_grown());
-        let grown = Vec::from_iter(grown.map(|topic| topic.name().to_owned()));
-        let existing = topics::of(&self.partitions).filter(|topic| !topic.is_missing());
-        let existing = Vec::from_iter(existing.map(|topic| topic.name().to_owned()));
-        let (unwritable, unalterable, denied_groups) = tokio::join!(
-            Box::pin(self.source.denied_topics(&existing, Operation::Write)),
-            Box::pin(self.source.denied_topics(&grown, Operation::Alter)),
-            Box::pin(self.denied_groups())
-        );
-        let mut refusals = Vec::new();
-        let mut refuse = |permission, names: Vec<String>| {
-            if !names.is_empty() {
-                refusals.push(Blocker::MissingPermission { permission, names });
-            }
+/// Gives each partition a checkpoint that counts only what the source has now. Also finds the
+/// transactions that span the divergence, and the writes that both clusters have stored.
+pub async fn compare_logs(
+    context: &Context<'_>,
+    partitions: &mut [Partition],
+    source_ends: &SourceOffsets,
+    hanging: &[OpenTransaction],
+) -> Result<()> {
+    let forwards_transactions = context.forwards_transactions;
+    let searches = partitions.iter_mut().map(async |partition| {
+        let (id, source_end) = (partition.id.clone(), source_ends[&partition.id]);
+        let before = (partition.checkpoint.clone(), partition.totals);
+        let compare = async || {
+            (partition.checkpoint, partition.totals) = before.clone();
+            Box::pin(find_divergence(partition, source_end, forwards_transactions)).await?;
+            Box::pin(compare_tails(partition, hanging)).await
         };
-        refuse(Permission::WriteTopics, unwritable?);
-        refuse(Permission::AddPartitions, unalterable?);
-        refuse(Permission::CommitOffsets, denied_groups?);
-        Ok(refusals)
-    }
+        despite_deletions(compare).await.map_err(|error| error.in_partition(&id))
+    });
+    concurrently_up_to(COMPARISONS_MAX, searches).await?;
+    Ok(())
+}
+
+/// Checks the permissions whose lack would otherwise show only in the middle of the run.
+async fn missing_permissions(
+    context: &Context<'_>,
+    partitions: &[Partition],
+) -> Result<Vec<Blocker>> {
+    let grown = topics::of(partitions).filter(|topic| topic.has_grown());
+    let grown = Vec::from_iter(grown.map(|topic| topic.name().to_owned()));
+    let existing = topics::of(partitions).filter(|topic| !topic.is_missing());
+    let existing = Vec::from_iter(existing.map(|topic| topic.name().to_owned()));
+    let (unwritable, unalterable, denied_groups) = tokio::join!(
+        Box::pin(context.source.denied_topics(&existing, Operation::Write)),
+        Box::pin(context.source.denied_topics(&grown, Operation::Alter)),
+        Box::pin(denied_groups(context, partitions))
+    );
+    let mut refusals = Vec::new();
+    let mut refuse = |permission, names: Vec<String>| {
+        if !names.is_empty() {
+            refusals.push(Blocker::MissingPermission { permission, names });
+        }
+    };
+    refuse(Permission::WriteTopics, unwritable?);
+    refuse(Permission::AddPartitions, unalterable?);
+    refuse(Permission::CommitOffsets, denied_groups?);
+    Ok(refusals)
 }
 
 async fn find_divergence(

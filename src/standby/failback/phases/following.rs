@@ -4,24 +4,31 @@
 use std::time::Duration;
 
 use client::admin::TIMEOUT;
-use client::stall::StallTimer;
+use client::wait::Wait;
 use mirror::backfill::BackfillPhase;
 use operations::admin::MirrorAdmin;
 use operations::request::{TopicRequest, TopicSelector};
 use protocol::ids::TopicPartition;
 use protocol::messages::update_backfill_request::BackfillUpdate;
 
-use super::error::Failure;
-use super::operator::{Event, Operator};
-use super::phase::PhaseOutcome;
-use super::{Failback, PhaseResult};
+use super::Phase;
+use super::resuming::Resuming;
+use crate::failback::error::Failure;
+use crate::failback::operator::{Event, Operator};
+use crate::failback::run::{Run, RunResult};
+use crate::failback::start;
 use crate::{backfill, usage};
 
 const POLL_PAUSE: Duration = Duration::from_millis(50);
 
-impl<O: Operator> Failback<'_, O> {
-    pub(super) async fn follow(&mut self) -> PhaseResult<O> {
-        let Failback { admin, options, scope, .. } = *self;
+/// The plan has found the standby unused, and the operator has agreed.
+pub(in crate::failback) struct Following;
+
+impl Following {
+    /// Returns `None` if somebody has used the standby after all, which is then writable again.
+    pub async fn run<O: Operator>(self, run: &Run<'_, O>) -> RunResult<O, Option<Resuming>> {
+        run.enter(Phase::Following);
+        let Run { admin, options, scope, .. } = *run;
         let (mirror, topics) = (&options.mirror, &scope.mirrored_topics);
         let ids = scope.rows.iter().map(|row| TopicPartition::new(&row.topic, row.partition));
         let ids = Vec::from_iter(ids);
@@ -30,18 +37,17 @@ impl<O: Operator> Failback<'_, O> {
         Box::pin(wait_until_read_only(admin, mirror, topics)).await?;
         if !Box::pin(usage::is_unused(admin, mirror)).await? {
             Box::pin(store_phase(admin, mirror, &ids, BackfillPhase::Abandoned)).await?;
-            return Ok(PhaseOutcome::StandbyInUse);
+            return Ok(None);
         }
         let selector = TopicSelector::names(topics.clone());
         let mut outcomes =
-            self.start_unless_stopped(&TopicRequest::new(mirror, &selector)).await?;
+            start::send::<O::Error>(admin, &TopicRequest::new(mirror, &selector)).await?;
         outcomes.retain(|outcome| outcome.failure.is_some());
         if !outcomes.is_empty() {
             return Err(Failure::CannotMirror(outcomes).into());
         }
-        self.swapped.clone_from(topics);
-        self.operator.show(Event::Following);
-        Ok(PhaseOutcome::Completed)
+        run.show(Event::Following);
+        Ok(Some(Resuming { returned_topics: topics.clone(), restarts_mirror: true }))
     }
 }
 
@@ -73,20 +79,18 @@ async fn wait_until_read_only(
     mirror: &str,
     topics: &[String],
 ) -> Result<(), backfill::Error> {
-    let mut timer = StallTimer::new(TIMEOUT);
-    loop {
+    let poll = || async {
         let mut rows = admin.describe(Some(mirror)).await?;
         rows.retain(|row| {
             topics.contains(&row.topic) && row.backfill != Some(BackfillPhase::ReadOnly)
         });
-        let Some(row) = rows.first() else { return Ok(()) };
-        if timer.is_over(rows.len()) {
-            return Err(match row.backfill {
-                // The operator has failed over again.
-                Some(_) => backfill::Error::Fenced,
-                None => backfill::Error::NoLeader(TopicPartition::new(&row.topic, row.partition)),
-            });
-        }
-        tokio::time::sleep(POLL_PAUSE).await;
-    }
+        Ok::<_, client::Error>(rows)
+    };
+    let left = Wait::new(TIMEOUT, POLL_PAUSE).until_none_left(poll).await?;
+    let Some(row) = left.first() else { return Ok(()) };
+    Err(match row.backfill {
+        // The operator has failed over again.
+        Some(_) => backfill::Error::Fenced,
+        None => backfill::Error::NoLeader(TopicPartition::new(&row.topic, row.partition)),
+    })
 }

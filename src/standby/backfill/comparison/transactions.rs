@@ -1,0 +1,200 @@
+//! Ensures that no transaction is open at the source, because consumers could not read the records
+//! behind it. A run waits for ordinary transactions, and aborts hanging ones.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use client::admin::offsets::OffsetSpec;
+use client::admin::transactions::{HangingTransactions, OpenTransaction};
+use client::topic::Isolation;
+use mirror::keys::coordinator_of;
+use protocol::error_code::ErrorCode;
+use protocol::ids::TopicPartition;
+use tokio::time::Instant;
+
+use crate::backfill::context::Context;
+use crate::backfill::error::{Error, Result};
+use crate::backfill::event::Event;
+use crate::backfill::offsets::{SourceOffset, SourceOffsets};
+use crate::backfill::report::Warning;
+use crate::backfill::topics::partition::Partition;
+use crate::backfill::{Blocker, OFFSETS_TOPIC, Permission};
+
+/// Kafka's default `transaction.timeout.ms`, plus time for the coordinator to abort.
+const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(90);
+/// The same for Kafka's default `transaction.max.timeout.ms`, if the run's timeout allows it.
+pub const TRANSACTION_TIMEOUT_MAX: Duration = Duration::from_secs(930);
+/// Polling interval while a transaction is open at the source.
+const PAUSE: Duration = Duration::from_millis(500);
+/// Interval between the events that report this wait.
+const NOTICE_PERIOD: Duration = Duration::from_secs(15);
+
+/// Where the source's logs end.
+pub struct SourceEnds {
+    /// A partition that the source does not have yet ends at 0.
+    pub offsets: SourceOffsets,
+    /// The last stable offsets of the partitions that the source has.
+    pub stable: SourceOffsets,
+}
+
+impl SourceEnds {
+    /// A partition whose first open transaction is none of the `hanging` ones.
+    pub fn open_transaction(&self, hanging: &[OpenTransaction]) -> Option<TopicPartition> {
+        let hangs = |id: &TopicPartition| {
+            hanging.iter().any(|open| {
+                open.partition == *id && SourceOffset::new(open.first_offset) <= self.stable[id]
+            })
+        };
+        self.unstable().find(|id| !hangs(id)).cloned()
+    }
+
+    fn unstable(&self) -> impl Iterator<Item = &TopicPartition> {
+        self.stable.keys().filter(|id| self.stable[*id] < self.offsets[*id])
+    }
+}
+
+/// The source's logs once a run has waited for their transactions.
+pub struct Settlement {
+    pub ends: SourceEnds,
+    /// The transactions that will not end by themselves.
+    pub hanging: Vec<OpenTransaction>,
+    pub missing_permission: Option<Blocker>,
+}
+
+/// How long a run waits for the source's transactions.
+pub fn timeout(context: &Context<'_>) -> Duration {
+    context.options.timeout.clamp(TRANSACTION_TIMEOUT, TRANSACTION_TIMEOUT_MAX)
+}
+
+pub async fn source_ends(context: &Context<'_>, partitions: &[Partition]) -> Result<SourceEnds> {
+    // A run adds the missing partitions before it stores its checkpoints.
+    let existing = partitions.iter().filter(|partition| {
+        partition.existed_at_source() || partition.topic.source.has_leader(partition.index())
+    });
+    let ids = Vec::from_iter(existing.map(|partition| partition.id.clone()));
+    let latest = |isolation| context.source_offsets(&ids, OffsetSpec::Latest(isolation));
+    let mut offsets = latest(Isolation::Uncommitted).await?;
+    let mut stable = latest(Isolation::Committed).await?;
+    stable.retain(|id, _| offsets.contains_key(id));
+    for partition in partitions {
+        offsets.entry(partition.id.clone()).or_default();
+    }
+    Ok(SourceEnds { offsets, stable })
+}
+
+/// Finds the hanging transactions for a dry run, and warns of them. It waits for none.
+pub async fn preview_transactions(
+    context: &Context<'_>,
+    partitions: &[Partition],
+) -> Result<Settlement> {
+    let (ends, HangingTransactions { found: hanging, is_incomplete }) =
+        Box::pin(find_hanging(context, partitions)).await?;
+    if is_incomplete {
+        context.warn(Warning::TransactionsHidden);
+    }
+    hanging.iter().for_each(|found| context.warn(Warning::HangingTransaction(found.clone())));
+    let missing_permission = missing_permission_to_abort(partitions, &hanging).await?;
+    Ok(Settlement { ends, hanging, missing_permission })
+}
+
+/// Waits until only hanging transactions are open, or the time is up. Fails unless the
+/// operator has `confirmed` the abort of those.
+pub async fn wait_for_transactions(
+    context: &Context<'_>,
+    partitions: &[Partition],
+    confirmed: &[OpenTransaction],
+) -> Result<Settlement> {
+    let began = Instant::now();
+    let mut next_notice = Duration::ZERO;
+    loop {
+        let (ends, HangingTransactions { found: hanging, .. }) =
+            Box::pin(find_hanging(context, partitions)).await?;
+        if !hanging.iter().all(|transaction| confirmed.contains(transaction)) {
+            return Err(Error::NewHangingTransactions);
+        }
+        let has_time = began.elapsed() < timeout(context);
+        let Some(partition) = &ends.open_transaction(&hanging).filter(|_| has_time) else {
+            let missing_permission = missing_permission_to_abort(partitions, &hanging).await?;
+            return Ok(Settlement { ends, hanging, missing_permission });
+        };
+        if began.elapsed() >= next_notice {
+            context.events.send(Event::WaitingForTransaction { partition, waited: next_notice });
+            next_notice += NOTICE_PERIOD;
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+/// Aborts those of the `confirmed` transactions that still hang.
+pub async fn abort_hanging(context: &Context<'_>, confirmed: &[OpenTransaction]) -> Result<()> {
+    let began = Instant::now();
+    while began.elapsed() < timeout(context) {
+        let hanging = Box::pin(context.source.hanging_transactions(confirmed)).await;
+        let hanging = hanging.map_err(Error::at_source)?.found;
+        if hanging.is_empty() {
+            break;
+        }
+        for transaction in hanging {
+            Box::pin(abort(context, transaction)).await?;
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+    Ok(())
+}
+
+async fn abort(context: &Context<'_>, transaction: OpenTransaction) -> Result<()> {
+    match context.source.abort_transaction(&transaction).await {
+        Err(error) if !error.is_retriable() => {
+            return Err(Error::at_source(error).in_partition(&transaction.partition));
+        }
+        // If the marker has not arrived, the next round finds the transaction again.
+        Ok(()) | Err(_) => {}
+    }
+    context.warn(Warning::AbortedTransaction(transaction));
+    Ok(())
+}
+
+async fn find_hanging(
+    context: &Context<'_>,
+    partitions: &[Partition],
+) -> Result<(SourceEnds, HangingTransactions)> {
+    let (ends, mut open) = tokio::try_join!(
+        Box::pin(source_ends(context, partitions)),
+        Box::pin(open_commits(context))
+    )?;
+    let ids = Vec::from_iter(ends.unstable().cloned());
+    open.extend(context.source.open_transactions(&ids).await.map_err(Error::at_source)?);
+    let hanging = Box::pin(context.source.hanging_transactions(&open)).await;
+    Ok((ends, hanging.map_err(Error::at_source)?))
+}
+
+/// The open transactions where the source keeps the offsets of the standby's groups, if the
+/// user may see them. A group whose commit hangs could neither be moved, nor resume.
+async fn open_commits(context: &Context<'_>) -> Result<Vec<OpenTransaction>> {
+    let groups = context.standby.groups().await?;
+    let search = async {
+        let topics = context.source.topics(&[OFFSETS_TOPIC.to_owned()]).await?;
+        let count = topics.first().and_then(|topic| i32::try_from(topic.partitions.len()).ok());
+        let Some(count) = count.filter(|count| *count > 0) else { return Ok(Vec::new()) };
+        let indexes = BTreeSet::from_iter(groups.iter().map(|it| coordinator_of(&it.id, count)));
+        let ids = indexes.into_iter().map(|index| TopicPartition::new(OFFSETS_TOPIC, index.0));
+        context.source.open_transactions(&Vec::from_iter(ids)).await
+    };
+    match search.await {
+        Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => Ok(Vec::new()),
+        open => open.map_err(Error::at_source),
+    }
+}
+
+async fn missing_permission_to_abort(
+    partitions: &[Partition],
+    hanging: &[OpenTransaction],
+) -> Result<Option<Blocker>> {
+    // The permission applies to the whole cluster, so any topic can test it.
+    let Some(partition) = partitions.first().filter(|_| !hanging.is_empty()) else {
+        return Ok(None);
+    };
+    let is_denied = !partition.topic.source.may_write_markers().await?;
+    let permission = Permission::AbortTransactions;
+    Ok(is_denied.then_some(Blocker::MissingPermission { permission, names: Vec::new() }))
+}

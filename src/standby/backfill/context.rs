@@ -1,0 +1,88 @@
+//! What every step of a backfill works with: its options, and the clients of both clusters.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
+use client::admin::Admin;
+use client::admin::configs::{MIRROR, Resource};
+use client::admin::group::commits::Commits;
+use client::admin::group::{Group as GroupClient, GroupHandles};
+use client::admin::offsets::OffsetSpec;
+use operations::admin::MirrorAdmin;
+use protocol::error_code::ErrorCode;
+use protocol::ids::{TimestampMs, TopicPartition};
+
+use super::checkpoint::store::Store;
+use super::error::{Error, Result};
+use super::event::Events;
+use super::groups::Group;
+use super::offsets::{SourceOffsets, StandbyOffsets};
+use super::options::Options;
+use super::report::Warning;
+use super::topics::ids;
+use super::topics::log_offsets::log_offsets;
+use super::topics::partition::Partition;
+
+/// The part of a backfill that stays the same from its first step to its last.
+pub struct Context<'a> {
+    pub options: Options,
+    pub events: Events<'a>,
+    pub admin: &'a MirrorAdmin,
+    pub store: Store<'a>,
+    pub standby: Admin,
+    pub source: Admin,
+    pub standby_groups: GroupHandles,
+    pub source_groups: GroupHandles,
+    pub opened_at: TimestampMs,
+    pub forwards_transactions: bool,
+    /// What the steps have found for the report.
+    pub warnings: RefCell<Vec<Warning>>,
+}
+
+impl Context<'_> {
+    /// Adds a warning to the report, unless a repeated step has added it before.
+    pub fn warn(&self, warning: Warning) {
+        let mut warnings = self.warnings.borrow_mut();
+        if !warnings.contains(&warning) {
+            warnings.push(warning);
+        }
+    }
+
+    pub async fn mirror_settings(&self, keys: &[&str]) -> Result<BTreeMap<String, String>> {
+        let mirror = Resource { kind: MIRROR, name: self.options.mirror.clone() };
+        Ok(self.standby.settings(&mirror, keys).await?)
+    }
+
+    /// Where the standby's logs start or end.
+    pub async fn standby_offsets(
+        &self,
+        partitions: &[Partition],
+        spec: OffsetSpec,
+    ) -> Result<StandbyOffsets> {
+        log_offsets(&self.standby, &ids(partitions), spec).await
+    }
+
+    /// Where the source's logs start or end.
+    pub async fn source_offsets(
+        &self,
+        ids: &[TopicPartition],
+        spec: OffsetSpec,
+    ) -> Result<SourceOffsets> {
+        log_offsets(&self.source, ids, spec).await.map_err(Error::at_source)
+    }
+
+    pub fn group_at_source(&self, group: &Group) -> GroupClient {
+        self.source_groups.get(&group.id, &group.group_type)
+    }
+
+    /// The offsets that a group has committed at the source.
+    pub async fn commits_at_source(&self, group: &Group) -> Result<Commits> {
+        match self.group_at_source(group).committed(false).await {
+            // The plan reports this missing permission together with the others.
+            Err(error) if error.code() == Some(ErrorCode::GroupAuthorizationFailed) => {
+                Ok(Commits::new())
+            }
+            result => result.map_err(Error::at_source),
+        }
+    }
+}

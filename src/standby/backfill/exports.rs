@@ -1,0 +1,235 @@
+//! Saves the records that only one cluster has. Their order is the same in every run, so that a
+//! repeated run can recognize the file of an earlier one.
+
+use client::admin::Admin;
+use client::admin::transactions::OpenTransaction;
+use client::topic::Isolation;
+use mirror::MirroringState;
+use operations::admin::MirrorAdmin;
+use operations::export::sink::{OpenSink, Sink};
+use operations::export::tail::{Tail, save_batch};
+use operations::request::TopicSelector;
+use operations::rows::PartitionRow;
+use protocol::batch::BatchHeader;
+use protocol::ids::{TimestampMs, TopicPartition};
+
+use super::Backfill;
+use super::comparison::transactions::{SourceEnds, source_ends};
+use super::comparison::{Comparison, compare_logs, scan};
+use crate::backfill::concurrency::{CONCURRENCY, concurrently};
+use crate::backfill::context::Context;
+use crate::backfill::error::Result;
+use crate::backfill::event::ProgressStep;
+use crate::backfill::offsets::{SourceOffsets, StandbyOffset, untyped};
+use crate::backfill::options::Options;
+use crate::backfill::padding::is_padding;
+use crate::backfill::topics;
+use crate::backfill::topics::partition::Partition;
+
+/// The result of [`export_source_records`].
+#[derive(Debug)]
+pub struct Exported {
+    pub records: u64,
+    /// A partition with an open transaction, whose saved records may never be committed.
+    pub open_transaction: Option<TopicPartition>,
+}
+
+/// Saves all records of the stopped `topics` that only the source has, even if an earlier run has
+/// saved them too. `None` selects all stopped topics. Changes nothing in either cluster.
+///
+/// # Errors
+/// A selected topic is not stopped, a cluster cannot be read, or the sink fails.
+pub async fn export_source_records(
+    admin: &MirrorAdmin,
+    source: Admin,
+    mirror: &str,
+    topics: Option<TopicSelector>,
+    now: TimestampMs,
+    mut sink: Box<dyn Sink>,
+) -> Result<Exported> {
+    let (partitions, ends) = Box::pin(compare(admin, source, mirror, topics, now)).await?;
+    let mut records =
+        Box::pin(export_since_divergence(&partitions, &ends.offsets, sink.as_mut())).await?;
+    records += Box::pin(export_added_partitions(&partitions, sink.as_mut())).await?;
+    sink.finish()?;
+    Ok(Exported { records, open_transaction: ends.open_transaction(&[]) })
+}
+
+/// Like [`export_source_records`], for the records that only the standby has.
+///
+/// # Errors
+/// A selected topic is not stopped, a cluster cannot be read, or the sink fails.
+pub async fn export_standby_records(
+    admin: &MirrorAdmin,
+    source: Admin,
+    mirror: &str,
+    topics: Option<TopicSelector>,
+    now: TimestampMs,
+    mut sink: Box<dyn Sink>,
+) -> Result<Exported> {
+    let (partitions, _) = Box::pin(compare(admin, source, mirror, topics, now)).await?;
+    let mut exported = Exported { records: 0, open_transaction: None };
+    for partition in &partitions {
+        let (topic, index) = (&partition.topic.destination, partition.index());
+        let offsets = partition.checkpoint.next..topic.end(index, Isolation::Uncommitted).await?;
+        let tail = Box::pin(Tail::open(topic, index, untyped(offsets))).await?;
+        exported.records += Box::pin(tail.save(|_, _| true, sink.as_mut())).await?;
+        if topic.unstable_tail(index).is_some() {
+            exported.open_transaction = Some(partition.id.clone());
+        }
+    }
+    sink.finish()?;
+    Ok(exported)
+}
+
+/// Opens the topics, and finds where their logs diverge. Topics that the operator names may also
+/// be frozen copies that wait for a restore, perhaps to a new cluster.
+async fn compare(
+    admin: &MirrorAdmin,
+    source: Admin,
+    mirror: &str,
+    topics: Option<TopicSelector>,
+    now: TimestampMs,
+) -> Result<(Vec<Partition>, SourceEnds)> {
+    let is_halted = |row: &PartitionRow| row.is(MirroringState::Failed) || row.is_failing_back();
+    let options = Options {
+        mirror: mirror.to_owned(),
+        are_frozen: topics.is_some() && admin.describe(Some(mirror)).await?.iter().any(is_halted),
+        accepts_new_cluster: topics.is_some(),
+        topics,
+        // An export writes no fillers, so it must not test its permission to do so at the source.
+        shifts_offsets: true,
+        ..Options::default()
+    };
+    let opening = Backfill::open_topics(admin, source, options, now, &|_| {});
+    let Backfill { context, mut partitions, .. } = Box::pin(opening).await?;
+    let ends = Box::pin(source_ends(&context, &partitions)).await?;
+    Box::pin(compare_logs(&context, &mut partitions, &ends.offsets, &[])).await?;
+    Ok((partitions, ends))
+}
+
+/// Saves the records that the source has lost, and whose transactions are open in a frozen copy.
+pub async fn save_open_transactions(partition: &Partition, sink: &mut dyn Sink) -> Result<u64> {
+    let (topic, index) = (&partition.topic.destination, partition.index());
+    let Some(tail) = topic.unstable_tail(index) else { return Ok(0) };
+    let offsets =
+        StandbyOffset::new(tail.start).max(partition.checkpoint.start)..partition.mirrored_end;
+    let mut reader = topic.reader(index, offsets, Isolation::Uncommitted);
+    let mut records = 0;
+    while let Some(batch) = reader.next().await? {
+        if tail.open.contains(&batch.header.base_offset.0) {
+            records += save_batch(sink, topic.name(), index, &batch, |_| true)?;
+        }
+    }
+    Ok(records)
+}
+
+/// Saves the records that are not restored because their transactions never ended on the
+/// standby, and returns their number. The sink is opened only if there are any.
+pub async fn export_open_transactions(
+    context: &Context<'_>,
+    partitions: &[Partition],
+    open_sink: OpenSink<'_>,
+) -> Result<u64> {
+    if partitions.iter().all(|partition| partition.totals.in_open_transactions == 0) {
+        return Ok(0);
+    }
+    let _step = context.events.begin(ProgressStep::Exporting);
+    let (mut sink, mut records) = (open_sink()?, 0);
+    for partition in partitions {
+        records += Box::pin(save_open_transactions(partition, sink.as_mut())).await?;
+    }
+    sink.finish()?;
+    Ok(records)
+}
+
+async fn export_since_divergence(
+    partitions: &[Partition],
+    ends: &SourceOffsets,
+    sink: &mut dyn Sink,
+) -> Result<u64> {
+    let mut records = 0;
+    for chunk in partitions.chunks(CONCURRENCY) {
+        let tails = chunk.iter().map(async |partition| {
+            let offsets =
+                untyped(partition.checkpoint.start.same_at_source()..ends[&partition.id]);
+            let tail = Tail::open(&partition.topic.source, partition.index(), offsets).await?;
+            Ok(tail.without(partition.checkpoint.retried_at_source()))
+        });
+        for (partition, tail) in chunk.iter().zip(concurrently(tails).await?) {
+            let Partition { checkpoint, spanning, .. } = partition;
+            let is_at_destination = |batch: &BatchHeader| {
+                checkpoint.is_backfilled(batch) || spanning.has_committed(batch)
+            };
+            records += tail
+                .save(|_, batch| !is_at_destination(batch) && !is_padding(batch), sink)
+                .await?;
+        }
+    }
+    Ok(records)
+}
+
+/// Saves the partitions that exist only at the source.
+async fn export_added_partitions(partitions: &[Partition], sink: &mut dyn Sink) -> Result<u64> {
+    let mut records = 0;
+    for topic in topics::of(partitions) {
+        for &added in topic.source.listed_partitions().iter().skip(topic.destination_partitions())
+        {
+            let end = topic.source.end(added, Isolation::Uncommitted).await?;
+            let whole_log = Tail::open(&topic.source, added, 0..end.get()).await?;
+            records += whole_log.save(|_, _| true, sink).await?;
+        }
+    }
+    Ok(records)
+}
+
+/// Saves the records that the comparison has counted, and returns their number.
+pub async fn export_counted(
+    context: &Context<'_>,
+    partitions: &[Partition],
+    comparison: &Comparison,
+    mut sink: Box<dyn Sink>,
+) -> Result<u64> {
+    let _step = context.events.begin(ProgressStep::Exporting);
+    let due = partitions.iter().filter(|partition| partition.records_to_export() > 0);
+    let due = Vec::from_iter(due);
+    let mut records = 0;
+    for chunk in due.chunks(CONCURRENCY) {
+        let tails = chunk
+            .iter()
+            .map(|partition| scan::source_tail(partition, comparison.source_ends[&partition.id]));
+        for (partition, tail) in chunk.iter().zip(concurrently(tails).await?) {
+            records += scan::scan_tail(partition, tail, &comparison.hanging, sink.as_mut())
+                .await?
+                .foreign_records;
+        }
+    }
+    records += Box::pin(export_hanging(partitions, &comparison.hanging, sink.as_mut())).await?;
+    sink.finish()?;
+    Ok(records)
+}
+
+/// Saves the records of hanging transactions, because the marker that the source has lost may
+/// have been a commit. That is not needed where the standby knows the outcome.
+pub async fn export_hanging(
+    partitions: &[Partition],
+    hanging: &[OpenTransaction],
+    sink: &mut dyn Sink,
+) -> Result<u64> {
+    let mut records = 0;
+    for partition in partitions {
+        let Partition { id, topic, spanning, mirrored_end, .. } = partition;
+        let own = hanging.iter().filter(|transaction| transaction.partition == *id);
+        let Some(first) = own.map(|it| it.first_offset).min() else { continue };
+        let end = topic.source.end(partition.index(), Isolation::Uncommitted).await?;
+        let is_in_doubt = |batch: &BatchHeader| {
+            hanging.iter().any(|transaction| transaction.includes(id, batch))
+                && !spanning.has_committed(batch)
+                && !spanning.has_ended_below(batch, *mirrored_end)
+        };
+        let tail =
+            Box::pin(Tail::open(&topic.source, partition.index(), first..end.get())).await?;
+        records += Box::pin(tail.save(|_, batch| is_in_doubt(batch), sink)).await?;
+    }
+    Ok(records)
+}

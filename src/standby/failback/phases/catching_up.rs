@@ -1,0 +1,38 @@
+//! The phase CatchingUp: waits until the standby has the source's records and offsets, and so is
+//! ready for the next failover.
+
+use operations::catch_up;
+
+use super::Phase;
+use crate::create::copying_topics;
+use crate::failback::Ending;
+use crate::failback::operator::{Event, Operator};
+use crate::failback::options::Goal;
+use crate::failback::run::{Run, RunResult};
+
+/// The topics to wait for.
+pub(in crate::failback) enum CatchingUp {
+    Topics(Vec<String>),
+    AllTopics,
+}
+
+impl CatchingUp {
+    pub async fn run<O: Operator>(self, run: &Run<'_, O>) -> RunResult<O, Ending> {
+        run.enter(Phase::CatchingUp);
+        let (admin, mirror) = (run.admin, &run.options.mirror);
+        let topics = match self {
+            CatchingUp::Topics(topics) => topics,
+            CatchingUp::AllTopics => copying_topics(admin, mirror).await?,
+        };
+        if !topics.is_empty() {
+            let options = run.operator.wait_options();
+            if catch_up::wait(admin, mirror, &topics, options).await?.is_none() {
+                return Ok(Ending::StillCatchingUp);
+            }
+            let offset_errors = &catch_up::copy_group_offsets(admin, mirror, &topics).await;
+            run.show(Event::CaughtUp { offset_errors });
+        }
+        run.release_applications();
+        Ok(Ending::Reached(Goal::Mirroring))
+    }
+}

@@ -1,0 +1,131 @@
+//! The phase Exporting: takes over from earlier runs, saves the records that only the source has,
+//! and prepares its partitions for the first write.
+
+use client::admin::transactions::OpenTransaction;
+use operations::export::sink::{Discard, OpenSink};
+
+use super::Phase;
+use super::copying::CopyingOnce;
+use super::staging::Staging;
+use crate::backfill::comparison::{Comparison, transactions};
+use crate::backfill::groups::search::PendingOffsets;
+use crate::backfill::groups::source_offsets::wait_for_pending_offsets;
+use crate::backfill::{self, Backfill, Cluster, Error, exports, padding, settings, topics};
+use crate::failback::operator::{Event, Operator};
+use crate::failback::options::Goal;
+use crate::failback::plan::Plan;
+use crate::failback::run::{Run, RunResult};
+
+/// The source has every topic, and the mirror is bound to it.
+pub(in crate::failback) struct Exporting {
+    pub(super) plan: Box<Plan>,
+}
+
+/// The phase that follows Exporting, which depends on the goal.
+pub(in crate::failback) enum AfterExport {
+    Stage(Staging),
+    CopyOnce(CopyingOnce),
+}
+
+impl Exporting {
+    /// Enters the phase, and opens the topics on both clusters.
+    pub async fn open_topics<'a, O: Operator>(
+        &self,
+        run: &Run<'a, O>,
+        on_progress: &'a dyn Fn(backfill::Event<'_>),
+    ) -> RunResult<O, Backfill<'a>> {
+        run.enter(Phase::Exporting);
+        if run.options.goal == Goal::Copied {
+            // The staging topics of an earlier run would only take space.
+            run.staging_lease.client().stage(&[]).await?;
+        }
+        let (source, options) = (self.plan.source.clone(), self.plan.backfill_options.clone());
+        let opening = Backfill::open(run.admin, source, options, run.operator.now(), on_progress);
+        Ok(Box::pin(opening).await?)
+    }
+
+    pub async fn run<O: Operator>(
+        self,
+        run: &Run<'_, O>,
+        backfill: &mut Backfill<'_>,
+    ) -> RunResult<O, AfterExport> {
+        let hanging = self.plan.preview.hanging_transactions();
+        let open_sink = || run.operator.open_sink(Cluster::Source);
+        let result = Box::pin(take_over_and_export(backfill, &hanging, &open_sink)).await;
+        if result.is_ok() || backfill.records_exported > 0 {
+            run.show(Event::Exported { records: backfill.records_exported });
+        }
+        result?;
+        let Backfill { context, partitions, .. } = backfill;
+        Box::pin(settings::relax(context, partitions)).await?;
+        let open_sink = || run.operator.open_sink(Cluster::Standby);
+        let records =
+            Box::pin(exports::export_open_transactions(context, partitions, &open_sink)).await?;
+        if records > 0 {
+            run.show(Event::DiscardsSaved { records });
+        }
+        Box::pin(padding::pad(context, partitions)).await?;
+        Ok(match run.options.goal {
+            Goal::Mirroring => AfterExport::Stage(Staging { plan: self.plan }),
+            Goal::Copied => AfterExport::CopyOnce(CopyingOnce),
+        })
+    }
+}
+
+/// Fences earlier runs, saves the records that only the source has, and stores the first
+/// checkpoints. It aborts the hanging transactions that the operator has `confirmed`.
+async fn take_over_and_export(
+    backfill: &mut Backfill<'_>,
+    confirmed: &[OpenTransaction],
+    open_sink: OpenSink<'_>,
+) -> backfill::Result<()> {
+    let producer_ids = backfill.new_producer_ids().await?;
+    // No other run has this producer id, so it can identify this run too.
+    backfill.run_id = producer_ids.records;
+    topics::check_none_is_missing(&backfill.partitions)?;
+    backfill.context.store.take_over(&mut backfill.partitions, backfill.run_id).await?;
+
+    let mut comparison = Box::pin(backfill.compare(confirmed)).await?;
+    if comparison.refusals().is_empty() {
+        comparison = Box::pin(export_and_abort(backfill, comparison, open_sink)).await?;
+    }
+    let mut refusals = comparison.refusals();
+    comparison.apply_to(&mut backfill.partitions);
+    let (groups, refusal) = Box::pin(backfill.choose_offsets(PendingOffsets::Ignore)).await?;
+    refusals.extend(refusal);
+    if !refusals.is_empty() {
+        return Err(Error::Refused(refusals));
+    }
+
+    let timeout = transactions::timeout(&backfill.context);
+    Box::pin(wait_for_pending_offsets(&backfill.context, &groups, timeout)).await?;
+    topics::grow_source(&backfill.context.source, &backfill.partitions).await?;
+    Box::pin(backfill.prepare_first_write(producer_ids)).await?;
+    let Backfill { context, partitions, .. } = backfill;
+    Box::pin(padding::delete_returned_padding(context, partitions, |_| true)).await
+}
+
+/// Saves the records that the comparison has found, and then aborts its hanging transactions.
+/// Returns the comparison that holds afterwards. The sink is opened only if there are records.
+async fn export_and_abort(
+    backfill: &mut Backfill<'_>,
+    comparison: Comparison,
+    open_sink: OpenSink<'_>,
+) -> backfill::Result<Comparison> {
+    let Backfill { context, partitions, records_exported, .. } = backfill;
+    if comparison.records_to_export > 0
+        || exports::export_hanging(partitions, &comparison.hanging, &mut Discard).await? > 0
+    {
+        let export = exports::export_counted(context, partitions, &comparison, open_sink()?);
+        *records_exported = Box::pin(export).await?;
+    }
+    if comparison.hanging.is_empty() {
+        return Ok(comparison);
+    }
+    Box::pin(transactions::abort_hanging(context, &comparison.hanging)).await?;
+    let next = Box::pin(backfill.compare(&[])).await?;
+    match next.records_to_export.saturating_sub(comparison.records_to_export) {
+        0 => Ok(next),
+        records => Err(Error::ForeignWriter { records }),
+    }
+}

@@ -1,0 +1,63 @@
+//! The phase Planning: finds out what has to be done, whether that is safe, and whether the
+//! operator agrees. `failback` and `restore` each build their plan from the parts in `steps`.
+
+mod failback;
+mod restore;
+mod steps;
+
+use operations::admin::MirrorAdmin;
+
+use super::Phase;
+use super::binding::Binding;
+use super::catching_up::CatchingUp;
+use super::following::Following;
+use super::resuming::Resuming;
+use crate::failback::error::refuse_if_any;
+use crate::failback::operator::{Event, Operator};
+use crate::failback::options::Options;
+use crate::failback::run::{Run, RunResult};
+use crate::failback::scope::Scope;
+
+/// The first phase, and the only one that knows which command the operator has given.
+pub(in crate::failback) enum Planning {
+    Failback,
+    Restore,
+}
+
+/// The phase that follows Planning.
+pub(in crate::failback) enum AfterPlanning {
+    /// The operator has agreed to copy records and offsets.
+    Bind(Binding),
+    /// The source lacks nothing that the standby has.
+    Follow(Following),
+    /// An earlier run has swapped the logs, so only the mirror's settings are left to change.
+    Resume(Resuming),
+    /// The selected topics are mirrored already.
+    CatchUp(CatchingUp),
+}
+
+impl Planning {
+    /// Reads from the standby which topics the run concerns.
+    pub async fn begin<O: Operator>(
+        admin: &MirrorAdmin,
+        options: &Options,
+        operator: &O,
+    ) -> RunResult<O, (Planning, Scope)> {
+        let (planning, scope) = if options.is_restore {
+            (Planning::Restore, Box::pin(restore::find_scope(admin, options, operator)).await?)
+        } else {
+            (Planning::Failback, Box::pin(Scope::find(admin, options)).await?)
+        };
+        operator.show(Event::Found(&scope));
+        Ok((planning, scope))
+    }
+
+    pub async fn run<O: Operator>(self, run: &Run<'_, O>) -> RunResult<O, AfterPlanning> {
+        run.enter(Phase::Planning);
+        refuse_if_any(run.scope.selection_error.clone())?;
+        match self {
+            Planning::Failback => Box::pin(failback::plan(run)).await,
+            Planning::Restore => Box::pin(restore::plan(run)).await,
+        }
+    }
+}

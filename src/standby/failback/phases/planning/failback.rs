@@ -1,0 +1,81 @@
+//! Plans a failback: the topics have failed over, and their applications must move to the source.
+
+use operations::check::Cause;
+use operations::start::needs_consent;
+
+use super::AfterPlanning;
+use super::steps::{self, Source};
+use crate::backfill::Report;
+use crate::failback::blocker::Blocker;
+use crate::failback::error::refuse_if_any;
+use crate::failback::operator::{Event, Operator, Question};
+use crate::failback::options::Goal;
+use crate::failback::phases::binding::{Binding, groups_with_members};
+use crate::failback::phases::catching_up::CatchingUp;
+use crate::failback::phases::following::Following;
+use crate::failback::phases::resuming::Resuming;
+use crate::failback::run::{Run, RunResult};
+use crate::failback::start;
+use crate::usage;
+
+pub(super) async fn plan<O: Operator>(run: &Run<'_, O>) -> RunResult<O, AfterPlanning> {
+    let Run { admin, options, scope, .. } = *run;
+    if scope.topics.literals.is_empty() {
+        return plan_without_stopped_topics(run).await;
+    }
+    steps::check_shifted_topics(run)?;
+    let source = Box::pin(Source::examine(run)).await?;
+    let previews = match source.rebinding {
+        // The brokers cannot use this source yet, so Binding makes the check.
+        Some(_) => Vec::new(),
+        None => Box::pin(start::check(run, &source.lost_topics)).await?,
+    };
+    let mut plan = Box::pin(steps::compare(run, source, scope.backfill_options(options))).await?;
+    plan.restarts_mirror = true;
+    if plan.has_lost_data {
+        plan.access = Some(Box::pin(steps::plan_access(run, &plan.source)).await?);
+    }
+    if options.goal == Goal::Mirroring {
+        plan.is_standby_unused = plan.rebinding.is_none()
+            && !plan.has_lost_data
+            && plan.preview.is_source_complete()
+            && !previews.iter().any(needs_consent)
+            && Box::pin(usage::is_unused(admin, &options.mirror)).await?;
+        let shortened = previews.into_iter().filter(|it| it.deleted_at_source.minimum() > 0);
+        plan.shortened_topics = shortened.map(|preview| preview.outcome.topic).collect();
+    }
+    plan.is_source_in_use = is_source_in_use(run, &plan.preview).await?;
+    plan.groups_at_source = groups_with_members(&plan.source, &plan.preview).await?;
+    if plan.is_standby_unused {
+        run.confirm(Question::Follow { scope, plan: &plan }).await?;
+        return Ok(AfterPlanning::Follow(Following));
+    }
+    refuse_if_any(Box::pin(steps::find_blockers(run, &mut plan)).await?)?;
+    Box::pin(steps::confirm(run, &plan)).await?;
+    Ok(AfterPlanning::Bind(Binding { plan }))
+}
+
+/// Either nothing has failed over, or an earlier run has ended after its swap.
+async fn plan_without_stopped_topics<O: Operator>(
+    run: &Run<'_, O>,
+) -> RunResult<O, AfterPlanning> {
+    refuse_if_any(Blocker::uncopied_records(&run.scope.blocked_topics))?;
+    if !run.scope.has_only_settings_left() {
+        run.show(Event::NothingFailedOver);
+        return Ok(AfterPlanning::CatchUp(CatchingUp::AllTopics));
+    }
+    refuse_if_any(run.scope.settings_blocker(run.options.goal))?;
+    run.confirm(Question::Resume).await?;
+    Ok(AfterPlanning::Resume(Resuming { returned_topics: Vec::new(), restarts_mirror: true }))
+}
+
+/// Whether applications have written to the source since the failover. The brokers watch the
+/// source as a whole, which says nothing about this run's topics once other topics have failed
+/// back. In that case the records' timestamps decide, although producers choose them.
+async fn is_source_in_use<O>(run: &Run<'_, O>, preview: &Report) -> client::Result<bool> {
+    if run.scope.has_other_topics_at_source {
+        return Ok(preview.partitions.iter().any(|it| it.totals.is_source_in_use));
+    }
+    let states = run.admin.protection(Some(&run.options.mirror)).await?;
+    Ok(states.values().any(|state| state.cause == Some(Cause::SourceInUse)))
+}

@@ -1,0 +1,74 @@
+//! Plans a restore: the source has lost records of topics that have not failed over. The standby's
+//! copies are frozen meanwhile, and the applications stay at the source.
+
+use mirror::loss::TopicLoss;
+use operations::admin::MirrorAdmin;
+use operations::rows::PartitionRow;
+
+use super::AfterPlanning;
+use super::steps::{self, Source};
+use crate::failback::blocker::Blocker;
+use crate::failback::error::refuse_if_any;
+use crate::failback::operator::{Event, Operator};
+use crate::failback::options::Options;
+use crate::failback::phases::binding::{Binding, groups_with_members};
+use crate::failback::phases::catching_up::CatchingUp;
+use crate::failback::rebinding;
+use crate::failback::run::{Run, RunResult};
+use crate::failback::scope::Scope;
+use crate::{backfill, stuck_commits};
+
+/// Only the source shows which topics it has lost.
+pub(super) async fn find_scope<O: Operator>(
+    admin: &MirrorAdmin,
+    options: &Options,
+    operator: &O,
+) -> RunResult<O, Scope> {
+    let source = Box::pin(steps::connect_to_source(operator)).await?;
+    Box::pin(rebinding::check_identity::<O::Error>(admin, &source, options)).await?;
+    Ok(Box::pin(Scope::find_losses(admin, &source, options)).await?)
+}
+
+pub(super) async fn plan<O: Operator>(run: &Run<'_, O>) -> RunResult<O, AfterPlanning> {
+    let Run { admin, options, scope, .. } = *run;
+    if scope.mirrored_topics.is_empty() {
+        run.show(Event::NothingFailedOver);
+        return Ok(AfterPlanning::CatchUp(CatchingUp::Topics(Vec::new())));
+    }
+    steps::check_shifted_topics(run)?;
+    let stuck = Box::pin(stuck_commits::affected_topics(admin)).await?;
+    let mut topics = scope.mirrored_topics.clone();
+    topics.retain(|topic| stuck.contains(topic));
+    refuse_if_any((!topics.is_empty()).then_some(Blocker::CommitInFlight { topics }))?;
+
+    let source = Box::pin(Source::examine(run)).await?;
+    let backfill_options =
+        backfill::Options { are_frozen: true, ..scope.backfill_options(options) };
+    let mut plan = Box::pin(steps::compare(run, source, backfill_options)).await?;
+    plan.topics_to_freeze.clone_from(&scope.mirrored_topics);
+    let has_followed_acls = plan.rebinding.is_none() && is_mere_deletion(run).await?;
+    if plan.has_lost_data && !has_followed_acls {
+        plan.access = Some(Box::pin(steps::plan_access(run, &plan.source)).await?);
+    }
+    plan.groups_at_source = groups_with_members(&plan.source, &plan.preview).await?;
+
+    // The operator may let lost records follow those that applications have written since.
+    let is_overtaken = |blocker: &Blocker| matches!(blocker, Blocker::LostRecordsOvertaken { .. });
+    let mut blockers = Box::pin(steps::find_blockers(run, &mut plan)).await?;
+    plan.questions.extend(blockers.extract_if(.., |blocker| is_overtaken(blocker)));
+    refuse_if_any(blockers)?;
+    Box::pin(steps::confirm(run, &plan)).await?;
+    plan.backfill_options.is_forced |= plan.questions.iter().any(is_overtaken);
+    Ok(AfterPlanning::Bind(Binding { plan }))
+}
+
+/// Whether the topics were only deleted, so that the standby has kept following the source's ACLs.
+/// The topics that are not selected may show a greater loss.
+async fn is_mere_deletion<O>(run: &Run<'_, O>) -> client::Result<bool> {
+    let is_deleted = |row: &PartitionRow| row.loss.is_some_and(TopicLoss::is_deletion);
+    if !run.scope.rows.iter().all(is_deleted) {
+        return Ok(false);
+    }
+    let rows = run.admin.describe(Some(&run.options.mirror)).await?;
+    Ok(!rows.iter().any(|row| row.loss.is_some_and(TopicLoss::is_disaster)))
+}

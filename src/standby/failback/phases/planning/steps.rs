@@ -1,0 +1,211 @@
+//! The steps of planning that a failback and a restore have in common, in their order.
+
+use std::time::Duration;
+
+use client::admin::Admin;
+use mirror::loss::TopicLoss;
+use operations::request::TopicSelector;
+use operations::staging::{StagingPartition, StagingTopic};
+use protocol::ids::TopicId;
+
+use crate::backfill::staging::{missing_space, needed_space};
+use crate::backfill::{self, Backfill, Report};
+use crate::failback::access::{self, Access};
+use crate::failback::blocker::{self, Blocker};
+use crate::failback::compaction;
+use crate::failback::creation::Creation;
+use crate::failback::error::{Error, refuse_if_any};
+use crate::failback::losses::LostTopics;
+use crate::failback::operator::{Event, Operator, Question};
+use crate::failback::options::Goal;
+use crate::failback::phases::binding::plan_creation;
+use crate::failback::plan::Plan;
+use crate::failback::rebinding::Rebinding;
+use crate::failback::run::{Run, RunResult};
+use crate::failback::scope::Scope;
+
+/// Refuses to shift the offsets of topics that the run does not copy.
+pub(super) fn check_shifted_topics<O: Operator>(run: &Run<'_, O>) -> RunResult<O> {
+    let mut topics = run.options.shifted_topics.clone();
+    topics.retain(|name| !run.scope.returning_topics().contains(name));
+    refuse_if_any((!topics.is_empty()).then_some(Blocker::UnknownTopics { topics }))
+}
+
+/// A source that is still starting lists no topics, and must not seem to have lost them.
+pub(super) async fn connect_to_source<O: Operator>(operator: &O) -> RunResult<O, Admin> {
+    let source = operator.connect_to_source().await.map_err(Error::Operator)?;
+    let is_ready = source.wait_for_brokers().await.map_err(backfill::Error::SourceUnreachable)?;
+    if is_ready { Ok(source) } else { Err(backfill::Error::SourceNotReady.into()) }
+}
+
+/// The source as the run finds it.
+pub(super) struct Source {
+    admin: Admin,
+    pub lost_topics: Vec<String>,
+    /// Whether it once had any of the `lost_topics`.
+    has_lost_mirrored_topics: bool,
+    pub rebinding: Option<Rebinding>,
+}
+
+impl Source {
+    pub async fn examine<O: Operator>(run: &Run<'_, O>) -> RunResult<O, Source> {
+        let source = Box::pin(connect_to_source(run.operator)).await?;
+        let lost = Box::pin(LostTopics::find(run.admin, &source, &run.scope.rows)).await?;
+        let rebinding =
+            Rebinding::plan::<O::Error>(run.admin, &source, run.options, lost.were_mirrored);
+        Ok(Source {
+            rebinding: Box::pin(rebinding).await?,
+            lost_topics: Vec::from_iter(lost.names),
+            has_lost_mirrored_topics: lost.were_mirrored,
+            admin: source,
+        })
+    }
+}
+
+/// Compares the clusters. Returns a plan that only creates topics and copies records.
+pub(super) async fn compare<O: Operator>(
+    run: &Run<'_, O>,
+    source: Source,
+    backfill_options: backfill::Options,
+) -> RunResult<O, Box<Plan>> {
+    let creation = Box::pin(plan_creation(run, &source.admin, &source.lost_topics)).await?;
+    if creation.missing.len() + creation.existing.len() < source.lost_topics.len() {
+        // A login that may not create a topic usually cannot preview its copy either.
+        refuse_if_any(creation.blockers.clone())?;
+    }
+    if run.scope.may_be_sealed && !run.options.is_dry_run {
+        // A run that was killed may have left its seal, which keeps the logs from being read. A
+        // dry run's reads wait for the seal to end instead.
+        run.staging_lease.client().unseal().await?;
+    }
+    let preview = Box::pin(preview_backfill(run, &source, &backfill_options)).await?;
+    run.show(Event::Previewed(&preview));
+    let has_lost_data = source.has_lost_mirrored_topics
+        || run.scope.rows.iter().any(|row| row.loss.is_some_and(TopicLoss::is_disaster))
+        || preview.partitions.iter().any(|it| it.source_lost_mirrored_records);
+    Ok(Box::new(Plan {
+        source: source.admin,
+        preview,
+        creation,
+        lost_topics: source.lost_topics,
+        rebinding: source.rebinding,
+        time_since_failover: time_since_failover(run).filter(|_| !has_lost_data),
+        has_lost_data,
+        backfill_options,
+        access: None,
+        space_needed: None,
+        questions: Vec::new(),
+        is_source_in_use: false,
+        groups_at_source: Vec::new(),
+        shortened_topics: Vec::new(),
+        is_standby_unused: false,
+        topics_to_freeze: Vec::new(),
+        restarts_mirror: false,
+    }))
+}
+
+async fn preview_backfill<O: Operator>(
+    run: &Run<'_, O>,
+    source: &Source,
+    options: &backfill::Options,
+) -> backfill::Result<Report> {
+    let Scope { mirrored_topics, new_topics, left_behind, .. } = run.scope;
+    let options = backfill::Options {
+        // The new topics cannot be opened, because they are not in the mirror yet.
+        topics: Some(TopicSelector::names(mirrored_topics.clone())),
+        left_behind: [left_behind.clone(), new_topics.names()].concat(),
+        accepts_new_cluster: source.rebinding.is_some(),
+        ..options.clone()
+    };
+    let on_progress = &|event: backfill::Event<'_>| run.show(Event::BackfillProgress(event));
+    let now = run.operator.now();
+    let opening = Backfill::open(run.admin, source.admin.clone(), options, now, on_progress);
+    Box::pin(Box::pin(opening).await?.dry_run()).await
+}
+
+fn time_since_failover<O: Operator>(run: &Run<'_, O>) -> Option<Duration> {
+    let failover_ms = run.scope.rows.iter().filter_map(|row| row.stop.failover.time_ms).min();
+    let elapsed_ms = run.operator.now().0.saturating_sub(failover_ms?);
+    u64::try_from(elapsed_ms).ok().map(Duration::from_millis)
+}
+
+/// Finds the ACLs, quotas and users that a source has lost with its data.
+pub(super) async fn plan_access<O: Operator>(
+    run: &Run<'_, O>,
+    source: &Admin,
+) -> RunResult<O, Access> {
+    Box::pin(Access::plan(run.admin, source, &run.options.mirror)).await.map_err(access::explain)
+}
+
+/// Returns the reasons to refuse the plan. Adds its questions, and the space that it needs.
+pub(super) async fn find_blockers<O: Operator>(
+    run: &Run<'_, O>,
+    plan: &mut Plan,
+) -> RunResult<O, Vec<Blocker>> {
+    let Run { admin, options, scope, .. } = *run;
+    let mut blockers =
+        blocker::of_plan(&plan.preview, &scope.new_topics, &plan.creation, options.is_forced);
+    let mut intact = scope.mirrored_topics.clone();
+    intact.retain(|topic| !plan.lost_topics.contains(topic));
+    blockers.extend(Box::pin(compaction::check(admin, &plan.source, &intact)).await?);
+    if options.goal == Goal::Mirroring {
+        let topics = staging_topics(&plan.preview, &plan.creation);
+        blockers.extend(missing_space(run.staging_lease.client(), &topics).await?);
+        if !plan.lost_topics.is_empty() {
+            plan.space_needed = Some(needed_space(run.staging_lease.client(), &topics).await?);
+        }
+    }
+    if let Some(question) = plan.rebinding.as_ref().and_then(|it| it.question(options)) {
+        // A cluster that has these topics with records may well be the wrong one.
+        if blockers.iter().any(|it| matches!(it, Blocker::TopicNamesTaken { .. })) {
+            blockers.insert(0, question);
+        } else {
+            plan.questions.push(question);
+        }
+    }
+    if let Some(access) = &plan.access {
+        if access.is_source_open && !plan.lost_topics.is_empty() && !options.is_forced {
+            blockers.push(Blocker::SourceChecksNoAcls);
+        }
+        if access.acls.needs_consent && options.acls.is_none() {
+            plan.questions.push(Blocker::AclsDiffer);
+        }
+    }
+    Ok(blockers)
+}
+
+/// Fails unless the operator agrees to the plan, and to each of its questions.
+pub(super) async fn confirm<O: Operator>(run: &Run<'_, O>, plan: &Plan) -> RunResult<O> {
+    run.show(Event::TopicsRemain(&run.scope.new_topics.unmatched));
+    run.confirm(Question::Backfill { scope: run.scope, plan }).await?;
+    for (index, question) in plan.questions.iter().enumerate() {
+        if !run.operator.overrules(question).await {
+            return Err(Error::Blocked(plan.questions[index..].to_vec()));
+        }
+    }
+    Ok(())
+}
+
+/// The staging topics that the run will need, as far as they matter for disk space.
+fn staging_topics(preview: &Report, creation: &Creation) -> Vec<StagingTopic> {
+    let topic = |name: &str, divergences: Vec<i64>| {
+        let start = |divergence| StagingPartition {
+            checkpoint_version: 0,
+            divergence,
+            first_offset: 0,
+            is_caught_up: false,
+        };
+        let partitions = divergences.into_iter().map(start).collect();
+        StagingTopic {
+            name: name.to_owned(),
+            source_id: TopicId::ZERO,
+            partitions,
+            must_recreate: false,
+        }
+    };
+    let stopped = preview.partitions.chunk_by(|a, b| a.id.topic == b.id.topic).map(|all| {
+        topic(all[0].id.topic.as_str(), all.iter().map(|it| it.divergence.get()).collect())
+    });
+    let new = creation.new_partitions.iter().map(|(name, count)| topic(name, vec![0; *count]));
+    stopped.chain(new).collect()
+}

@@ -1,0 +1,110 @@
+//! The phase Resuming: waits until the topics are mirrored again, and undoes the failover's changes
+//! to the mirror's settings.
+
+use std::time::Duration;
+
+use client::admin::{Admin, TIMEOUT};
+use client::wait::Wait;
+use mirror::MirroringState;
+use operations::request::{TopicRequest, TopicSelector};
+use operations::rows::PartitionRow;
+
+use super::Phase;
+use super::catching_up::CatchingUp;
+use crate::backfill;
+use crate::failback::error::{Failure, refuse_if_any};
+use crate::failback::operator::{Event, Operator};
+use crate::failback::run::{Run, RunResult};
+use crate::failback::scope::port_leads_to_standby;
+use crate::failback::start;
+
+const POLL_PAUSE: Duration = Duration::from_millis(100);
+
+/// All selected topics follow the source.
+pub(in crate::failback) struct Resuming {
+    /// The topics that this run has made follow the source; empty if an earlier run has done so.
+    pub(super) returned_topics: Vec<String>,
+    /// Whether a failover has changed the mirror's settings.
+    pub(super) restarts_mirror: bool,
+}
+
+impl Resuming {
+    pub async fn run<O: Operator>(self, run: &Run<'_, O>) -> RunResult<O, CatchingUp> {
+        run.enter(Phase::Resuming);
+        if self.restarts_mirror {
+            Box::pin(self.restart_mirror(run)).await?;
+        } else {
+            Box::pin(wait_for_leaders(run, &self.returned_topics)).await?;
+        }
+        run.release_applications();
+        Ok(match self.returned_topics {
+            topics if topics.is_empty() => CatchingUp::AllTopics,
+            topics => CatchingUp::Topics(topics),
+        })
+    }
+
+    /// Restores the mirror's patterns, exclusions and bootstrap port, and removes no record. The
+    /// request names topics that are mirrored already, because the port is redirected to the
+    /// source only when some topic is started.
+    async fn restart_mirror<O: Operator>(&self, run: &Run<'_, O>) -> RunResult<O> {
+        let (scope, returned) = (run.scope, &self.returned_topics);
+        let running = if returned.is_empty() { &scope.running_topics } else { returned };
+        let topics = TopicSelector { literals: running.clone(), ..scope.topics.clone() };
+        let request = TopicRequest { topics: &topics, ..scope.start_request() };
+        if returned.is_empty() {
+            refuse_if_any(scope.staying_topics_in(&run.admin.preview_start(&request).await?))?;
+        }
+        Box::pin(wait_for_leaders(run, running)).await?;
+        let mut outcomes = start::send::<O::Error>(run.admin, &request).await?;
+        let outcome = operations::start::outcome(&topics, &outcomes);
+        // Other failures concern topics that are new at the source, and the status names those.
+        outcomes.retain(|outcome| outcome.failure.is_some() && running.contains(&outcome.topic));
+        if !outcomes.is_empty() {
+            return Err(Failure::NotResumed(outcomes).into());
+        }
+        if scope.turns_port {
+            Box::pin(ensure_port_is_turned(run, running)).await?;
+        }
+        run.show(Event::Resumed(&outcome));
+        Ok(())
+    }
+}
+
+/// Waits until the topics' leaders have opened the swapped logs. Fails after a new failover.
+async fn wait_for_leaders<O: Operator>(run: &Run<'_, O>, topics: &[String]) -> RunResult<O> {
+    let standby = Admin::new(run.admin.client().clone(), TIMEOUT);
+    let is_opening = |row: &PartitionRow| {
+        row.has_left_source() || row.is_frozen() || row.is(MirroringState::Unknown)
+    };
+    let poll = || async {
+        let mut rows = standby.retry(|| run.admin.describe(Some(&run.options.mirror))).await?;
+        rows.retain(|row| is_opening(row) && topics.contains(&row.topic));
+        // A broker that has not applied the swap yet still shows the backfill.
+        if rows.iter().any(|row| row.has_left_source() && !row.is_failing_back()) {
+            return Err(backfill::Error::Fenced.into());
+        }
+        RunResult::<O, _>::Ok(rows)
+    };
+    let left = Wait::new(TIMEOUT, POLL_PAUSE).until_none_left(poll).await?;
+    if left.iter().any(PartitionRow::has_left_source) {
+        return Err(backfill::Error::Fenced.into());
+    }
+    Ok(())
+}
+
+/// Starts the mirrored topics again if the bootstrap port still leads to the standby. A start
+/// redirects the port only if it succeeds for every topic, including those that are new at the
+/// source.
+async fn ensure_port_is_turned<O: Operator>(run: &Run<'_, O>, started: &[String]) -> RunResult<O> {
+    let mirror = &run.options.mirror;
+    if !port_leads_to_standby(&run.admin.describe(Some(mirror)).await?) {
+        return Ok(());
+    }
+    let topics = TopicSelector::names(started.to_vec());
+    let request = TopicRequest { redirect_clients: true, ..TopicRequest::new(mirror, &topics) };
+    let outcomes = start::send::<O::Error>(run.admin, &request).await?;
+    if outcomes.iter().any(|outcome| outcome.failure.is_some()) {
+        return Err(Failure::PortNotTurned.into());
+    }
+    Ok(())
+}

@@ -1,0 +1,244 @@
+//! The phase Swapping: seals the drained topics, and replaces their logs with the staging logs.
+//! This is the only step of a failback that removes anything on the standby.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use client::wait::Wait;
+use mirror::staging::SwapObstacle;
+use operations::staging::{Seal, SwapPartition, is_fenced};
+use protocol::ids::TopicPartition;
+use tokio::time::Instant;
+
+use super::Phase;
+use super::draining::Draining;
+use super::resuming::Resuming;
+use crate::backfill::concurrency::concurrently;
+use crate::backfill::groups::positions::{self, Positions};
+use crate::backfill::staging::discards::Consents;
+use crate::backfill::staging::obstacles::swap_error;
+use crate::backfill::staging::{POLL_PAUSE_MIN, StagingTopics, staging_error};
+use crate::backfill::topics::partition::Partition;
+use crate::backfill::{
+    Backfill, Cluster, Discards, Error, Result, SourceOffset, losses, settings,
+};
+use crate::failback::compaction;
+use crate::failback::error::refuse_if_any;
+use crate::failback::operator::{Event, Operator, Question};
+use crate::failback::plan::Plan;
+use crate::failback::run::{Run, RunResult};
+use crate::failback::scope::Route;
+
+/// How often the drain is repeated because a log or a position has changed before the swap.
+const SWAP_RETRIES: usize = 5;
+/// How long the topics stay sealed while no further staging log becomes ready.
+const SEAL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The source has all records and offsets.
+pub(in crate::failback) struct Swapping {
+    pub(super) swap: PendingSwap,
+}
+
+/// The phase that follows Swapping.
+pub(in crate::failback) enum AfterSwap {
+    Resume(Resuming),
+    /// A log or a group's offset has changed since the drain.
+    DrainAgain(Draining),
+}
+
+/// What the phases from Staging on have prepared for the swap.
+pub(super) struct PendingSwap {
+    pub plan: Box<Plan>,
+    pub staging_topics: StagingTopics,
+    pub consents: Consents,
+    failed_attempts: usize,
+    /// What has kept the brokers from swapping in the last attempt.
+    obstacles: Vec<(TopicPartition, SwapObstacle)>,
+}
+
+impl Swapping {
+    pub async fn run<O: Operator>(
+        self,
+        run: &Run<'_, O>,
+        backfill: &mut Backfill<'_>,
+    ) -> RunResult<O, AfterSwap> {
+        run.enter(Phase::Swapping);
+        let Swapping { mut swap } = self;
+        if !Box::pin(swap.attempt(run, backfill)).await? {
+            swap.failed_attempts += 1;
+            if swap.failed_attempts > SWAP_RETRIES {
+                return Err(swap_error(&swap.obstacles).into());
+            }
+            run.show(Event::SwapPostponed);
+            Box::pin(settings::relax(&backfill.context, &mut backfill.partitions)).await?;
+            return Ok(AfterSwap::DrainAgain(Draining { swap }));
+        }
+        run.staging_lease.end();
+        run.show(Event::Swapped);
+        // Applications on the other routes go through the standby, which Resuming prepares.
+        if run.scope.route == Route::Direct {
+            run.release_applications();
+        }
+        let returned_topics = run.scope.returning_topics();
+        Ok(AfterSwap::Resume(Resuming {
+            returned_topics,
+            restarts_mirror: swap.plan.restarts_mirror,
+        }))
+    }
+}
+
+impl PendingSwap {
+    pub fn new(plan: Box<Plan>, staging_topics: StagingTopics) -> PendingSwap {
+        let (consents, obstacles) = Default::default();
+        PendingSwap { plan, staging_topics, consents, failed_attempts: 0, obstacles }
+    }
+
+    /// Repeats a check of the plan, because settings can change during a run.
+    pub async fn check_compaction<O: Operator>(&self, run: &Run<'_, O>) -> RunResult<O> {
+        let topics = run.scope.returning_topics();
+        refuse_if_any(compaction::check(run.admin, &self.plan.source, &topics).await?)
+    }
+
+    /// Gets consent for the records that the swap would discard, and saves them.
+    pub async fn settle_discards<O: Operator>(
+        &mut self,
+        run: &Run<'_, O>,
+        backfill: &Backfill<'_>,
+        discards: Discards,
+    ) -> RunResult<O> {
+        if let Err(refusal) = run.confirm(Question::Discard(&discards)).await {
+            run.staging_lease.client().release().await?;
+            return Err(refusal);
+        }
+        let sink = run.operator.open_sink(Cluster::Standby).map_err(Error::Sink)?;
+        let records = Box::pin(self.consents.save_discards(backfill, discards, sink)).await?;
+        run.show(Event::DiscardsSaved { records });
+        Ok(())
+    }
+
+    /// Returns false if a log or a position has changed, so that the drain must be repeated.
+    async fn attempt<O: Operator>(
+        &mut self,
+        run: &Run<'_, O>,
+        backfill: &mut Backfill<'_>,
+    ) -> RunResult<O, bool> {
+        let Backfill { context, partitions, groups, .. } = backfill;
+        let positions = Box::pin(positions::find(context, partitions, groups)).await?;
+        let ends =
+            partitions.iter().map(|it| (it.id.clone(), required_end(it, &positions))).collect();
+        // The applications are stopped now, so wait only for the topics' minimum of replicas.
+        self.staging_topics.ignores_lagging_replicas = true;
+        if !Box::pin(self.staging_topics.wait_for(backfill, &ends)).await? {
+            return Ok(false);
+        }
+        // The final settings are applied only now. Otherwise the source could delete records
+        // before the staging logs have them.
+        Box::pin(settings::finish(&backfill.context, &backfill.partitions)).await?;
+        Box::pin(self.check_compaction(run)).await?;
+        if let Some(discards) = Box::pin(self.consents.find_late_discards(backfill)).await? {
+            Box::pin(self.settle_discards(run, backfill, discards)).await?;
+            // The groups must be placed above the source's new start.
+            return Ok(false);
+        }
+        Ok(Box::pin(self.seal_and_swap(backfill, &positions)).await?)
+    }
+
+    /// Returns whether the logs are swapped. If they are not, the seal is lifted again.
+    async fn seal_and_swap(
+        &mut self,
+        backfill: &mut Backfill<'_>,
+        positions: &Positions,
+    ) -> Result<bool> {
+        let required = match Box::pin(self.requirements(&backfill.partitions, positions)).await {
+            Err(error) if error.is_loss_at_source() => {
+                return Box::pin(backfill.recheck_source()).await.map(|()| false);
+            }
+            required => required?,
+        };
+        let staging = backfill.staging();
+        let seal = match staging.seal().await {
+            Ok(seal) => seal,
+            Err(error) if is_fenced(&error) => return Err(Error::Fenced),
+            Err(error) => {
+                staging.unseal().await?;
+                return Err(error.into());
+            }
+        };
+        let result = Box::pin(self.swap_sealed(backfill, seal, positions, &required)).await;
+        if matches!(result, Ok(true)) {
+            return result;
+        }
+        // A response may have been lost. Once the seal is lifted, the same request can succeed
+        // only if an earlier one has swapped the logs, so repeating it shows the outcome.
+        staging.unseal().await.map_err(Error::SwapUnconfirmed)?;
+        match staging.swap(seal, &required).await {
+            Ok(obstacles) if obstacles.is_empty() => return Ok(true),
+            Err(error) if !is_fenced(&error) => return Err(Error::SwapUnconfirmed(error)),
+            Ok(_) | Err(_) => {}
+        }
+        staging.renew().await.map_err(staging_error)?;
+        result?;
+        Box::pin(backfill.recheck_source()).await?;
+        Ok(false)
+    }
+
+    async fn swap_sealed(
+        &mut self,
+        backfill: &Backfill<'_>,
+        seal: Seal,
+        positions: &Positions,
+        required: &BTreeMap<TopicPartition, SwapPartition>,
+    ) -> Result<bool> {
+        self.obstacles.clear();
+        if !Box::pin(positions::are_current(&backfill.context, positions)).await? {
+            return Ok(false);
+        }
+        let (began, mut wait) = (Instant::now(), Wait::new(SEAL_TIMEOUT, POLL_PAUSE_MIN));
+        loop {
+            let obstacles = match backfill.staging().swap(seal, required).await {
+                // Another run may only have lifted the seal, to make its plan.
+                Err(error) if is_fenced(&error) => return Ok(false),
+                obstacles => obstacles?,
+            };
+            if obstacles.is_empty() {
+                return Ok(true);
+            }
+            let lasting = [SwapObstacle::OtherRecords, SwapObstacle::StartsTooLate];
+            let is_lasting = obstacles.iter().any(|(_, obstacle)| lasting.contains(obstacle));
+            wait.note_left(obstacles.len());
+            if is_lasting || wait.is_over() {
+                self.obstacles = obstacles;
+                return Ok(false);
+            }
+            // The pauses grow, because each request makes the brokers check every replica.
+            tokio::time::sleep(POLL_PAUSE_MIN + began.elapsed().min(SEAL_TIMEOUT) / 8).await;
+        }
+    }
+
+    /// What the brokers must find in each staging log, or else they refuse the swap.
+    async fn requirements(
+        &self,
+        partitions: &[Partition],
+        positions: &Positions,
+    ) -> Result<BTreeMap<TopicPartition, SwapPartition>> {
+        let requirements = partitions.iter().map(async |partition| {
+            let id = &partition.id;
+            // This record was seen while the source had the whole backfill, so a staging log that
+            // has it is complete, whatever has happened to the source since.
+            let last_record = losses::last_record(partition, partition.checkpoint.source_end);
+            let required = SwapPartition {
+                checkpoint_version: partition.version,
+                highest_start: self.consents.get(id).source_start.get(),
+                end: required_end(partition, positions).get(),
+                last_record: Box::pin(last_record).await?,
+                translation: positions.partitions[id].translation.clone(),
+            };
+            Ok((id.clone(), required))
+        });
+        Ok(concurrently(requirements).await?.into_iter().collect())
+    }
+}
+
+fn required_end(partition: &Partition, positions: &Positions) -> SourceOffset {
+    partition.checkpoint.source_end.max(positions.partitions[&partition.id].required_end)
+}

@@ -1,0 +1,47 @@
+//! The plan of a failback or a restore. Planning builds it once, and the other phases carry it out.
+
+use std::time::Duration;
+
+use client::admin::Admin;
+
+use super::access::Access;
+use super::blocker::Blocker;
+use super::creation::Creation;
+use super::rebinding::Rebinding;
+use crate::backfill::{self, Report};
+
+/// What the operator is asked to agree to.
+pub struct Plan {
+    /// A client of the source.
+    pub source: Admin,
+    /// What would be copied, apart from the new topics.
+    pub preview: Report,
+    pub creation: Creation,
+    /// The topics of the mirror that are copied from their first record.
+    pub lost_topics: Vec<String>,
+    pub rebinding: Option<Rebinding>,
+    /// Only if the source has lost data.
+    pub access: Option<Access>,
+    /// The bytes that the staging logs of lost topics need on the fullest broker of the standby.
+    pub space_needed: Option<u64>,
+    /// The refusals that the operator may overrule, each with an answer of its own.
+    pub questions: Vec<Blocker>,
+    /// Whether applications have written to the source since the failover.
+    pub is_source_in_use: bool,
+    /// The groups that will be moved, and still have members at the source.
+    pub groups_at_source: Vec<String>,
+    /// The topics with records that the source has deleted, so that the swap needs consent.
+    pub shortened_topics: Vec<String>,
+    /// For how long applications have been able to write what is now copied. `None` if the copy
+    /// includes older records.
+    pub time_since_failover: Option<Duration>,
+    /// Whether the standby only has to follow the source again.
+    pub is_standby_unused: bool,
+    /// Whether the source has lost topics or records that the standby had mirrored.
+    pub(super) has_lost_data: bool,
+    /// The copies that must stop following the source before anything is written there.
+    pub(super) topics_to_freeze: Vec<String>,
+    /// Whether a failover has stopped the mirror, so that the run must start it again.
+    pub(super) restarts_mirror: bool,
+    pub(super) backfill_options: backfill::Options,
+}

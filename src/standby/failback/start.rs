@@ -1,0 +1,54 @@
+//! The start that makes the standby mirror the source again after a failover, and its preview.
+
+use operations::admin::{MirrorAdmin, TopicOutcome, TopicPreview};
+use operations::request::TopicRequest;
+use operations::staging::is_fenced;
+
+use super::blocker::Blocker;
+use super::error::{Error, Failure, refuse_if_any};
+use super::operator::{Event, Operator};
+use super::options::Goal;
+use super::run::{Run, RunResult};
+use crate::backfill;
+
+/// Fails if the start would fail or lose records, so that no application is stopped in vain.
+pub(super) async fn check<O: Operator>(
+    run: &Run<'_, O>,
+    lost_topics: &[String],
+) -> RunResult<O, Vec<TopicPreview>> {
+    let Run { scope, options, .. } = run;
+    let previews = match Box::pin(preview(run, lost_topics)).await {
+        // The backfill needs only the operator's own connection to the source.
+        Err(failure) if options.goal == Goal::Copied => {
+            run.show(Event::CannotResumeYet(Box::new(failure)));
+            Vec::new()
+        }
+        previews => previews?,
+    };
+    refuse_if_any(scope.staying_topics_in(&previews))?;
+    if options.goal == Goal::Mirroring {
+        refuse_if_any(Blocker::uncopied_records(&scope.uncopied_topics(&previews)))?;
+    }
+    Ok(previews)
+}
+
+/// Leaves out the topics whose logs the source no longer has.
+async fn preview<O>(run: &Run<'_, O>, lost: &[String]) -> Result<Vec<TopicPreview>, Failure> {
+    let previews = run.admin.preview_start(&run.scope.start_request()).await;
+    let mut previews = previews.map_err(Failure::of_preview)?;
+    let gone = [lost, &run.scope.deleted_topics].concat();
+    previews.retain(|preview| !gone.contains(&preview.outcome.topic));
+    let failed = run.scope.unstartable_topics(&previews);
+    if failed.is_empty() { Ok(previews) } else { Err(Failure::CannotMirror(failed)) }
+}
+
+/// Starts the topics. Fails if somebody has failed over again since this run has begun.
+pub(super) async fn send<E>(
+    admin: &MirrorAdmin,
+    request: &TopicRequest<'_>,
+) -> Result<Vec<TopicOutcome>, Error<E>> {
+    match admin.start_unless_stopped(request).await {
+        Err(error) if is_fenced(&error) => Err(backfill::Error::Fenced.into()),
+        outcomes => Ok(outcomes?),
+    }
+}
