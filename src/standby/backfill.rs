@@ -28,7 +28,7 @@ pub(crate) mod padding;
 pub(crate) mod records;
 mod report;
 mod rereading;
-pub(crate) mod rules;
+mod rules;
 pub(crate) mod settings;
 pub(crate) mod staging;
 pub(crate) mod staying_topics;

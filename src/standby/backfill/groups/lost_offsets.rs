@@ -5,7 +5,6 @@
 //! interrupted, or if another crash of the source loses the commits of the hand-over.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
 
 use client::admin::group::commits::{Commit, Commits, Committer};
 use client::admin::offsets::OffsetSpec;
@@ -14,13 +13,12 @@ use protocol::error_code::ErrorCode;
 
 use super::search::{PendingOffsets, find_groups};
 use super::{Group, source_offset_in};
-use crate::backfill::checkpoint::{Checkpoint, Fillers};
 use crate::backfill::concurrency::concurrently;
 use crate::backfill::context::Context;
 use crate::backfill::error::{Error, Result};
 use crate::backfill::event::Event;
-use crate::backfill::offsets::SourceOffset;
 use crate::backfill::report::Warning;
+use crate::backfill::rules::lowering::lowered;
 use crate::backfill::topics;
 use crate::backfill::topics::partition::Partition;
 
@@ -119,8 +117,11 @@ async fn plan_lowering<'g>(
     let partitions = BTreeMap::from_iter(partitions.map(|it| (&it.id, it)));
     let plans = groups.iter().zip(offsets).map(|(group, mut from)| {
         let commits = group.commits.keys().filter_map(|id| {
-            let log = *starts.get(id)?..*ends.get(id)?;
-            let offset = lowered(partitions.get(id)?, source_offset_in(&from, id)?, log)?.get();
+            let (partition, log) = (partitions.get(id)?, *starts.get(id)?..*ends.get(id)?);
+            let Partition { checkpoint, mirrored_end, .. } = partition;
+            let offset = source_offset_in(&from, id)?;
+            let offset =
+                lowered(checkpoint, *mirrored_end, partition.fillers(), log, offset)?.get();
             Some((id.clone(), Commit { offset, leader_epoch: -1 }))
         });
         let to = Commits::from_iter(commits);
@@ -138,29 +139,6 @@ fn has_offsets_to_lower(Partition { topic, checkpoint, is_frozen, .. }: &Partiti
     checkpoint.known_offsets.has_lost_offsets() && !is_frozen && !is_rewritten
 }
 
-/// The replacement for a group's offset at the source, if it needs one.
-fn lowered(
-    partition: &Partition,
-    offset: SourceOffset,
-    log: Range<SourceOffset>,
-) -> Option<SourceOffset> {
-    let Partition { checkpoint, mirrored_end, .. } = partition;
-    // Lost records that were mirrored can return to their offsets.
-    let becomes_valid =
-        offset <= mirrored_end.same_at_source() && keeps_offsets(checkpoint, partition.fillers());
-    // An earlier run may have appended records since the loss.
-    let end_after_loss = checkpoint.known_offsets.start_of_loss(offset)?.max(checkpoint.origin);
-    (offset > log.end && !becomes_valid).then_some(end_after_loss.min(log.end).max(log.start))
-}
-
-/// Whether every record is certain to get its own offset at the source. With a limited number of
-/// fillers, offsets can begin to shift in the middle of the copy.
-fn keeps_offsets(checkpoint: &Checkpoint, fillers: Fillers) -> bool {
-    checkpoint.origin == checkpoint.start.same_at_source()
-        && checkpoint.shift.is_none()
-        && fillers == Fillers::Always
-}
-
 /// Whether the group has members, or may not be changed. Neither is a reason to delay the copy.
 fn is_refusal(error: &client::Error) -> bool {
     let refusals = [
@@ -170,21 +148,4 @@ fn is_refusal(error: &client::Error) -> bool {
         ErrorCode::GroupAuthorizationFailed,
     ];
     error.code().is_some_and(|code| refusals.contains(&code))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::backfill::checkpoint::Shift;
-    use crate::backfill::offsets::standby;
-
-    #[test]
-    fn offsets_count_as_kept_only_if_no_gap_in_the_log_can_shift_them() {
-        for fillers in [Fillers::Always, Fillers::Limited, Fillers::Never(Shift::Requested)] {
-            let mut checkpoint = Checkpoint::default();
-            let predicted = keeps_offsets(&checkpoint, fillers);
-            checkpoint.fillers_before(standby(1_000_000), fillers);
-            assert_eq!(predicted, checkpoint.shift.is_none(), "{fillers:?}");
-        }
-    }
 }

@@ -19,7 +19,7 @@ use crate::backfill::context::Context;
 use crate::backfill::error::Result;
 use crate::backfill::offsets::{SourceOffset, StandbyOffset};
 use crate::backfill::options::Cluster;
-use crate::backfill::rules::choice::is_progress;
+use crate::backfill::rules::resumption::{Offsets, after_swap};
 use crate::backfill::topics;
 use crate::backfill::topics::partition::Partition;
 
@@ -169,13 +169,21 @@ async fn translation(
     let offsets = commits.chain(ends).collect();
     let translated = translate(partition, offsets, ShiftedOffsets::LookUp).await?;
     // The staging log keeps the records that the source deletes.
-    let after_swap = |old: StandbyOffset| translated[&old].offset - translated[&old].deleted;
+    let in_staging_log = |old: StandbyOffset| translated[&old].offset - translated[&old].deleted;
     let (mut groups, mut has_gone_on) = (Vec::new(), false);
     for reader in readers {
         if let Some((offset, stored)) = reader.group.offset_in(id).zip(reader.stored.get(id)) {
-            let ours = after_swap(offset);
-            let new = reader.resumes_at(partition, ours, source_end, preferred);
-            has_gone_on |= new > ours;
+            let offsets = Offsets {
+                group: &reader.group.id,
+                on_standby: StandbyOffset::new(stored.offset),
+                origin: stored.origin,
+                translated: in_staging_log(offset),
+                moved: reader.handed_over.and_then(|group| source_offset_in(&group.moved, id)),
+                at_source: source_offset_in(&reader.at_source, id),
+                source_end,
+            };
+            let new = after_swap(&offsets, &checkpoint.known_offsets, preferred);
+            has_gone_on |= new > offsets.translated;
             groups.push((reader.group.id.as_str(), Point { old: stored.offset, new: new.get() }));
         }
     }
@@ -183,41 +191,11 @@ async fn translation(
     let equal_end =
         if checkpoint.retried.is_empty() { checkpoint.equal_end } else { checkpoint.start };
     let points =
-        translated.keys().map(|&old| Point { old: old.get(), new: after_swap(old).get() });
+        translated.keys().map(|&old| Point { old: old.get(), new: in_staging_log(old).get() });
     Ok((Translation::new(equal_end.get(), points, groups), has_gone_on))
 }
 
 impl Reader<'_> {
-    /// The group's offset after the swap. `ours` is the translation of its offset on the standby.
-    fn resumes_at(
-        &self,
-        Partition { id, checkpoint, .. }: &Partition,
-        ours: SourceOffset,
-        source_end: SourceOffset,
-        preferred: Option<Cluster>,
-    ) -> SourceOffset {
-        if let Some(moved) = self.handed_over.and_then(|group| source_offset_in(&group.moved, id))
-        {
-            return moved.min(ours);
-        }
-        // An offset beyond the source's end follows records that the source has lost.
-        let theirs = source_offset_in(&self.at_source, id);
-        let Some(theirs) = theirs.filter(|offset| *offset <= source_end) else { return ours };
-        let stored = self.stored[id];
-        let has_moved = |offset| checkpoint.known_offsets.has_moved(&self.group.id, offset);
-        match preferred.unwrap_or(Cluster::Standby) {
-            Cluster::Source => theirs,
-            // An earlier run has held the group back.
-            Cluster::Standby if has_moved(theirs) && !has_moved(ours) => theirs,
-            // A group that has not worked on the standby has yet to read the records that only the
-            // source has.
-            Cluster::Standby if !is_progress(stored.origin, stored.offset) => {
-                theirs.max(ours.min(StandbyOffset::new(stored.offset).same_at_source()))
-            }
-            Cluster::Standby => theirs.max(ours),
-        }
-    }
-
     /// Whether the hand-over has dealt with the group's current offsets in these partitions, and
     /// the source still has the result.
     fn is_handed_over(&self, partitions: &[Partition]) -> bool {

@@ -3,7 +3,6 @@
 //! A group that has not worked on the standby keeps the source's offset, unless the source has
 //! lost that offset's commit or its records. A group that has worked only on the standby gets the
 //! standby's offset. If it has worked on both clusters since the failover, the operator chooses.
-//! `src/standby/testscripts/choice_of_offsets.script` has an example of every rule.
 
 use protocol::offset_origin::OffsetOrigin;
 
@@ -147,6 +146,3 @@ pub fn has_worked_on_both(position: &Position<'_>, time: CommitTime) -> bool {
         }
     }
 }
-
-#[cfg(test)]
-mod tests;

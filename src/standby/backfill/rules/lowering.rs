@@ -1,0 +1,49 @@
+//! Decides whether a group's offset beyond the end of the source's log must be lowered, because
+//! the backfill would put other records in front of it. No I/O.
+
+use std::ops::Range;
+
+use crate::backfill::checkpoint::{Checkpoint, Fillers};
+use crate::backfill::offsets::{SourceOffset, StandbyOffset};
+
+/// The replacement for a group's `offset` in the source's `log`, if it needs one. The standby has
+/// mirrored the records below `mirrored_end`.
+pub fn lowered(
+    checkpoint: &Checkpoint,
+    mirrored_end: StandbyOffset,
+    fillers: Fillers,
+    log: Range<SourceOffset>,
+    offset: SourceOffset,
+) -> Option<SourceOffset> {
+    // Lost records that were mirrored can return to their offsets.
+    let becomes_valid =
+        offset <= mirrored_end.same_at_source() && keeps_offsets(checkpoint, fillers);
+    // An earlier run may have appended records since the loss.
+    let end_after_loss = checkpoint.known_offsets.start_of_loss(offset)?.max(checkpoint.origin);
+    (offset > log.end && !becomes_valid).then_some(end_after_loss.min(log.end).max(log.start))
+}
+
+/// Whether every record is certain to get its own offset at the source. With a limited number of
+/// fillers, offsets can begin to shift in the middle of the copy.
+fn keeps_offsets(checkpoint: &Checkpoint, fillers: Fillers) -> bool {
+    checkpoint.origin == checkpoint.start.same_at_source()
+        && checkpoint.shift.is_none()
+        && fillers == Fillers::Always
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backfill::checkpoint::Shift;
+    use crate::backfill::offsets::standby;
+
+    #[test]
+    fn offsets_count_as_kept_only_if_no_gap_in_the_log_can_shift_them() {
+        for fillers in [Fillers::Always, Fillers::Limited, Fillers::Never(Shift::Requested)] {
+            let mut checkpoint = Checkpoint::default();
+            let predicted = keeps_offsets(&checkpoint, fillers);
+            checkpoint.fillers_before(standby(1_000_000), fillers);
+            assert_eq!(predicted, checkpoint.shift.is_none(), "{fillers:?}");
+        }
+    }
+}

@@ -1,0 +1,174 @@
+//! Runs the golden scripts of the rules. A command is a list of words, most of them with a number.
+
+use golden::Golden;
+use protocol::ids::TimestampMs;
+use protocol::offset_origin::OffsetOrigin;
+
+use super::choice::{CommitTime, Finding, Position, compare, has_worked_on_both};
+use super::lowering::lowered;
+use super::placement::{LogStarts, Translation, place};
+use super::resumption::{Offsets, after_swap};
+use crate::backfill::checkpoint::known_offsets::KnownOffsets;
+use crate::backfill::checkpoint::{Checkpoint, Fillers, Shift};
+use crate::backfill::offsets::{source, standby};
+use crate::backfill::options::Cluster;
+
+const GOLDEN: Golden = Golden::of(env!("CARGO_MANIFEST_DIR"));
+
+fn words(command: &str) -> impl Iterator<Item = (&str, i64)> {
+    command.split_whitespace().map(|word| {
+        let (name, number) = word.split_once('=').unwrap_or((word, "0"));
+        (name, number.parse().unwrap())
+    })
+}
+
+/// The group's coordinator on the standby stores an offset.
+fn store(position: &mut Position<'_>, how: &str, offset: i64) -> bool {
+    let (origin, never) = (position.origin, TimestampMs::NONE);
+    let copy = OffsetOrigin::of_copy(offset, never);
+    position.origin = match how {
+        "copied" => copy,
+        "raised" => OffsetOrigin { may_be_raised: true, ..copy },
+        "forwarded" => OffsetOrigin { is_forwarded: true, ..copy },
+        "transaction" => OffsetOrigin {
+            transaction_offset: offset,
+            ..origin.after_commit_while_forwarding(never)
+        },
+        "while-mirrored" => origin.after_commit_while_mirrored(never),
+        "after-failover" => {
+            OffsetOrigin { transaction_offset: -1, ..origin.after_commit_while_writable() }
+        }
+        _ => return false,
+    };
+    position.on_standby = standby(offset);
+    true
+}
+
+/// A command is the history of the offset on the standby, followed by the source's offset and any
+/// special circumstances. The output has the finding, and whose offset counts with each option.
+fn choose(command: &str) -> String {
+    let mut position = Position { group: "g", divergence: standby(100), ..Position::default() };
+    let (mut known, mut time) = (KnownOffsets::default(), CommitTime::Unknown);
+    for (name, number) in words(command) {
+        match name {
+            _ if store(&mut position, name, number) => {}
+            "kafka" => [position.at_source, position.read_at_source] = [source(number); 2],
+            "acknowledged" => position.read_at_source = source(number),
+            "before-failover" => time = CommitTime::BeforeFailover,
+            "since-failover" => time = CommitTime::SinceFailover,
+            "share" => position.is_share = true,
+            "copy-start" => position.copy_start = standby(number),
+            "stranded" => position.first_stranded = Some(standby(number)),
+            "kafka-in-use" => position.is_source_in_use = true,
+            "kafka-lost-records" => position.has_source_lost_records = true,
+            "kafka-ends" => known.note_first_seen(position.at_source, source(number)),
+            "moved" => known.note_moved([("g", source(number))].into_iter()),
+            _ => panic!("unknown word {name}"),
+        }
+    }
+    let finding = compare(&position, &known);
+    let on_both = finding == Finding::MovedOnBoth && has_worked_on_both(&position, time);
+    let name = |preferred| match finding.cluster(on_both, preferred) {
+        Cluster::Source => "Kafka's",
+        Cluster::Standby => "the standby's",
+    };
+    assert_eq!(name(Some(Cluster::Standby)), name(None));
+    let (usual, with_option) = (name(None), name(Some(Cluster::Source)));
+    let result = match (on_both, usual == with_option) {
+        (true, false) => "the operator must choose".to_owned(),
+        (false, false) => format!("{usual} offset, or {with_option} with --offsets kafka"),
+        (_, true) => format!("{usual} offset"),
+    };
+    format!("{finding:?}: {result}\n")
+}
+
+#[test]
+fn each_history_leads_to_the_offset_in_the_script() {
+    GOLDEN.run("choice_of_offsets.script", choose);
+}
+
+fn lower(command: &str) -> String {
+    let mut checkpoint = Checkpoint::new(standby(100), source(100));
+    let (mut log, mut offset) = (source(0)..source(100), source(0));
+    let (mut mirrored_end, mut fillers) = (standby(100), Fillers::Always);
+    for (name, number) in words(command) {
+        match name {
+            "kafka" => offset = source(number),
+            "lost-to" => checkpoint.known_offsets.note_loss(source(100), source(number)),
+            "mirrored-to" => mirrored_end = standby(number),
+            "compacted" => fillers = Fillers::Limited,
+            "shifted" => checkpoint.shift = Some(Shift::Requested),
+            "own-records-to" => [checkpoint.origin, log.end] = [source(number); 2],
+            "kafka-start" => log.start = source(number),
+            "kafka-end" => log.end = source(number),
+            _ => panic!("unknown word {name}"),
+        }
+    }
+    match lowered(&checkpoint, mirrored_end, fillers, log, offset) {
+        Some(offset) => format!("lowered to {offset}\n"),
+        None => "unchanged\n".to_owned(),
+    }
+}
+
+#[test]
+fn only_offsets_that_the_copy_would_make_wrong_are_lowered() {
+    GOLDEN.run("lowering_of_offsets.script", lower);
+}
+
+fn place_group(command: &str) -> String {
+    let mut checkpoint =
+        Checkpoint { after_last: source(120), ..Checkpoint::new(standby(100), source(100)) };
+    let mut starts = LogStarts { source: source(0), copy: Some(standby(0)) };
+    let (mut translation, mut at_source) = (Translation::exact(source(0)), None);
+    for (name, number) in words(command) {
+        match name {
+            "translated" => translation.offset = source(number),
+            "deleted" => translation.deleted = number,
+            "kafka" => at_source = Some(source(number)),
+            "kafka-start" => starts.source = source(number),
+            "copy-start" => starts.copy = Some(standby(number)),
+            "exported-to" => checkpoint.exported_end = source(number),
+            "stranded" => checkpoint.first_stranded = Some(standby(number)),
+            _ => panic!("unknown word {name}"),
+        }
+    }
+    let placed = place(&checkpoint, starts, translation, at_source);
+    let remarks = [
+        placed.held_back_from.map(|offset| format!("held back from {offset}")),
+        (placed.unavailable != 0).then(|| format!("{} unavailable", placed.unavailable)),
+        placed.reads_exported.then(|| "reads exported records".to_owned()),
+        placed.skips_exported.then(|| "skips exported records".to_owned()),
+        placed.repeats_stranded.then(|| "repeats stranded records".to_owned()),
+    ];
+    let remarks = String::from_iter(remarks.iter().flatten().map(|remark| format!(", {remark}")));
+    format!("resumes at {}{remarks}\n", placed.offset)
+}
+
+#[test]
+fn group_resumes_inside_the_sources_log_and_skips_only_exported_records() {
+    GOLDEN.run("placement_of_offsets.script", place_group);
+}
+
+fn resume(command: &str) -> String {
+    let mut offsets = Offsets { group: "g", source_end: source(200), ..Offsets::default() };
+    let (mut position, mut known, mut preferred) =
+        (Position::default(), KnownOffsets::default(), None);
+    for (name, number) in words(command) {
+        match name {
+            _ if store(&mut position, name, number) => offsets.translated = source(number),
+            "translated" => offsets.translated = source(number),
+            "kafka" => offsets.at_source = Some(source(number)),
+            "moved" => offsets.moved = Some(source(number)),
+            "moved-earlier" => known.note_moved([("g", source(number))].into_iter()),
+            "prefers-kafka" => preferred = Some(Cluster::Source),
+            _ => panic!("unknown word {name}"),
+        }
+    }
+    (offsets.on_standby, offsets.origin) = (position.on_standby, position.origin);
+    format!("resumes at {}\n", after_swap(&offsets, &known, preferred))
+}
+
+#[test]
+fn group_skips_no_unread_record_in_a_failover_right_after_the_swap() {
+    GOLDEN.run("offsets_after_a_swap.script", resume);
+}
