@@ -12,7 +12,6 @@ pub mod topic;
 mod error;
 pub mod notice;
 pub mod settings;
-pub mod stall;
 pub mod text;
 pub mod wait;
 

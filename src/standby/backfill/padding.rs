@@ -14,11 +14,11 @@ use std::rc::Rc;
 use client::admin::TIMEOUT;
 use client::admin::group::GroupListing;
 use client::topic::{Isolation, Pipeline, ReadSlot};
+use client::wait::Wait;
 use protocol::batch::{BatchBuilder, BatchHeader, RecordBatch};
 use protocol::compression::Compression;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{ProducerEpoch, ProducerId, Sequence, TimestampMs};
-use tokio::time::Instant;
 
 use super::checkpoint::store::Store;
 use super::checkpoint::{PRODUCER_IDS_START, SEQUENCES};
@@ -129,19 +129,20 @@ impl PaddingWriter<'_> {
         // The slots limit how many partitions have a batch in memory, or waiting at the source.
         let slot = self.partition.topic.destination.read_slot();
         slot.acquire().await;
-        let (mut reached, mut stuck_since) = (None, Instant::now());
+        let (mut reached, mut wait) = (None, Wait::new(TIMEOUT, RETRY_PAUSE));
         while let Err(error) = Box::pin(self.attempt(&slot)).await {
             let end = self.partition.checkpoint.source_end;
             if reached.replace(end) != Some(end) {
-                stuck_since = Instant::now();
+                wait = Wait::new(TIMEOUT, RETRY_PAUSE);
             }
             let is_misplaced = matches!(error, Error::AcknowledgedBatchMissing);
             let may_pass = error.is_temporary() || error.is_loss_at_source() || is_misplaced;
-            if !may_pass || stuck_since.elapsed() >= TIMEOUT {
+            if may_pass {
+                self.meter.report_retry(&self.partition.id, &error);
+            }
+            if !may_pass || !wait.pause().await {
                 return Err(error);
             }
-            self.meter.report_retry(&self.partition.id, &error);
-            tokio::time::sleep(RETRY_PAUSE).await;
             self.partition.topic.source.refresh().await;
         }
         self.partition.checkpoint.finish_padding();

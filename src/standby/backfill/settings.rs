@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use client::admin::configs::{Resource, Setting};
 use client::admin::{Admin, TIMEOUT};
-use tokio::time::Instant;
+use client::wait::Wait;
 
 use super::checkpoint::restoration::SettingChanges;
 use super::context::Context;
@@ -107,13 +107,11 @@ async fn apply(source: &Admin, mut topics: BTreeMap<String, SettingChanges>) -> 
     for part in Vec::from_iter(resources).chunks(TOPICS_MAX) {
         source.ensure_configs(part).await.map_err(Error::at_source)?;
     }
-    let began = Instant::now();
-    while !source.retry(|| are_in_force(source, &topics)).await.map_err(Error::SourceSettings)? {
-        if began.elapsed() > TIMEOUT {
-            let message = "some brokers have not applied the topics' new settings".to_owned();
-            return Err(Error::at_source(client::Error::Failed(message)));
-        }
-        tokio::time::sleep(POLL_PAUSE).await;
+    let poll = || source.retry(|| are_in_force(source, &topics));
+    let applied = Wait::new(TIMEOUT, POLL_PAUSE).try_until(poll, |is_applied| *is_applied).await;
+    if !applied.map_err(Error::SourceSettings)? {
+        let message = "some brokers have not applied the topics' new settings".to_owned();
+        return Err(Error::at_source(client::Error::Failed(message)));
     }
     Ok(())
 }

@@ -7,13 +7,13 @@ use std::time::Duration;
 use client::admin::offsets::topic_names;
 use client::admin::topics::{TopicDescription, find};
 use client::admin::{Admin, TIMEOUT};
+use client::wait::Wait;
 use client::{Error, Result};
 use mirror::MirroringState;
 use mirror::patterns::PatternSet;
 use operations::admin::MirrorAdmin;
 use operations::rows::PartitionRow;
 use operations::stop::INCLUDE;
-use tokio::time::Instant;
 
 use crate::backfill::staying_topics::changed_since;
 use crate::settings::{EXCLUDE, StoredSettings};
@@ -103,12 +103,11 @@ impl NewTopics {
             admin.attach(mirror, name).await?;
         }
         let mut awaited = self.names();
-        let deadline = Instant::now() + TIMEOUT;
+        let wait = Wait::new(TIMEOUT, PAUSE);
         while let Some(name) = awaited.first() {
-            if Instant::now() > deadline {
+            if !wait.pause().await {
                 return Err(Error::Failed(format!("topic {name} has not joined the mirror")));
             }
-            tokio::time::sleep(PAUSE).await;
             let rows = admin.describe(Some(mirror)).await?;
             awaited.retain(|name| !rows.iter().any(|row| row.topic == *name));
         }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use client::topic::Isolation;
+use client::wait::Wait;
 use mirror::backfill::BackfillPhase;
 use net::Batcher;
 use operations::admin::MirrorAdmin;
@@ -142,20 +143,15 @@ async fn wait_for_last_writes(partitions: &[Partition]) -> Result<()> {
     }
     let requests = u32::try_from(writing.len().min(CONCURRENCY))?;
     tokio::time::sleep(TAKEOVER_PAUSE + TAKEOVER_PAUSE_EACH * requests).await;
-    let began = Instant::now();
-    let mut previous_ends = Vec::new();
-    loop {
-        let queries = writing.iter().map(async |partition| {
+    let poll = || {
+        concurrently(writing.iter().map(async |partition| {
             let end = partition.topic.source.end(partition.index(), Isolation::Uncommitted);
             end.await.map_err(Error::at_source)
-        });
-        let ends = concurrently(queries).await?;
-        if ends == previous_ends || began.elapsed() > STILL_TIMEOUT {
-            return Ok(());
-        }
-        previous_ends = ends;
-        tokio::time::sleep(STILL_PERIOD).await;
-    }
+        }))
+    };
+    let mut previous = Vec::new();
+    let are_still = |ends: &Vec<_>| *ends == std::mem::replace(&mut previous, ends.clone());
+    Wait::new(STILL_TIMEOUT, STILL_PERIOD).try_until(poll, are_still).await.map(drop)
 }
 
 /// The update that stores the partition's checkpoint and phase under the next version.

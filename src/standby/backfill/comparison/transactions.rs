@@ -7,6 +7,7 @@ use std::time::Duration;
 use client::admin::offsets::OffsetSpec;
 use client::admin::transactions::{HangingTransactions, OpenTransaction};
 use client::topic::Isolation;
+use client::wait::Wait;
 use mirror::keys::coordinator_of;
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicPartition;
@@ -104,7 +105,7 @@ pub async fn wait_for_transactions(
     partitions: &[Partition],
     confirmed: &[OpenTransaction],
 ) -> Result<Settlement> {
-    let began = Instant::now();
+    let (began, wait) = (Instant::now(), Wait::new(timeout(context), PAUSE));
     let mut next_notice = Duration::ZERO;
     loop {
         let (ends, HangingTransactions { found: hanging, .. }) =
@@ -112,34 +113,29 @@ pub async fn wait_for_transactions(
         if !hanging.iter().all(|transaction| confirmed.contains(transaction)) {
             return Err(Error::NewHangingTransactions);
         }
-        let has_time = began.elapsed() < timeout(context);
-        let Some(partition) = &ends.open_transaction(&hanging).filter(|_| has_time) else {
-            let missing_permission = missing_permission_to_abort(partitions, &hanging).await?;
-            return Ok(Settlement { ends, hanging, missing_permission });
-        };
-        if began.elapsed() >= next_notice {
+        let open = ends.open_transaction(&hanging);
+        if let Some(partition) = open.as_ref().filter(|_| began.elapsed() >= next_notice) {
             context.events.send(Event::WaitingForTransaction { partition, waited: next_notice });
             next_notice += NOTICE_PERIOD;
         }
-        tokio::time::sleep(PAUSE).await;
+        if open.is_none() || !wait.pause().await {
+            let missing_permission = missing_permission_to_abort(partitions, &hanging).await?;
+            return Ok(Settlement { ends, hanging, missing_permission });
+        }
     }
 }
 
 /// Aborts those of the `confirmed` transactions that still hang.
 pub async fn abort_hanging(context: &Context<'_>, confirmed: &[OpenTransaction]) -> Result<()> {
-    let began = Instant::now();
-    while began.elapsed() < timeout(context) {
+    let round = || async {
         let hanging = Box::pin(context.source.hanging_transactions(confirmed)).await;
         let hanging = hanging.map_err(Error::at_source)?.found;
-        if hanging.is_empty() {
-            break;
+        for transaction in &hanging {
+            Box::pin(abort(context, transaction.clone())).await?;
         }
-        for transaction in hanging {
-            Box::pin(abort(context, transaction)).await?;
-        }
-        tokio::time::sleep(PAUSE).await;
-    }
-    Ok(())
+        Ok(hanging)
+    };
+    Wait::new(timeout(context), PAUSE).try_until(round, Vec::is_empty).await.map(drop)
 }
 
 async fn abort(context: &Context<'_>, transaction: OpenTransaction) -> Result<()> {

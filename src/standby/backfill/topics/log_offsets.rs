@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use client::admin::offsets::OffsetSpec;
 use client::admin::{Admin, RETRY_PAUSE, TIMEOUT};
-use client::stall::StallTimer;
+use client::wait::Wait;
 use protocol::ids::TopicPartition;
 
 use crate::backfill::error::{Error, Result};
@@ -16,17 +16,15 @@ pub async fn log_offsets<const ON_STANDBY: bool>(
     ids: &[TopicPartition],
     spec: OffsetSpec,
 ) -> Result<BTreeMap<TopicPartition, LogOffset<ON_STANDBY>>> {
-    let mut timer = StallTimer::new(TIMEOUT);
+    let mut wait = Wait::new(TIMEOUT, RETRY_PAUSE);
     loop {
         let found = Box::pin(admin.offsets(ids, spec)).await?;
-        match ids.iter().find(|id| !found.contains_key(id)) {
-            None => {
-                return Ok(found.into_iter().map(|(id, at)| (id, LogOffset::new(at))).collect());
-            }
-            Some(id) if timer.is_over(ids.len().saturating_sub(found.len())) => {
-                return Err(Error::NoLeader(id.clone()));
-            }
-            Some(_) => tokio::time::sleep(RETRY_PAUSE).await,
+        let Some(missing) = ids.iter().find(|id| !found.contains_key(id)) else {
+            return Ok(found.into_iter().map(|(id, at)| (id, LogOffset::new(at))).collect());
+        };
+        wait.note_left(ids.len().saturating_sub(found.len()));
+        if !wait.pause().await {
+            return Err(Error::NoLeader(missing.clone()));
         }
     }
 }
