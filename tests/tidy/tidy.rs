@@ -937,6 +937,7 @@ mod commands;
 mod cycles;
 mod documents;
 mod examples;
+mod extensions;
 mod files;
 mod sentences;
 mod words;
