@@ -22,9 +22,9 @@ use protocol::messages::{
     ApiVersionsRequest, ApiVersionsResponse, InitProducerIdRequest, InitProducerIdResponse,
 };
 use protocol::{Message, Reader};
-use tokio::time::Instant;
 
 use crate::notice::RetryNotice;
+use crate::wait::Wait;
 use crate::{Error, Result, check};
 
 /// The usual time limit for a call, which includes the election of a controller.
@@ -117,14 +117,13 @@ impl Admin {
     where
         F: Future<Output = Result<T>>,
     {
-        let started = Instant::now();
+        let wait = Wait::below(self.timeout, RETRY_PAUSE);
         loop {
             match Box::pin(attempt()).await {
                 Err(error @ Error::Net(_)) if !self.is_patient => return Err(error),
-                Err(error) if may_repeat(&error) && started.elapsed() < self.timeout => {}
+                Err(error) if may_repeat(&error) && wait.pause().await => {}
                 result => return result,
             }
-            tokio::time::sleep(RETRY_PAUSE).await;
             if self.is_patient {
                 // A broker may have a new address. If none responds, the next attempt says so.
                 Box::pin(self.client.refresh(self.attempt_timeout())).await.ok();
@@ -245,18 +244,17 @@ impl Admin {
     /// Waits until the cluster lists a broker, and reports why it does not. False if it still
     /// lists none after the timeout.
     pub async fn wait_for_brokers(&self) -> Result<bool> {
-        let (started, mut notice) = (Instant::now(), self.retry_notice());
+        let (wait, mut notice) = (Wait::below(self.timeout, RETRY_PAUSE), self.retry_notice());
         loop {
-            let listed = self.brokers().await;
-            let has_time = started.elapsed() < self.timeout;
-            match listed {
-                Ok(brokers) if brokers.is_empty() && has_time => {
-                    notice.failed(&"No broker is ready.");
-                }
-                Err(error) if error.is_retriable() && has_time => notice.failed(&error),
-                listed => return listed.map(|brokers| !brokers.is_empty()),
+            let has_brokers = self.brokers().await.map(|brokers| !brokers.is_empty());
+            match &has_brokers {
+                Ok(false) if !wait.is_over() => notice.failed(&"No broker is ready."),
+                Err(error) if error.is_retriable() && !wait.is_over() => notice.failed(error),
+                Ok(_) | Err(_) => return has_brokers,
             }
-            tokio::time::sleep(RETRY_PAUSE).await;
+            if !wait.pause().await {
+                return has_brokers;
+            }
         }
     }
 

@@ -17,6 +17,7 @@ use crate::admin::group::commits::Committer;
 use crate::admin::topics::TopicDescription;
 use crate::admin::{Admin, RETRY_PAUSE};
 use crate::notice::RetryNotice;
+use crate::wait::Wait;
 use crate::{Error, Result};
 
 /// How often to check for new topics and partitions.
@@ -171,13 +172,10 @@ impl Member {
 
     /// Gives the cluster a moment to create the topic, and warns if there is still none.
     async fn await_creation(&self) -> Result<()> {
-        let started = tokio::time::Instant::now();
-        while self.admin.retry(|| self.topics()).await?.is_empty() {
-            if started.elapsed() > CREATION_MAX {
-                self.admin.notify("No such topic exists yet: waiting for it.");
-                break;
-            }
-            tokio::time::sleep(RETRY_PAUSE).await;
+        let topics = || self.admin.retry(|| self.topics());
+        let wait = Wait::new(CREATION_MAX, RETRY_PAUSE);
+        if wait.try_until(topics, |topics| !topics.is_empty()).await?.is_empty() {
+            self.admin.notify("No such topic exists yet: waiting for it.");
         }
         Ok(())
     }

@@ -22,6 +22,7 @@ use self::record::ProducerRecord;
 use crate::admin::Admin;
 use crate::admin::topics::TopicDescription;
 use crate::notice::RetryNotice;
+use crate::wait::Wait;
 use crate::{Error, Result, check};
 
 /// Above this much memory in queued records, no more input is taken.
@@ -186,19 +187,20 @@ impl Producer {
 
     /// Finds the topic, which the cluster may create now, and gets a producer id.
     async fn prepare(&mut self) -> Result<()> {
-        let started = Instant::now();
+        let wait = Wait::new(self.admin.timeout(), self.settings.retry_backoff);
         let names = [self.name.clone()];
-        while self.topic.is_none() {
+        let missing = format!("Topic '{}' does not exist: kafka-topics creates it.", self.name);
+        loop {
             let topics = self.admin.retry(|| self.admin.topics_once(&names, true)).await?;
             self.learn(topics);
-            if self.topic.is_none() {
-                let missing =
-                    format!("Topic '{}' does not exist: kafka-topics creates it.", self.name);
-                if started.elapsed() > self.admin.timeout() {
-                    return Err(Error::Failed(missing));
-                }
+            if self.topic.is_some() {
+                break;
+            }
+            if !wait.is_over() {
                 self.notice.failed(&missing);
-                tokio::time::sleep(self.settings.retry_backoff).await;
+            }
+            if !wait.pause().await {
+                return Err(Error::Failed(missing));
             }
         }
         if self.settings.is_idempotent {

@@ -30,12 +30,12 @@ use protocol::messages::{
     ProduceRequest, ProduceResponse,
 };
 use tokio::sync::{Semaphore, watch};
-use tokio::time::Instant;
 
 use crate::admin::fetch::{self, FetchOptions, Position};
 use crate::admin::offsets::{self, OffsetSpec};
 use crate::admin::topics::{TopicDescription, find};
 use crate::admin::{Admin, TIMEOUT};
+use crate::wait::Wait;
 use crate::{Error, Result, check, only};
 
 pub use self::pipeline::Pipeline;
@@ -85,19 +85,12 @@ impl Topic {
 
     /// Finds a topic once all of its partitions have leaders.
     pub async fn find(client: &Client, name: &str, partitions: i32) -> Result<Topic> {
-        let until = Instant::now() + LEADERS_TIMEOUT;
-        loop {
-            if let Ok(topic) = Topic::open(client, name).await
-                && i32::try_from(topic.leaders.borrow().len()) == Ok(partitions)
-            {
-                return Ok(topic);
-            }
-            if Instant::now() > until {
-                let why = format!("not all {partitions} partitions of topic {name} have a leader");
-                return Err(Error::Failed(why));
-            }
-            tokio::time::sleep(PAUSE).await;
-        }
+        let is_led = |topic: &Topic| i32::try_from(topic.leaders.borrow().len()) == Ok(partitions);
+        let open = || async { Topic::open(client, name).await.ok().filter(is_led) };
+        let found = Wait::new(LEADERS_TIMEOUT, PAUSE).until(open, Option::is_some).await;
+        found.ok_or_else(|| {
+            Error::Failed(format!("not all {partitions} partitions of topic {name} have a leader"))
+        })
     }
 
     /// Finds a topic as it is now, perhaps without some leaders.

@@ -23,6 +23,11 @@ impl Wait {
         Wait { timeout, pause, since: Instant::now(), fewest_left: usize::MAX }
     }
 
+    /// Like [`Wait::new`], but the time is up as soon as `limit` is reached, not only after that.
+    pub fn below(limit: Duration, pause: Duration) -> Wait {
+        Wait::new(limit.saturating_sub(Duration::from_nanos(1)), pause)
+    }
+
     /// Polls until `is_done` accepts the result, or the time is up. Returns the last result.
     pub async fn until<T, F: Future<Output = T>>(
         self,
@@ -101,6 +106,14 @@ mod tests {
             wait().until(|| ready(polls.next().unwrap()), |polls| *polls == goal).await
         };
         assert_eq!([count(1).await, count(3).await, count(9).await], [1, 3, 4]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_wait_below_a_limit_is_over_at_exactly_that_time() {
+        let second = Duration::from_secs(1);
+        let waits = [Wait::new(second, second), Wait::below(second, second)];
+        tokio::time::sleep(second).await;
+        assert_eq!(waits.map(|wait| wait.is_over()), [false, true]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use client::admin::Admin;
 use client::admin::topics::{check_metadata, metadata_request};
-use client::{Error, Result};
-use client::{check_mirror, upper_snake_case};
+use client::wait::Wait;
+use client::{Error, Result, check_mirror, upper_snake_case};
 use mirror::problem::Problem;
 use net::Client;
 use protocol::api::{Request, Response};
@@ -29,7 +29,6 @@ use protocol::messages::{
     resume_mirror_topics_request, start_mirror_topics_request, stop_mirror_topics_request,
     stop_mirror_topics_response,
 };
-use tokio::time::Instant;
 
 use super::count::Count;
 use super::description::Description;
@@ -247,16 +246,13 @@ impl MirrorAdmin {
     }
 
     async fn send_preview(&self, request: PreviewMirrorStartRequest) -> Result<Vec<TopicPreview>> {
-        let until = Instant::now() + PREVIEW_TIMEOUT;
-        loop {
+        let preview = || async {
             let response: PreviewMirrorStartResponse = self.send(request.clone().into()).await?;
-            let previews = Vec::from_iter(response.topics.into_iter().map(TopicPreview::from));
-            let passes = |one: &TopicPreview| one.outcome.code == NOT_COMPARABLE_NOW.code();
-            if !previews.iter().any(passes) || Instant::now() >= until {
-                return Ok(previews);
-            }
-            tokio::time::sleep(PREVIEW_PAUSE).await;
-        }
+            Ok(Vec::from_iter(response.topics.into_iter().map(TopicPreview::from)))
+        };
+        let passes = |one: &TopicPreview| one.outcome.code == NOT_COMPARABLE_NOW.code();
+        let wait = Wait::below(PREVIEW_TIMEOUT, PREVIEW_PAUSE);
+        wait.try_until(preview, |previews| !previews.iter().any(passes)).await
     }
 
     pub async fn stop(&self, request: &TopicRequest<'_>) -> Result<Vec<TopicOutcome>> {

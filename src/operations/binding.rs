@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use client::admin::{Admin, TIMEOUT};
+use client::wait::Wait;
 use client::{Error, Result};
 use mirror::MirroringState;
 use protocol::messages::freeze_mirror_topics_request::TopicToFreeze;
@@ -12,7 +13,6 @@ use protocol::messages::{
     BindMirrorSourceRequest, BindMirrorSourceResponse, FreezeMirrorTopicsRequest,
     FreezeMirrorTopicsResponse,
 };
-use tokio::time::Instant;
 
 use super::admin::MirrorAdmin;
 use super::rows::PartitionRow;
@@ -82,24 +82,26 @@ impl MirrorAdmin {
         request: FreezeMirrorTopicsRequest,
         is_done: fn(&PartitionRow) -> bool,
     ) -> Result<()> {
-        let (admin, began) = (self.patient_admin(), Instant::now());
+        let (admin, wait) = (self.patient_admin(), Wait::new(TIMEOUT, POLL_PAUSE));
         let topics = BTreeSet::from_iter(request.topics.iter().map(|topic| &topic.topic_name));
         let send = || self.send::<FreezeMirrorTopicsResponse>(request.clone().into());
         admin.retry(send).await?;
-        loop {
+        let first_awaited = || async {
             let rows = admin.retry(|| self.describe(Some(&request.mirror_name))).await?;
-            let awaited = rows.iter().find(|row| topics.contains(&row.topic) && !is_done(row));
-            let Some(row @ PartitionRow { topic, partition, state, .. }) = awaited else {
-                return Ok(());
-            };
-            if row.has_left_source() || began.elapsed() > TIMEOUT {
-                return Err(Error::Failed(format!(
-                    "partition {topic}-{partition} of the standby is not ready for a restore: it \
-                     is {state}, or has too few in-sync replicas"
-                )));
-            }
-            tokio::time::sleep(POLL_PAUSE).await;
-        }
+            Ok::<_, Error>(
+                rows.into_iter().find(|row| topics.contains(&row.topic) && !is_done(row)),
+            )
+        };
+        let awaited = wait.try_until(first_awaited, |row| {
+            row.as_ref().is_none_or(PartitionRow::has_left_source)
+        });
+        let Some(PartitionRow { topic, partition, state, .. }) = awaited.await? else {
+            return Ok(());
+        };
+        Err(Error::Failed(format!(
+            "partition {topic}-{partition} of the standby is not ready for a restore: it is \
+             {state}, or has too few in-sync replicas"
+        )))
     }
 
     fn patient_admin(&self) -> Admin {

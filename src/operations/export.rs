@@ -20,10 +20,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use client::Result;
+use client::wait::Wait;
 use mirror::MirroringState;
 use mirror::problem::Problem;
 use protocol::ids::TopicPartition;
-use tokio::time::Instant;
 
 pub use self::error::Error;
 use self::rollback::roll_back;
@@ -231,23 +231,21 @@ async fn wait_until_compared(
             || row.is(MirroringState::EpochFencing)
             || is_blocked(row)
     };
-    let deadline = Instant::now() + COMPARISON_TIMEOUT;
-    loop {
-        let mut rows = admin.describe(Some(mirror)).await.map_err(Error::Client)?;
+    let describe = || async {
+        let mut rows = admin.describe(Some(mirror)).await?;
         rows.retain(|row| topics.contains(&row.topic));
-        let Some(waiting) = rows.iter().find(|row| !is_compared(row)) else {
-            rows.retain(is_blocked);
-            return Ok(rows);
-        };
-        if Instant::now() > deadline {
-            return Err(SaveError::NotCompared {
-                partition: TopicPartition::new(&waiting.topic, waiting.partition),
-                state: waiting.state.to_string(),
-                reason: waiting.reason.clone().map(Box::new),
-            });
-        }
-        tokio::time::sleep(PAUSE).await;
+        Ok::<_, Error>(rows)
+    };
+    let wait = Wait::new(COMPARISON_TIMEOUT, PAUSE);
+    let rows = wait.try_until(describe, |rows| rows.iter().all(is_compared)).await?;
+    if let Some(waiting) = rows.iter().find(|row| !is_compared(row)) {
+        return Err(SaveError::NotCompared {
+            partition: TopicPartition::new(&waiting.topic, waiting.partition),
+            state: waiting.state.to_string(),
+            reason: waiting.reason.clone().map(Box::new),
+        });
     }
+    Ok(rows.into_iter().filter(is_blocked).collect())
 }
 
 /// Whether a topic that was already blocked would now lose records that were not saved. Clients
@@ -283,16 +281,13 @@ async fn truncate(
     let request = TopicRequest::new(mirror, &topics);
     let mut refused = admin.start(&request, LocalRecordsPolicy::Discard).await?;
     refused.retain(|outcome| outcome.failure.is_some());
-    let was_blocked = |row: &PartitionRow| {
-        blocked.iter().any(|old| old.topic == row.topic && old.partition == row.partition)
+    let is_still_blocked = |row: &PartitionRow| {
+        is_blocked(row)
+            && blocked.iter().any(|old| old.topic == row.topic && old.partition == row.partition)
     };
-    let deadline = Instant::now() + TRUNCATION_TIMEOUT;
-    loop {
-        let mut still_blocked = admin.describe(Some(mirror)).await?;
-        still_blocked.retain(|row| is_blocked(row) && was_blocked(row));
-        if still_blocked.is_empty() || !refused.is_empty() || Instant::now() > deadline {
-            return Ok(Truncation::Requested { refused, still_blocked });
-        }
-        tokio::time::sleep(PAUSE).await;
-    }
+    let is_over = |rows: &Vec<_>| !refused.is_empty() || !rows.iter().any(is_still_blocked);
+    let wait = Wait::new(TRUNCATION_TIMEOUT, PAUSE);
+    let mut still_blocked = wait.try_until(|| admin.describe(Some(mirror)), is_over).await?;
+    still_blocked.retain(is_still_blocked);
+    Ok(Truncation::Requested { refused, still_blocked })
 }

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use client::wait::Wait;
 use client::{Error, Result};
 use futures_util::future::BoxFuture;
 use mirror::MirroringState;
@@ -95,7 +96,7 @@ pub(super) async fn follow(
     let topics: BTreeSet<&str> = topics.iter().copied().collect();
     let mut pending = None;
     let poll = async {
-        let mut partitions = 0;
+        let (wait, mut partitions) = (Wait::new(timeout, PAUSE), 0);
         loop {
             let began = Instant::now();
             match admin.describe_after_stops(mirror, partitions).await {
@@ -117,16 +118,21 @@ pub(super) async fn follow(
                     }
                 }
                 // The mirror was deleted meanwhile, or its permissions changed.
-                Err(error) if error.refusal_code().is_some() => return Err(error),
+                Err(error) if error.refusal_code().is_some() => {
+                    return Err(WaitError::Refused(error));
+                }
                 Err(error) => on_progress(WaitStatus::without_response(error)),
             }
-            tokio::time::sleep(PAUSE).await;
+            if !wait.pause().await {
+                return Err(WaitError::TimedOut(pending));
+            }
         }
     };
     tokio::select! {
         biased;
-        description = Box::pin(poll) => description.map_err(WaitError::Refused),
+        description = Box::pin(poll) => description,
         () = cancelled => Err(WaitError::Cancelled),
+        // The timeout also ends a request that the broker is holding.
         () = tokio::time::sleep(timeout) => Err(WaitError::TimedOut(pending)),
     }
 }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use client::Result;
+use client::wait::Wait;
 use mirror::loss::TopicLoss;
 use mirror::patterns::PatternSet;
 use mirror::problem::Problem;
@@ -13,7 +14,6 @@ use operations::count::Count;
 use operations::outcome::{Change, Outcome};
 use operations::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
 use operations::rows::PartitionRow;
-use tokio::time::{Instant, sleep};
 
 /// How long the source gets for a check, which brings the recorded losses up to date.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -122,16 +122,17 @@ impl DropPlan {
 
     /// Waits until the truncated topics are mirrored again. Returns false if that takes too long.
     pub async fn wait(&self, admin: &MirrorAdmin, mirror: &str) -> Result<bool> {
-        let deadline = Instant::now() + RESUME_TIMEOUT;
-        while Instant::now() < deadline {
+        let wait = Wait::below(RESUME_TIMEOUT, POLL_PAUSE);
+        loop {
             admin.check(mirror, CHECK_TIMEOUT).await?;
             let rows = admin.describe(Some(mirror)).await?;
             if !rows.iter().any(|row| row.loss.is_some() && self.tails.contains_key(&row.topic)) {
                 return Ok(true);
             }
-            sleep(POLL_PAUSE).await;
+            if !wait.pause().await || wait.is_over() {
+                return Ok(false);
+            }
         }
-        Ok(false)
     }
 }
 

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use client::wait::Wait;
 use client::{Error, Result};
 use mirror::MirroringState;
 use mirror::bootstrap::BootstrapTarget;
@@ -17,7 +18,7 @@ use operations::rows::PartitionRow;
 use operations::stop::report::Report;
 use operations::stop::{self, Stopped, source};
 use protocol::ids::TopicPartition;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 
 /// How long the mirror's own fetches are watched for a sign of a slow source.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(3);
@@ -199,14 +200,13 @@ impl Standby {
         silent: &mut Vec<&'a PartitionRow>,
         refuses_connections: bool,
     ) -> Vec<&'a PartitionRow> {
-        let until = Instant::now() + FETCH_TIMEOUT;
+        let wait = Wait::below(FETCH_TIMEOUT, POLL_PAUSE);
         let mut fetched = Vec::new();
         let seems_current = |row: &&PartitionRow| {
             let is_cut_off = refuses_connections && row.source.round_trip_ms.is_none();
             row.is(MirroringState::Mirroring) && row.lag.is_some() && !is_cut_off
         };
-        while silent.iter().any(seems_current) && Instant::now() < until {
-            sleep(POLL_PAUSE).await;
+        while silent.iter().any(seems_current) && wait.pause().await {
             // A standby that is slow to describe many partitions must not make Kafka seem dead.
             let describing =
                 timeout(PREVIEW_TIMEOUT, Box::pin(admin.describe(Some(&self.mirror))));

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use futures_util::future::{LocalBoxFuture, join_all};
 use protocol::ids::TopicPartition;
-use tokio::time::Instant;
 
 use super::topics::{TopicDescription, find};
 use super::{Admin, RETRY_PAUSE};
+use crate::wait::Wait;
 use crate::{Error, Result};
 
 /// A leader's response: an offset or a refusal for each partition.
@@ -96,31 +96,28 @@ impl Admin {
         mut pending: Vec<TopicPartition>,
         call: &Call<'_>,
     ) -> Result<PartitionResults> {
-        let started = Instant::now();
+        let wait = Wait::below(self.timeout, RETRY_PAUSE);
         let mut notice = self.retry_notice();
         let mut results = PartitionResults::new();
         loop {
             let topics = self.all_topics().await?;
             let attempts = Routes::new(&topics, &pending).call(call).await;
-            let has_time = started.elapsed() < self.timeout;
             pending.clear();
             for (partition, result) in attempts {
-                match result {
-                    Err(error) if has_time && error.is_retriable() => {
-                        if pending.is_empty() {
-                            notice.failed(&format!("{partition}: {error}"));
-                        }
-                        pending.push(partition);
+                if let Err(error) = &result
+                    && error.is_retriable()
+                    && !wait.is_over()
+                {
+                    if pending.is_empty() {
+                        notice.failed(&format!("{partition}: {error}"));
                     }
-                    result => {
-                        results.insert(partition, result);
-                    }
+                    pending.push(partition.clone());
                 }
+                results.insert(partition, result);
             }
-            if pending.is_empty() {
+            if pending.is_empty() || !wait.pause().await {
                 return Ok(results);
             }
-            tokio::time::sleep(RETRY_PAUSE).await;
         }
     }
 }
