@@ -134,16 +134,9 @@ impl Topic {
 
     /// Stands in for a topic that the cluster does not have. It has no partitions.
     pub fn absent(client: &Client, name: &str) -> Topic {
-        Topic {
-            admin: Admin::new(client.clone(), TIMEOUT),
-            name: Arc::from(name),
-            id: TopicId::ZERO,
-            listed: Vec::new(),
-            leaders: watch::Sender::default(),
-            shared: None,
-            merges_queries: false,
-            unstable_tails: Arc::default(),
-        }
+        let (name, id) = (name.to_owned(), TopicId::ZERO);
+        let topic = TopicDescription { name, id, is_internal: false, partitions: Vec::new() };
+        Topic::new(Admin::new(client.clone(), TIMEOUT), &topic)
     }
 
     /// Lets readers of committed records go on behind transactions that will never end.

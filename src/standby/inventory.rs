@@ -3,17 +3,14 @@
 use std::collections::BTreeSet;
 
 use client::admin::Admin;
+use client::admin::acls::{ANY, filter};
 use client::admin::replicas::Sizes;
 use client::{Result, check_code};
 use futures_util::future::try_join_all;
 use protocol::error_code::ErrorCode;
 use protocol::messages::{
-    DescribeAclsRequest, DescribeAclsResponse, DescribeUserScramCredentialsRequest,
-    DescribeUserScramCredentialsResponse,
+    DescribeAclsRequest, DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
 };
-
-/// In a filter for ACLs, matches every type, operation or permission.
-const ANY: i8 = 1;
 
 /// What a standby would copy. A figure is `None` if the cluster did not provide it.
 #[derive(Debug)]
@@ -62,21 +59,12 @@ pub async fn users(admin: &Admin) -> Result<BTreeSet<String>> {
 
 /// Whether the cluster checks ACLs. This needs no permission, because a refusal is an answer too.
 pub async fn has_authorizer(admin: &Admin) -> Result<bool> {
-    let request = DescribeAclsRequest {
-        resource_type_filter: ANY,
-        resource_name_filter: None,
-        pattern_type_filter: ANY,
-        // No ACL has this principal, which keeps the response small.
-        principal_filter: Some("Heliograph:probe".to_owned()),
-        host_filter: None,
-        operation: ANY,
-        permission_type: ANY,
-        copied_by_mirror: None,
-    };
-    let response: DescribeAclsResponse = admin.send(request).await?;
-    match check_code(response.error_code, response.error_message.as_deref()) {
+    // No ACL has this principal, which keeps the response small.
+    let principal_filter = Some("Heliograph:probe".to_owned());
+    let request = DescribeAclsRequest { principal_filter, ..filter(ANY, None, ANY) };
+    match admin.describe_acls(request).await {
         Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => Ok(false),
         Err(error) if error.code() != Some(ErrorCode::ClusterAuthorizationFailed) => Err(error),
-        Ok(()) | Err(_) => Ok(true),
+        Ok(_) | Err(_) => Ok(true),
     }
 }

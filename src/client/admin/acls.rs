@@ -84,12 +84,14 @@ impl Admin {
         name: Option<String>,
         pattern_type: i8,
     ) -> Result<BTreeSet<Acl>> {
-        self.describe_acls(resource_type, name, pattern_type, None).await
+        self.describe_acls(filter(resource_type, name, pattern_type)).await
     }
 
     /// The ACLs that a mirror of this Heliograph cluster has copied from its source.
     pub async fn copied_acls(&self, mirror: &str) -> Result<BTreeSet<Acl>> {
-        self.describe_acls(ANY, None, ANY, Some(mirror.to_owned())).await
+        let copied_by_mirror = Some(mirror.to_owned());
+        self.describe_acls(DescribeAclsRequest { copied_by_mirror, ..filter(ANY, None, ANY) })
+            .await
     }
 
     /// Creates the ACLs that do not exist yet. Those before a failure may have been created.
@@ -113,23 +115,8 @@ impl Admin {
         Ok(())
     }
 
-    async fn describe_acls(
-        &self,
-        resource_type: i8,
-        name: Option<String>,
-        pattern_type: i8,
-        copied_by_mirror: Option<String>,
-    ) -> Result<BTreeSet<Acl>> {
-        let request = DescribeAclsRequest {
-            resource_type_filter: resource_type,
-            resource_name_filter: name,
-            pattern_type_filter: pattern_type,
-            principal_filter: None,
-            host_filter: None,
-            operation: ANY,
-            permission_type: ANY,
-            copied_by_mirror,
-        };
+    /// The ACLs that match a [`filter`].
+    pub async fn describe_acls(&self, request: DescribeAclsRequest) -> Result<BTreeSet<Acl>> {
         let response: DescribeAclsResponse = self.send(request).await?;
         check_code(response.error_code, response.error_message.as_deref())?;
         let mut acls = BTreeSet::new();
@@ -145,5 +132,19 @@ impl Admin {
             }));
         }
         Ok(acls)
+    }
+}
+
+/// The request for all ACLs of some resources. Without a `name`, every name matches.
+pub fn filter(resource_type: i8, name: Option<String>, pattern_type: i8) -> DescribeAclsRequest {
+    DescribeAclsRequest {
+        resource_type_filter: resource_type,
+        resource_name_filter: name,
+        pattern_type_filter: pattern_type,
+        principal_filter: None,
+        host_filter: None,
+        operation: ANY,
+        permission_type: ANY,
+        copied_by_mirror: None,
     }
 }

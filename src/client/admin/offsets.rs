@@ -63,13 +63,11 @@ impl Admin {
     ) -> Result<Offsets> {
         let response: ListOffsetsResponse = self.call(leader, request(partitions, spec)).await?;
         let mut offsets = Offsets::new();
-        for topic in response.topics {
-            for result in topic.partitions {
-                let partition = TopicPartition::new(&topic.name, result.partition_index);
-                check(&partition, result.error_code, None)?;
-                let is_time = spec == OffsetSpec::LastWrite;
-                offsets.insert(partition, if is_time { result.timestamp } else { result.offset });
-            }
+        for (topic, result) in response.results() {
+            let partition = TopicPartition::new(topic, result.partition_index);
+            check(&partition, result.error_code, None)?;
+            let is_time = spec == OffsetSpec::LastWrite;
+            offsets.insert(partition, if is_time { result.timestamp } else { result.offset });
         }
         Ok(offsets)
     }

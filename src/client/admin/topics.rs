@@ -135,32 +135,27 @@ impl Admin {
 
     /// Deletes topics, and returns a result for each.
     pub async fn delete_topics(&self, names: &[String]) -> Result<Vec<Result<()>>> {
-        let mut request = DeleteTopicsRequest {
-            topics: Vec::new(),
-            topic_names: names.to_vec(),
-            timeout_ms: CHANGE_TIMEOUT_MS,
-        };
+        let mut topics = Vec::new();
         let versions = PeerVersions::from_response(&self.versions().await?);
         if versions.pick(ApiKey::DeleteTopics) >= Some(6) {
             let names = names.iter().cloned().map(Some);
-            request.topics =
-                names.map(|name| DeleteTopicState { name, ..Default::default() }).collect();
+            topics.extend(names.map(|name| DeleteTopicState { name, ..Default::default() }));
         }
-        self.send_deletion(request).await
+        self.send_deletion(topics, names.to_vec()).await
     }
 
     /// The same for topics that must not be confused with newer ones of the same names.
     pub async fn delete_topics_by_id(&self, ids: &[TopicId]) -> Result<Vec<Result<()>>> {
         let topics = ids.iter().map(|id| DeleteTopicState { name: None, topic_id: id.0 });
-        let request = DeleteTopicsRequest {
-            topics: topics.collect(),
-            topic_names: Vec::new(),
-            timeout_ms: CHANGE_TIMEOUT_MS,
-        };
-        self.send_deletion(request).await
+        self.send_deletion(topics.collect(), Vec::new()).await
     }
 
-    async fn send_deletion(&self, request: DeleteTopicsRequest) -> Result<Vec<Result<()>>> {
+    async fn send_deletion(
+        &self,
+        topics: Vec<DeleteTopicState>,
+        topic_names: Vec<String>,
+    ) -> Result<Vec<Result<()>>> {
+        let request = DeleteTopicsRequest { topics, topic_names, timeout_ms: CHANGE_TIMEOUT_MS };
         let response: DeleteTopicsResponse = self.send(request).await?;
         let results = response.responses.into_iter().map(|it| {
             check(it.name.unwrap_or_default(), it.error_code, it.error_message.as_deref())

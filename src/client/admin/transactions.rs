@@ -12,7 +12,7 @@ use protocol::error_code::ErrorCode;
 use protocol::ids::TopicPartition;
 use protocol::messages::describe_producers_request::TopicRequest;
 use protocol::messages::describe_transactions_response::TransactionState;
-use protocol::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
+use protocol::messages::write_txn_markers_request::WritableTxnMarker;
 use protocol::messages::{
     DescribeProducersRequest, DescribeProducersResponse, DescribeTransactionsRequest,
     DescribeTransactionsResponse, ListTransactionsRequest, ListTransactionsResponse,
@@ -116,13 +116,11 @@ impl Admin {
     /// the producer's next transaction.
     pub async fn abort_transaction(&self, transaction: &OpenTransaction) -> Result<()> {
         let id = &transaction.partition;
-        let (name, partition_indexes) = (id.topic.to_string(), vec![id.partition.0]);
         let marker = WritableTxnMarker {
             producer_id: transaction.producer_id,
             producer_epoch: transaction.producer_epoch,
             coordinator_epoch: transaction.coordinator_epoch.max(0),
-            topics: vec![WritableTxnMarkerTopic { name, partition_indexes }],
-            ..WritableTxnMarker::default()
+            ..markers::abort_marker(&id.topic, id.partition.0)
         };
         let leaders = self.group_by_leader(std::slice::from_ref(id)).await?;
         let leader = leaders.into_keys().next().expect("each partition has its leader");
@@ -140,9 +138,7 @@ impl Admin {
         }
         let topics = self.topics_once(&topic_names(ids), false).await?;
         for id in ids {
-            let mut partitions =
-                find(&topics, id.topic.as_str()).into_iter().flat_map(|it| &it.partitions);
-            let leader = partitions.find(|it| it.index == id.partition.0).and_then(|it| it.leader);
+            let leader = find(&topics, &id.topic).and_then(|topic| topic.leader(id.partition.0));
             let leader =
                 leader.ok_or_else(|| Error::refused(id, ErrorCode::LeaderNotAvailable))?;
             leaders.entry(leader).or_default().push(id.clone());
@@ -179,13 +175,15 @@ impl Admin {
         let brokers = self.brokers().await?;
         let producers =
             BTreeSet::from_iter(open.iter().map(|transaction| transaction.producer_id));
-        let mut states = self.transaction_states(&brokers, &producers).await?;
+        let producer_id_filters = producers.iter().copied().collect();
+        let request = ListTransactionsRequest { producer_id_filters, ..Default::default() };
+        let mut states = self.describe_listed(&brokers, &request).await?;
         let has_unlisted = producers.iter().any(|id| !states.contains_key(id));
         let is_incomplete = has_unlisted && !self.sees_all_ids(&brokers).await?;
         if has_unlisted && !is_incomplete {
             // The lists omit a coordinator that is offline, or that moves while they are made.
             let coordinators = self.probe_coordinators(&brokers).await?;
-            states = self.transaction_states(&brokers, &producers).await?;
+            states = self.describe_listed(&brokers, &request).await?;
             if self.probe_coordinators(&brokers).await? != coordinators {
                 return Err(Error::refused(STATE_TOPIC, ErrorCode::NotCoordinator));
             }
@@ -213,18 +211,8 @@ impl Admin {
         Ok(states.iter().all(|state| state.error_code != denied))
     }
 
-    /// What the brokers know of these producer ids. During an election, two may know the same one.
-    async fn transaction_states(
-        &self,
-        brokers: &[i32],
-        producers: &BTreeSet<i64>,
-    ) -> Result<BTreeMap<i64, Vec<TransactionState>>> {
-        let producer_id_filters = producers.iter().copied().collect();
-        let request = ListTransactionsRequest { producer_id_filters, ..Default::default() };
-        self.describe_listed(brokers, &request).await
-    }
-
-    /// Describes the transactions that the brokers list, by producer id.
+    /// Describes the transactions that the brokers list, by producer id. During an election, two
+    /// brokers may know the same one.
     async fn describe_listed(
         &self,
         brokers: &[i32],

@@ -17,28 +17,30 @@ impl Topic {
         coordinator_epoch: i32,
         count: usize,
     ) -> Request {
-        let marker =
-            WritableTxnMarker { producer_id, coordinator_epoch, ..self.abort_marker(partition) };
+        let marker = WritableTxnMarker {
+            producer_id,
+            coordinator_epoch,
+            ..abort_marker(&self.name, partition)
+        };
         WriteTxnMarkersRequest { markers: vec![marker; count] }.into()
     }
 
     /// Whether the cluster accepts markers from this user. The probe writes nothing, because it
     /// names a partition that does not exist.
     pub async fn may_write_markers(&self) -> Result<bool> {
-        let request = WriteTxnMarkersRequest { markers: vec![self.abort_marker(i32::MAX)] };
+        let request = WriteTxnMarkersRequest { markers: vec![abort_marker(&self.name, i32::MAX)] };
         let denied = ErrorCode::ClusterAuthorizationFailed.code();
         match self.admin.send(request).await {
             Err(Error::Net(net::Error::Unsupported { .. })) => Ok(false),
             response => Ok(error_codes(response?).all(|code| code != denied)),
         }
     }
+}
 
-    fn abort_marker(&self, partition: i32) -> WritableTxnMarker {
-        let name = self.name.to_string();
-        let partition_indexes = vec![partition];
-        let topics = vec![WritableTxnMarkerTopic { name, partition_indexes }];
-        WritableTxnMarker { topics, ..WritableTxnMarker::default() }
-    }
+pub(crate) fn abort_marker(topic: &str, partition: i32) -> WritableTxnMarker {
+    let topic =
+        WritableTxnMarkerTopic { name: topic.to_owned(), partition_indexes: vec![partition] };
+    WritableTxnMarker { topics: vec![topic], ..WritableTxnMarker::default() }
 }
 
 pub(crate) fn check_response(response: Response) -> Result<()> {
