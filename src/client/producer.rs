@@ -5,6 +5,7 @@ pub mod partitioner;
 pub mod record;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -167,7 +168,7 @@ impl Producer {
         for (index, outcome) in outcomes {
             match outcome {
                 Ok(()) => self.on_written(index),
-                Err(failure) => match self.on_failed(index, failure) {
+                Err(failure) => match self.on_failed(index, &failure) {
                     Ok(()) => must_retry = true,
                     Err(error) => refusal = refusal.or(Some(error)),
                 },
@@ -221,13 +222,14 @@ impl Producer {
         }
     }
 
-    /// Sends one request, and returns an outcome for each of its partitions.
+    /// Sends one request, and returns an outcome for each of its partitions. They share the error
+    /// if the request has failed as a whole.
     async fn produce(
         &self,
         topic: &TopicDescription,
         leader: Option<i32>,
         partition_data: Vec<PartitionProduceData>,
-    ) -> Vec<(i32, Result<(), BatchFailure>)> {
+    ) -> Vec<(i32, Result<(), Arc<Error>>)> {
         let indexes: Vec<i32> = partition_data.iter().map(|data| data.index).collect();
         let timeout = self.settings.request_timeout;
         let data =
@@ -244,9 +246,9 @@ impl Producer {
             let response = self.admin.client().call(leader, request, timeout + RESPONSE_MARGIN);
             Ok::<_, Error>(ProduceResponse::try_from(response.await?)?)
         };
-        let response = Box::pin(call).await;
+        let response = Box::pin(call).await.map_err(Arc::new);
         let outcome = |index: i32| {
-            let topics = &response.as_ref().map_err(BatchFailure::from)?.responses;
+            let topics = &response.as_ref().map_err(Arc::clone)?.responses;
             let mut results = topics.iter().flat_map(|topic| &topic.partition_responses);
             let subject = format!("{}-{index}", topic.name);
             let checked = match results.find(|result| result.index == index) {
@@ -258,7 +260,7 @@ impl Producer {
                 }
                 None => Err(Error::Malformed(format!("{subject}: no result"))),
             };
-            checked.map_err(|error| BatchFailure::from(&error))
+            checked.map_err(Arc::new)
         };
         indexes.into_iter().map(|index| (index, outcome(index))).collect()
     }
@@ -274,39 +276,25 @@ impl Producer {
     }
 
     /// Succeeds if the batch is to be sent again.
-    fn on_failed(&mut self, index: i32, failure: BatchFailure) -> Result<()> {
+    fn on_failed(&mut self, index: i32, failure: &Error) -> Result<()> {
         let queue = self.queues.entry(index).or_default();
         let batch = queue.batch.as_mut().expect("only a batch that was sent can fail");
         let too_large = [Some(ErrorCode::MessageTooLarge), Some(ErrorCode::RecordListTooLarge)];
-        if too_large.contains(&failure.code) && batch.count > 1 {
+        if too_large.contains(&failure.code()) && batch.count > 1 {
             self.settings.batch_bytes_max = self.settings.batch_bytes_max.min(batch.size / 2);
             queue.batch = None;
             return Ok(());
         }
         batch.failures += 1;
         let has_time = batch.first_sent.elapsed() < self.settings.delivery_timeout;
-        if !failure.is_retriable || !has_time || batch.failures > self.settings.retries {
-            return Err(Error::Failed(failure.text));
-        }
-        self.notice.failed(&failure.text);
-        Ok(())
-    }
-}
-
-/// Why a batch was not acknowledged. One failed request is the failure of all its batches.
-#[derive(Debug)]
-struct BatchFailure {
-    text: String,
-    code: Option<ErrorCode>,
-    is_retriable: bool,
-}
-
-impl From<&Error> for BatchFailure {
-    fn from(error: &Error) -> BatchFailure {
-        let code = error.code();
         // The batch was built here, so the same bytes would be refused again.
-        let is_retriable = error.is_retriable() && code != Some(ErrorCode::CorruptMessage);
-        BatchFailure { text: error.to_string(), code, is_retriable }
+        let is_corrupt = failure.code() == Some(ErrorCode::CorruptMessage);
+        let is_retriable = failure.is_retriable() && !is_corrupt;
+        if !is_retriable || !has_time || batch.failures > self.settings.retries {
+            return Err(Error::Failed(failure.to_string()));
+        }
+        self.notice.failed(failure);
+        Ok(())
     }
 }
 

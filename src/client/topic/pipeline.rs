@@ -66,9 +66,9 @@ impl Pipeline {
         self.send(request, |response| markers::check_response(response).map(|()| None)).await;
     }
 
-    /// Whether the oldest write has its result.
+    /// Polls all writes once, and returns whether the oldest has its result.
     pub async fn has_result(&mut self) -> bool {
-        self.poll_once().await
+        poll_fn(|context| Poll::Ready(self.poll_calls(context).is_ready())).await
     }
 
     /// Waits for the result of the oldest write. There must be one.
@@ -85,7 +85,7 @@ impl Pipeline {
         decode: impl FnOnce(Response) -> WriteResult + 'static,
     ) {
         // The caller may have paused since it last looked at the results.
-        self.poll_once().await;
+        self.has_result().await;
         if self.calls.iter().any(|call| matches!(call, MaybeDone::Done(Err(_)))) {
             let withheld = Error::Failed("an earlier write has failed".to_owned());
             return self.calls.push_back(MaybeDone::Done(Err(withheld)));
@@ -94,12 +94,7 @@ impl Pipeline {
         let call = async move { decode(connection.call(&request, timeout).await?) };
         // Tokio's budget must not postpone the request, which is queued when it is first polled.
         self.calls.push_back(maybe_done(tokio::task::unconstrained(call).boxed_local()));
-        self.poll_once().await;
-    }
-
-    /// Returns whether the oldest call is done.
-    async fn poll_once(&mut self) -> bool {
-        poll_fn(|context| Poll::Ready(self.poll_calls(context).is_ready())).await
+        self.has_result().await;
     }
 
     /// Is ready once the oldest call is done. The calls are always polled from the oldest on, so
