@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
-use client::admin::Admin;
 use client::admin::topics::{check_metadata, metadata_request};
+use client::admin::{Admin, TIMEOUT};
 use client::wait::Wait;
 use client::{Error, Result, check_mirror, upper_snake_case};
 use mirror::problem::Problem;
@@ -468,6 +468,19 @@ impl MirrorAdmin {
             self.admin.call_any(metadata_request(topics)).await.map_err(with_remedy)?;
         check_metadata(&response)?;
         Ok(response)
+    }
+
+    /// The same connections, for calls that are also repeated when they get no response.
+    pub fn patient(&self) -> Admin {
+        Admin::new(self.client().clone(), TIMEOUT)
+    }
+
+    /// Sends a request that is safe to repeat, even if its response is lost.
+    pub(super) async fn send_patiently<R>(&self, request: Request) -> Result<R>
+    where
+        R: TryFrom<Response, Error = protocol::Error>,
+    {
+        self.patient().retry(|| self.send(request.clone())).await
     }
 
     /// Sends a request until the response is not a retriable error.

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use client::admin::{Admin, TIMEOUT};
+use client::admin::TIMEOUT;
 use client::wait::Wait;
 use client::{Error, Result};
 use mirror::MirroringState;
@@ -36,8 +36,7 @@ impl MirrorAdmin {
     ) -> Result<SourceContact> {
         let request =
             BindMirrorSourceRequest { validate_only: true, ..bind_request(mirror, "", address) };
-        let response: BindMirrorSourceResponse =
-            self.patient_admin().retry(|| self.send(request.clone().into())).await?;
+        let response: BindMirrorSourceResponse = self.send_patiently(request.into()).await?;
         Ok(match response.connection_error {
             None => SourceContact::Reached { cluster_id: response.cluster_id },
             Some(error) if response.is_login_refused => SourceContact::LoginRefused(error),
@@ -54,8 +53,7 @@ impl MirrorAdmin {
         address: Option<&str>,
     ) -> Result<()> {
         let request = bind_request(mirror, cluster_id, address);
-        let send = || self.send::<BindMirrorSourceResponse>(request.clone().into());
-        self.patient_admin().retry(send).await.map(drop)
+        self.send_patiently::<BindMirrorSourceResponse>(request.into()).await.map(drop)
     }
 
     /// Freezes topics that are not stopped, and waits until their logs no longer change.
@@ -82,10 +80,9 @@ impl MirrorAdmin {
         request: FreezeMirrorTopicsRequest,
         is_done: fn(&PartitionRow) -> bool,
     ) -> Result<()> {
-        let (admin, wait) = (self.patient_admin(), Wait::new(TIMEOUT, POLL_PAUSE));
+        let (admin, wait) = (self.patient(), Wait::new(TIMEOUT, POLL_PAUSE));
         let topics = BTreeSet::from_iter(request.topics.iter().map(|topic| &topic.topic_name));
-        let send = || self.send::<FreezeMirrorTopicsResponse>(request.clone().into());
-        admin.retry(send).await?;
+        self.send_patiently::<FreezeMirrorTopicsResponse>(request.clone().into()).await?;
         let first_awaited = || async {
             let rows = admin.retry(|| self.describe(Some(&request.mirror_name))).await?;
             Ok::<_, Error>(
@@ -102,10 +99,6 @@ impl MirrorAdmin {
             "partition {topic}-{partition} of the standby is not ready for a restore: it is \
              {state}, or has too few in-sync replicas"
         )))
-    }
-
-    fn patient_admin(&self) -> Admin {
-        Admin::new(self.client().clone(), TIMEOUT)
     }
 }
 

@@ -3,9 +3,7 @@
 use std::collections::BTreeMap;
 
 use client::admin::offsets::by_topic;
-use client::admin::{Admin, TIMEOUT};
-use client::check_mirror;
-use client::{Result, only};
+use client::{Result, check_mirror, only};
 use futures_util::{StreamExt, stream};
 use protocol::ids::TopicPartition;
 use protocol::messages::attach_mirror_topics_request::AttachedTopic;
@@ -30,9 +28,7 @@ impl MirrorAdmin {
         let attached = AttachedTopic { topic_name: topic.to_owned() };
         let request =
             AttachMirrorTopicsRequest { mirror_name: mirror.to_owned(), topics: vec![attached] };
-        let patient = Admin::new(self.client().clone(), TIMEOUT);
-        let response: AttachMirrorTopicsResponse =
-            patient.retry(|| self.send(request.clone().into())).await?;
+        let response: AttachMirrorTopicsResponse = self.send_patiently(request.into()).await?;
         let result = only(topic, response.topics)?;
         check_mirror(topic, result.error_code, result.error_message.as_deref())
     }
@@ -73,7 +69,6 @@ impl MirrorAdmin {
         let request =
             UpdateBackfillRequest { mirror_name: mirror.to_owned(), topics: topics.collect() };
         // The versions make it safe to repeat a request whose response was lost.
-        let patient = Admin::new(self.client().clone(), TIMEOUT);
-        patient.retry(|| self.send(request.clone().into())).await
+        self.send_patiently(request.into()).await
     }
 }

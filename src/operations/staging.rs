@@ -5,13 +5,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use client::admin::offsets::by_topic;
-use client::admin::{Admin, TIMEOUT};
 use client::{Error, Result};
 use mirror::MirroringState;
 use mirror::positions::Translation;
 use mirror::problem::Problem;
 use mirror::staging::{RecordDigest, StagingAction, SwapObstacle};
-use protocol::api::{Request, Response};
 use protocol::error_code::ErrorCode;
 use protocol::ids::{NodeId, TopicId, TopicPartition};
 use protocol::messages::describe_staged_topics_request::QueriedTopic;
@@ -169,7 +167,8 @@ impl<'a> Staging<'a> {
         let mirror_name = self.mirror.to_owned();
         let request =
             DescribeStagedTopicsRequest { mirror_name, sync: false, only_space: true, topics };
-        let response: DescribeStagedTopicsResponse = self.send(request.into()).await?;
+        let response: DescribeStagedTopicsResponse =
+            self.admin.send_patiently(request.into()).await?;
         let brokers = response.brokers.iter().map(|space| BrokerSpace {
             broker: NodeId(space.broker_id),
             needed_bytes: u64::try_from(space.needed_bytes).unwrap_or(0),
@@ -208,7 +207,8 @@ impl<'a> Staging<'a> {
             only_space: false,
             topics: topics.iter().map(query).collect(),
         };
-        let response: DescribeStagedTopicsResponse = self.send(request.into()).await?;
+        let response: DescribeStagedTopicsResponse =
+            self.admin.send_patiently(request.into()).await?;
         if response.logs.iter().any(|log| log.stable_end < 0) {
             // Only the controller knows whether a staging topic is gone or merely new.
             let named =
@@ -236,7 +236,7 @@ impl<'a> Staging<'a> {
                 .map(|(topic_name, partitions)| TopicToSwap { topic_name, partitions })
                 .collect(),
         };
-        let response: SwapMirrorTopicsResponse = self.send(request.into()).await?;
+        let response: SwapMirrorTopicsResponse = self.admin.send_patiently(request.into()).await?;
         let obstacles = response.obstacles.iter().map(|found| {
             let obstacle =
                 SwapObstacle::from_code(found.obstacle).unwrap_or(SwapObstacle::Unsettled);
@@ -252,16 +252,9 @@ impl<'a> Staging<'a> {
             action: action as i8,
             topics,
         };
-        let response: StageMirrorTopicsResponse = self.send(request.into()).await?;
+        let response: StageMirrorTopicsResponse =
+            self.admin.send_patiently(request.into()).await?;
         Ok(Seal(response.seal_number))
-    }
-
-    async fn send<R>(&self, request: Request) -> Result<R>
-    where
-        R: TryFrom<Response, Error = protocol::Error>,
-    {
-        let patient = Admin::new(self.admin.client().clone(), TIMEOUT);
-        patient.retry(|| self.admin.send(request.clone())).await
     }
 }
 

@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use client::Result;
-use client::admin::{Admin, TIMEOUT};
 use operations::admin::MirrorAdmin;
 
 /// The filter with which Heliograph lists the forwarded commits that await their outcome.
@@ -19,7 +18,7 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The topics in which such commits have records, or in which their groups' offsets wait for them.
 pub async fn affected_topics(admin: &MirrorAdmin) -> Result<BTreeSet<String>> {
-    let standby = Admin::new(admin.client().clone(), TIMEOUT);
+    let standby = admin.patient();
     let list = async || -> Result<BTreeMap<_, _>> {
         let found = Box::pin(standby.transactions_in(AWAITING_SOURCE)).await?.into_iter();
         Ok(found.map(|it| ((it.producer_id, it.producer_epoch), it.topics)).collect())

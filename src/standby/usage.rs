@@ -1,7 +1,6 @@
 //! Finds out from the standby alone whether anybody has used it since its failover.
 
 use client::Result;
-use client::admin::{Admin, TIMEOUT};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use mirror::MirroringState;
 use mirror::patterns::PatternSet;
@@ -28,7 +27,7 @@ pub async fn is_unused(admin: &MirrorAdmin, mirror: &str) -> Result<bool> {
     if !new.returning.is_empty() || !new.unmatched.is_empty() {
         return Ok(false);
     }
-    let standby = Admin::new(admin.client().clone(), TIMEOUT);
+    let standby = admin.patient();
     let patterns = Box::pin(group_patterns(&standby, mirror)).await?;
     let mut listings = standby.groups().await?;
     listings.retain(|listing| patterns.matches(&listing.id));
