@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use client::admin::topics::{check_metadata, metadata_request};
@@ -31,7 +32,7 @@ use protocol::messages::{
 };
 
 use super::count::Count;
-use super::description::Description;
+use super::description::{Description, MirrorStatus};
 use super::dialect::{is_foreign, only_heliograph};
 use super::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
 use super::rows::{ListRow, PartitionRow, known};
@@ -259,14 +260,6 @@ impl MirrorAdmin {
         self.send_stop(stop_request(request)).await
     }
 
-    /// Like [`MirrorAdmin::stop`], for topics that a drain has found to be copied completely.
-    pub(super) async fn stop_drained(
-        &self,
-        request: &TopicRequest<'_>,
-    ) -> Result<Vec<TopicOutcome>> {
-        self.send_stop(StopMirroringRequest { is_drained: true, ..stop_request(request) }).await
-    }
-
     /// What [`MirrorAdmin::stop`] would do. Stops nothing.
     pub async fn preview_stop(&self, request: &TopicRequest<'_>) -> Result<Vec<TopicOutcome>> {
         let request = stop_request(request).into_preview();
@@ -274,7 +267,10 @@ impl MirrorAdmin {
         Ok(response.topics.into_iter().map(stop_outcome).collect())
     }
 
-    async fn send_stop(&self, request: StopMirroringRequest) -> Result<Vec<TopicOutcome>> {
+    pub(super) async fn send_stop(
+        &self,
+        request: StopMirroringRequest,
+    ) -> Result<Vec<TopicOutcome>> {
         let topics = match request.to_standard() {
             Some(request) => self.send::<StopMirrorTopicsResponse>(request.into()).await?.topics,
             None => self.send::<StopMirroringResponse>(request.into()).await?.topics,
@@ -354,9 +350,17 @@ impl MirrorAdmin {
     /// # Errors
     /// The mirror does not exist, or cannot be described.
     pub async fn stopped_patterns(&self, mirror: &str) -> Result<Vec<String>> {
-        let options = DescribeMirrorDetailsRequest { only_protection: true, ..Default::default() };
-        let status = self.describe_with(Some(mirror), options).await?.mirrors.remove(mirror);
+        let status = self.statuses(Some(mirror)).await?.remove(mirror);
         Ok(status.map(|status| status.stopped_patterns.clone()).unwrap_or_default())
+    }
+
+    /// The states of one mirror or of all, without their partitions.
+    pub(super) async fn statuses(
+        &self,
+        mirror: Option<&str>,
+    ) -> Result<BTreeMap<String, Arc<MirrorStatus>>> {
+        let options = DescribeMirrorDetailsRequest { only_protection: true, ..Default::default() };
+        Ok(self.describe_with(mirror, options).await?.mirrors)
     }
 
     /// Describes a mirror as soon as none of its partitions is being stopped, or after a second.

@@ -4,15 +4,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use client::check_mirror;
 use client::{Error, Result};
 pub use mirror::problem::Subject;
 pub use mirror::protection::{Cause, Protection, Verdict};
 pub use mirror::verdict::finding::Finding;
 pub use mirror::verdict::{Readiness, Severity};
-use protocol::messages::{
-    CheckMirrorRequest, DescribeMirrorDetailsRequest, DescribeMirrorDetailsResponse,
-};
+use protocol::messages::CheckMirrorRequest;
 
 use super::admin::MirrorAdmin;
 use super::description::Description;
@@ -34,22 +31,10 @@ impl Description {
 impl MirrorAdmin {
     /// The state of one mirror, or of all. Other implementations of KIP-1279 report none.
     pub async fn protection(&self, mirror: Option<&str>) -> Result<BTreeMap<String, Protection>> {
-        let mirror_names = mirror.into_iter().map(str::to_owned).collect();
-        let request = DescribeMirrorDetailsRequest {
-            mirror_names,
-            only_protection: true,
-            ..Default::default()
-        };
-        let mut states = BTreeMap::new();
-        let response: DescribeMirrorDetailsResponse = self.send(request.into()).await?;
-        for described in response.mirrors {
-            let name = described.mirror_name;
-            check_mirror(&format!("mirror '{name}'"), described.error_code, None)?;
-            if let Some(protection) = described.protection.and_then(Protection::from_wire) {
-                states.insert(name, protection);
-            }
-        }
-        Ok(states)
+        let statuses = self.statuses(mirror).await?.into_iter();
+        Ok(statuses
+            .filter_map(|(name, status)| Some((name, status.protection.clone()?)))
+            .collect())
     }
 
     /// Has a broker compare this cluster with the source. Without a response of the source within

@@ -35,7 +35,7 @@ use super::admin::{MirrorAdmin, TopicOutcome, TopicPreview};
 use super::outcome::{Change, OperationError, Outcome, succeeded};
 use super::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
 use super::rows::{PartitionRow, Retries};
-use super::start::{Verdict, judge, outcome_after};
+use super::start::{self, outcome_after};
 
 /// How long partitions may take to compare their log with the source's.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(60);
@@ -109,13 +109,12 @@ pub async fn start(
     on_event: &dyn Fn(Event<'_>),
 ) -> Result<Report, StartError> {
     let mirror = request.mirror;
-    let before = match judge(admin, request, LocalRecordsPolicy::Discard).await? {
-        Verdict::Allowed(previews) => Before::read(admin, mirror, previews).await?,
-        Verdict::Blocked(previews) => {
-            let outcome = OperationError::Blocked(previews, LocalRecordsPolicy::Discard).into();
-            return Ok(Report { outcome, export: None });
-        }
-    };
+    let previews = admin.preview_start(request).await?;
+    if start::is_blocked(&previews, LocalRecordsPolicy::Discard) {
+        let outcome = OperationError::Blocked(previews, LocalRecordsPolicy::Discard).into();
+        return Ok(Report { outcome, export: None });
+    }
+    let before = Before::read(admin, mirror, previews).await?;
     let outcomes = admin.start(request, LocalRecordsPolicy::Keep).await?;
     let outcome = outcome_after(before.previews.values(), request.topics, &outcomes);
     if !matches!(outcome.change, Some(Change::Started(_))) {

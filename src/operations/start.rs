@@ -6,7 +6,6 @@
 //! a partition where they did becomes FAILED, and `--stop` makes it writable again.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use client::{Error, Result};
 use mirror::MirroringState;
@@ -18,41 +17,28 @@ use super::admin::{MirrorAdmin, NOT_COMPARABLE_NOW, TopicOutcome, TopicPreview, 
 use super::note::Note;
 use super::outcome::{Change, OperationError, Outcome, succeeded};
 use super::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
+use super::stop::source::rows_now;
 use super::{dialect, rewinds};
-
-/// Time limit for reading the previous states, which are needed only for a note.
-const NOTE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Whether the previews allow a start.
 #[derive(Debug)]
-pub enum Verdict<T> {
-    Allowed(T),
+pub enum Verdict {
+    Allowed(Vec<TopicOutcome>),
     /// Nothing may be started, because of some of these previews.
     Blocked(Vec<TopicPreview>),
 }
 
-/// Previews a start. A single topic blocks all of them if its log cannot be compared with the
-/// source's, or if it would lose records and `policy` gives no consent.
-pub async fn judge(
-    admin: &MirrorAdmin,
-    request: &TopicRequest<'_>,
-    policy: LocalRecordsPolicy,
-) -> Result<Verdict<Vec<TopicPreview>>> {
-    let previews = admin.preview_start(request).await?;
-    let is_allowed = !is_blocked(&previews, policy);
-    Ok(if is_allowed { Verdict::Allowed(previews) } else { Verdict::Blocked(previews) })
-}
-
-/// Starts the topics if [`judge`] allows it. Only Heliograph serves the preview.
+/// Starts the topics unless their previews block that. Only Heliograph serves the preview.
 pub async fn if_allowed(
     admin: &MirrorAdmin,
     request: &TopicRequest<'_>,
     policy: LocalRecordsPolicy,
-) -> Result<Verdict<Vec<TopicOutcome>>> {
-    Ok(match judge(admin, request, policy).await? {
-        Verdict::Allowed(_) => Verdict::Allowed(admin.start(request, policy).await?),
-        Verdict::Blocked(previews) => Verdict::Blocked(previews),
-    })
+) -> Result<Verdict> {
+    let previews = admin.preview_start(request).await?;
+    if is_blocked(&previews, policy) {
+        return Ok(Verdict::Blocked(previews));
+    }
+    Ok(Verdict::Allowed(admin.start(request, policy).await?))
 }
 
 /// Like [`if_allowed`], on any cluster, and with notes for the operator on what is discarded.
@@ -64,16 +50,15 @@ pub async fn run(
     if dialect::is_foreign(admin.client()).await? {
         return Box::pin(without_preview(admin, request, policy)).await;
     }
-    let previews = match judge(admin, request, policy).await? {
-        Verdict::Allowed(previews) => previews,
-        Verdict::Blocked(previews) => return Ok(OperationError::Blocked(previews, policy).into()),
-    };
+    let previews = admin.preview_start(request).await?;
+    if is_blocked(&previews, policy) {
+        return Ok(OperationError::Blocked(previews, policy).into());
+    }
     if policy == LocalRecordsPolicy::Keep {
         return Ok(outcome_after(&previews, request.topics, &admin.start(request, policy).await?));
     }
     // Only for the note below. If the mirror itself is at fault, the request fails and says so.
-    let before = tokio::time::timeout(NOTE_TIMEOUT, admin.describe(Some(request.mirror))).await;
-    let before = before.ok().and_then(Result::ok).unwrap_or_default();
+    let before = rows_now(admin, request.mirror).await;
     let outcomes = admin.start(request, policy).await?;
     let mut outcome = outcome_after(&previews, request.topics, &outcomes);
     let names = succeeded(&outcomes);
@@ -112,7 +97,8 @@ async fn without_preview(
     Ok(outcome)
 }
 
-/// Whether any of the previews keeps all topics from starting.
+/// Whether any of the previews keeps all topics from starting. A topic does so if its log cannot
+/// be compared with the source's, or if it would lose records and `policy` gives no consent.
 pub fn is_blocked(previews: &[TopicPreview], policy: LocalRecordsPolicy) -> bool {
     let lacks_consent = policy == LocalRecordsPolicy::Keep && previews.iter().any(needs_consent);
     lacks_consent || previews.iter().any(is_incomparable)

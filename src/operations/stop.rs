@@ -17,12 +17,13 @@ use std::time::Duration;
 use client::{Error, Result};
 use mirror::MirroringState;
 use mirror::problem::Problem;
+use protocol::messages::StopMirroringRequest;
 
 pub use self::discovery::INCLUDE;
 use self::drain::DrainProgress;
 use self::removals::Removals;
 use self::report::Report;
-use super::admin::{MirrorAdmin, TopicOutcome};
+use super::admin::{MirrorAdmin, TopicOutcome, stop_request};
 use super::bootstrap::stop_notes;
 use super::check::{self, Readiness};
 use super::description::Description;
@@ -106,10 +107,8 @@ async fn stop(
     let window = if is_drained { Duration::ZERO } else { WRITE_WINDOW };
     let included = discovery::included(admin, request.mirror).await;
     let before = source::rows_now(admin, request.mirror).await;
-    let outcomes = match is_drained {
-        true => admin.stop_drained(request).await?,
-        false => admin.stop(request).await?,
-    };
+    let outcomes =
+        admin.send_stop(StopMirroringRequest { is_drained, ..stop_request(request) }).await?;
     let names = succeeded(&outcomes);
     let mut outcome = discovery::outcome(request, &outcomes, included);
     outcome.notes.extend(drain_notes.unwrap_or_default());

@@ -22,7 +22,7 @@ const BROKER_TIMEOUT_MS: i32 = 850;
 /// Two responses that are closer together than this would miss even a busy producer.
 const WINDOW_MIN: Duration = Duration::from_millis(100);
 
-/// How long a stop may be held up to find out which partitions are MIRRORING.
+/// How long a stop or a start may be held up to find out the previous states of partitions.
 const STATES_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What was seen at the source.
@@ -102,7 +102,7 @@ pub fn mirroring(rows: &[PartitionRow]) -> BTreeSet<(String, i32)> {
     rows.map(|row| (row.topic.clone(), row.partition)).collect()
 }
 
-/// The partitions of a mirror. None if the cluster does not say in time: the stop matters more.
+/// The partitions of a mirror. None if the cluster does not say in time: the change matters more.
 pub async fn rows_now(admin: &MirrorAdmin, mirror: &str) -> Vec<PartitionRow> {
     let rows = timeout(STATES_TIMEOUT, Box::pin(admin.describe(Some(mirror)))).await;
     rows.ok().and_then(Result::ok).unwrap_or_default()
