@@ -18,8 +18,6 @@ pub mod count;
 pub mod description;
 pub mod dialect;
 pub mod gaps;
-mod growth;
-mod min_isr;
 pub mod note;
 pub mod notice;
 pub mod outcome;
@@ -29,6 +27,7 @@ pub mod rewinds;
 pub mod rows;
 pub mod selection;
 pub mod source;
+mod source_status;
 pub mod syncs;
 pub mod unmatched;
 

@@ -12,7 +12,7 @@ use super::description::Description;
 use super::outcome::OperationError;
 use super::request::TopicSelector;
 use super::rows::PartitionRow;
-use super::{growth, min_isr};
+use super::source_status;
 
 /// Topics to act on, and an error for each pattern that matches none.
 #[derive(Debug)]
@@ -59,6 +59,19 @@ pub fn select(topics: &TopicSelector, scope: Scope, rows: &[PartitionRow]) -> Re
     Ok(Selection { names: names.into_iter().collect(), failures })
 }
 
+/// The names and patterns that match none of the `rows`.
+pub fn unmatched(topics: &TopicSelector, rows: &[PartitionRow]) -> Result<Vec<String>> {
+    let mut unmatched = topics.literals.clone();
+    unmatched.retain(|name| !rows.iter().any(|row| row.topic == *name));
+    for pattern in &topics.patterns {
+        let set = PatternSet::new(&[pattern])?;
+        if !rows.iter().any(|row| set.matches(&row.topic)) {
+            unmatched.push(pattern.clone());
+        }
+    }
+    Ok(unmatched)
+}
+
 /// What `--describe` shows; everything by default.
 #[derive(Clone, Copy)]
 pub struct Filter<'a> {
@@ -70,25 +83,18 @@ pub struct Filter<'a> {
 impl Filter<'_> {
     /// The matching partitions, and the names and patterns that match none.
     pub async fn describe(self, admin: &MirrorAdmin) -> Result<(Description, Vec<String>)> {
-        let (mut description, unmatched) = self.describe_topics(admin).await?;
-        description.rows.retain(|row| !self.only_failed || row.is(MirroringState::Failed));
-        Ok((description, unmatched))
-    }
-
-    async fn describe_topics(self, admin: &MirrorAdmin) -> Result<(Description, Vec<String>)> {
         let mut description = admin.describe_with_ports(self.mirror).await?;
-        min_isr::mark(admin, &mut description.rows).await;
-        growth::mark(admin, &mut description.rows).await;
-        let Some(topics) = self.topics else { return Ok((description, Vec::new())) };
-        let (rows, patterns) = (&mut description.rows, PatternSet::new(&topics.patterns)?);
-        rows.retain(|row| topics.literals.contains(&row.topic) || patterns.matches(&row.topic));
-        let mut unmatched: Vec<&String> = topics.literals.iter().collect();
-        unmatched.retain(|name| !rows.iter().any(|row| row.topic == **name));
-        for pattern in &topics.patterns {
-            let set = PatternSet::new(&[pattern])?;
-            unmatched.extend((!rows.iter().any(|row| set.matches(&row.topic))).then_some(pattern));
+        let (rows, mut not_found) = (&mut description.rows, Vec::new());
+        source_status::mark(admin, rows).await;
+        if let Some(topics) = self.topics {
+            let patterns = PatternSet::new(&topics.patterns)?;
+            rows.retain(|row| {
+                topics.literals.contains(&row.topic) || patterns.matches(&row.topic)
+            });
+            not_found = unmatched(topics, rows)?;
         }
-        Ok((description, unmatched.into_iter().cloned().collect()))
+        rows.retain(|row| !self.only_failed || row.is(MirroringState::Failed));
+        Ok((description, not_found))
     }
 }
 

@@ -8,8 +8,8 @@ use protocol::messages::check_mirror_source_request::SourceCheck;
 
 use super::admin::MirrorAdmin;
 use super::dialect;
-use super::min_isr::TIMEOUT_MS;
 use super::request::{TopicRequest, TopicSelector};
+use super::source_status::TIMEOUT_MS;
 
 /// A pattern that matches none of the topics in the response to a start request.
 pub struct UnmatchedPattern {

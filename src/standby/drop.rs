@@ -14,6 +14,7 @@ use operations::count::Count;
 use operations::outcome::{Change, Outcome};
 use operations::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
 use operations::rows::PartitionRow;
+use operations::selection::unmatched;
 
 /// How long the source gets for a check, which brings the recorded losses up to date.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -51,14 +52,7 @@ impl DropPlan {
         admin.check(mirror, CHECK_TIMEOUT).await?;
         let mut rows = admin.describe(Some(mirror)).await?;
         rows.retain(|row| row.loss.is_some());
-        let mut plan = DropPlan { unmatched: topics.literals.clone(), ..DropPlan::default() };
-        plan.unmatched.retain(|name| !rows.iter().any(|row| row.topic == *name));
-        for pattern in &topics.patterns {
-            let set = PatternSet::new(&[pattern])?;
-            if !rows.iter().any(|row| set.matches(&row.topic)) {
-                plan.unmatched.push(pattern.clone());
-            }
-        }
+        let mut plan = DropPlan { unmatched: unmatched(topics, &rows)?, ..DropPlan::default() };
         let patterns = PatternSet::new(&topics.patterns)?;
         let (selected, others): (Vec<_>, Vec<_>) = rows
             .into_iter()

@@ -1,0 +1,118 @@
+//! Adds to a description what only the source knows about its partitions:
+//!
+//! - which are below their minimum ISR. The source may acknowledge records there that no mirror
+//!   can fetch, so their lag is only a lower bound;
+//! - which have grown since their stop, because producers may have stayed behind.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::future::join_all;
+use mirror::MirroringState;
+use protocol::messages::check_mirror_source_request::SourceCheck;
+use protocol::messages::check_mirror_source_response::{SourcePartitionStatus, SourceStatus};
+
+use super::admin::MirrorAdmin;
+use super::request::{TopicRequest, TopicSelector};
+use super::rows::{MinIsr, PartitionRow, known};
+
+/// An operator is waiting for the description.
+pub(super) const TIMEOUT_MS: i32 = 850;
+
+type MarkRow = fn(&mut PartitionRow, &SourcePartitionStatus);
+
+/// Sets `source.min_isr` and `source.growth` in the affected rows.
+pub async fn mark(admin: &MirrorAdmin, rows: &mut [PartitionRow]) {
+    let check = SourceCheck { only_below_min_isr: true, ..Default::default() };
+    mark_mirrors(admin, rows, &check, is_current, mark_min_isr).await;
+    let check = SourceCheck { except_mirrored_back: true, ..Default::default() };
+    mark_mirrors(admin, rows, &check, |row| end_at_stop(row).is_some(), mark_growth).await;
+}
+
+/// Queries all sources at the same time about the rows that `is_affected` accepts.
+async fn mark_mirrors(
+    admin: &MirrorAdmin,
+    rows: &mut [PartitionRow],
+    check: &SourceCheck,
+    is_affected: fn(&PartitionRow) -> bool,
+    mark_row: MarkRow,
+) {
+    let mirrors = rows.chunk_by_mut(|a, b| a.mirror == b.mirror).map(async |rows| {
+        let rows = Vec::from_iter(rows.iter_mut().filter(|row| is_affected(row)));
+        let Some(first) = rows.first() else { return };
+        let topics = BTreeSet::from_iter(rows.iter().map(|row| row.topic.clone()));
+        let topics = TopicSelector::names(Vec::from_iter(topics));
+        let request = TopicRequest::new(&first.mirror, &topics);
+        let check = SourceCheck { timeout_ms: TIMEOUT_MS, ..check.clone() };
+        // The description itself reports a source that does not respond, or a missing permission.
+        // After a failover, neither is a problem.
+        let status = admin.check_source(&request, check).await.unwrap_or_default();
+        mark_rows(&status, rows, mark_row);
+    });
+    join_all(mirrors).await;
+}
+
+fn mark_rows(status: &SourceStatus, rows: Vec<&mut PartitionRow>, mark_row: MarkRow) {
+    let found = status.partitions.iter().map(|it| ((&*it.topic_name, it.partition_index), it));
+    let found = BTreeMap::from_iter(found);
+    for row in rows {
+        if let Some(&source) = found.get(&(row.topic.as_str(), row.partition)) {
+            mark_row(row, source);
+        }
+    }
+}
+
+/// A silent source is not waited for. Other brokers than Heliograph's report no high watermark.
+fn is_current(row: &PartitionRow) -> bool {
+    row.lag.is_some() && row.destination.high_watermark.is_some() && !row.has_left_source()
+}
+
+/// Also adds the records that the source holds back to the lag.
+fn mark_min_isr(row: &mut PartitionRow, source: &SourcePartitionStatus) {
+    let end = known(source.log_end_offset);
+    let lag = end.zip(row.destination.end_offset).map(|(end, copied)| end - copied);
+    row.source.end_offset = row.source.end_offset.max(end);
+    row.lag = row.lag.max(lag);
+    row.source.min_isr = match (source.is_below_min_isr, source.is_min_isr_unknown) {
+        (true, _) => MinIsr::Below,
+        (false, true) => MinIsr::Unknown,
+        (false, false) => MinIsr::Met,
+    };
+}
+
+/// The source's end as far as it was known at the stop. Other brokers than Heliograph's report no
+/// high watermark, and cannot query the source. A backfill is meant to make it grow.
+fn end_at_stop(row: &PartitionRow) -> Option<i64> {
+    let is_known = row.source.end_offset.is_some() || row.stop.last_mirrored_offset.is_some();
+    (row.is(MirroringState::Stopped)
+        && row.destination.high_watermark.is_some()
+        && is_known
+        && row.backfill.is_none())
+    .then(|| row.source.end_offset.unwrap_or(0).max(row.stop.mirrored_end()))
+}
+
+fn mark_growth(row: &mut PartitionRow, source: &SourcePartitionStatus) {
+    let growth = end_at_stop(row).map(|end| source.high_watermark - end);
+    row.source.growth = growth.filter(|growth| *growth > 0);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::rows::row;
+
+    #[test]
+    fn lag_is_a_lower_bound_if_the_minimum_is_unknown() {
+        let partitions = vec![SourcePartitionStatus {
+            topic_name: "a".to_owned(),
+            log_end_offset: 107,
+            is_min_isr_unknown: true,
+            ..SourcePartitionStatus::default()
+        }];
+        let status = SourceStatus { partitions, ..SourceStatus::default() };
+        let mut row = row("a", 0, 0);
+        assert!(is_current(&row));
+        mark_rows(&status, vec![&mut row], mark_min_isr);
+        assert_eq!((row.lag, row.is_lag_exact()), (Some(7), false));
+        assert_eq!(row.source.min_isr, MinIsr::Unknown);
+    }
+}
