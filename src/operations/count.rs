@@ -6,10 +6,11 @@ use std::iter::Sum;
 use serde_json::{Value, json};
 
 /// A figure that the tool prints.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Count {
     Exact(i64),
     AtLeast(i64),
+    #[default]
     Unknown,
 }
 

@@ -4,7 +4,6 @@
 pub mod activity;
 mod discovery;
 pub mod drain;
-mod groups;
 mod lease;
 mod quiet_periods;
 pub mod removals;

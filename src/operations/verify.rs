@@ -208,8 +208,12 @@ impl Report {
     /// Makes it a difference if a copy lacks offsets that the source has.
     pub fn require_complete(&mut self) {
         for partition in &mut self.partitions {
-            if let Ok(findings) = &mut partition.findings {
-                findings.require_complete();
+            if let Ok(findings) = &mut partition.findings
+                && let Some(Range { start, end }) = findings.not_copied
+            {
+                let extra =
+                    Mismatch::ExtraOffsets { location: Location::Source, last_offset: end - 1 };
+                findings.difference.get_or_insert(Difference::new(start, extra));
             }
         }
     }

@@ -35,6 +35,7 @@ impl<P: 'static> WaitOptions<P> {
 }
 
 /// The progress of the partitions.
+#[derive(Default)]
 pub struct WaitStatus {
     /// Partitions that have reached the target state.
     pub done: usize,
@@ -58,19 +59,7 @@ impl WaitStatus {
             total: rows.len(),
             is_over: done == rows.len(),
             blocker: rows.iter().find(|row| row.reason.is_some() && !is_done(row)).cloned(),
-            lag: Count::Unknown,
-            error: None,
-        }
-    }
-
-    fn without_response(error: Error) -> WaitStatus {
-        WaitStatus {
-            done: 0,
-            total: 1,
-            is_over: false,
-            blocker: None,
-            lag: Count::Unknown,
-            error: Some(error),
+            ..WaitStatus::default()
         }
     }
 }
@@ -121,7 +110,11 @@ pub(super) async fn follow(
                 Err(error) if error.refusal_code().is_some() => {
                     return Err(WaitError::Refused(error));
                 }
-                Err(error) => on_progress(WaitStatus::without_response(error)),
+                Err(error) => on_progress(WaitStatus {
+                    total: 1,
+                    error: Some(error),
+                    ..WaitStatus::default()
+                }),
             }
             if !wait.pause().await {
                 return Err(WaitError::TimedOut(pending));

@@ -11,7 +11,9 @@ use mirror::problem::Problem;
 use protocol::ids::TopicPartition;
 use protocol::messages::DescribeMirrorDetailsRequest;
 use protocol::messages::check_mirror_source_request::SourceCheck;
-use protocol::messages::check_mirror_source_response::{SourcePartitionStatus, SourceStatus};
+use protocol::messages::check_mirror_source_response::{
+    SourceGroupStatus, SourcePartitionStatus, SourceStatus,
+};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -292,7 +294,7 @@ impl Drain {
         let new = status.unmirrored_topics.iter().filter(|topic| topic.awaits_discovery);
         let new = Vec::from_iter(new.map(|topic| topic.topic_name.clone()));
         active.extend((!new.is_empty()).then_some(Activity::NewTopics(new)));
-        active.extend(super::groups::special_cases(&status.groups));
+        active.extend(special_groups(&status.groups));
         let longest = running().map(period).max();
         if is_recent(first_at, longest.unwrap_or(periods.shortest())) || running().any(is_written)
         {
@@ -302,15 +304,12 @@ impl Drain {
     }
 
     /// The groups that have members, and those that were in use within the quiet period.
-    fn used_groups(&self, status: &SourceStatus) -> impl Iterator<Item = Activity> {
+    fn used_groups(&self, status: &SourceStatus) -> Vec<Activity> {
         let (joined, others): (Vec<String>, Vec<String>) =
             self.used.keys().cloned().partition(|name| {
                 status.groups.iter().any(|group| group.has_members && group.group_id == *name)
             });
-        [(GroupActivity::Members, joined), (GroupActivity::RecentlyUsed, others)]
-            .into_iter()
-            .filter(|(_, names)| !names.is_empty())
-            .map(|(why, names)| Activity::Groups(why, names))
+        group_activities([(GroupActivity::Members, joined), (GroupActivity::RecentlyUsed, others)])
     }
 
     /// The notes of a drain that has succeeded.
@@ -341,6 +340,25 @@ impl Drain {
         self.last = Some((status.clone(), first_at));
         first_at
     }
+}
+
+/// The groups that block a drain for a reason that is not obvious to the operator.
+fn special_groups(groups: &[SourceGroupStatus]) -> Vec<Activity> {
+    let names = |is_selected: fn(&&SourceGroupStatus) -> bool| {
+        groups.iter().filter(is_selected).map(|group| group.group_id.clone()).collect()
+    };
+    let without_offsets = names(|it| it.has_members && it.offset_sum < 0 && !it.is_connect);
+    group_activities([
+        (GroupActivity::PendingOffsets, names(|group| group.has_pending_offsets)),
+        (GroupActivity::ConnectWorkers, names(|group| group.is_connect)),
+        (GroupActivity::MembersWithoutOffsets, without_offsets),
+    ])
+}
+
+/// One activity for each reason that applies to some groups.
+fn group_activities<const N: usize>(reasons: [(GroupActivity, Vec<String>); N]) -> Vec<Activity> {
+    let reasons = reasons.into_iter().filter(|(_, names)| !names.is_empty());
+    reasons.map(|(why, names)| Activity::Groups(why, names)).collect()
 }
 
 /// A dead broker fails the query for groups, and also keeps the last records of its partitions
@@ -384,32 +402,20 @@ fn active_partitions(
     let stopped = stopped_topics(rows);
     let mut active: BTreeMap<PartitionActivity, Vec<TopicPartition>> = BTreeMap::new();
     for (&(topic, partition), &(at_source, at_destination)) in &pairs {
-        let why = activity(at_source, at_destination, &judge);
+        let why = match (at_source.filter(|it| it.high_watermark >= 0), at_destination) {
+            (_, None) => Some(PartitionActivity::OnlyAtSource),
+            (_, Some(row)) if !row.is(MirroringState::Mirroring) => {
+                let (state, reason) = (row.state.to_string(), row.reason.clone());
+                Some(PartitionActivity::NotMirroring { state, reason })
+            }
+            (None, Some(_)) => Some(PartitionActivity::SourceEndUnknown),
+            (Some(at_source), Some(row)) => judge(at_source, row),
+        };
         if let Some(why) = why.filter(|_| !stopped.contains(topic)) {
             active.entry(why).or_default().push(TopicPartition::new(topic, partition));
         }
     }
     active.into_iter().map(|(why, all)| Activity::Partitions(why, all)).collect()
-}
-
-fn activity(
-    at_source: Option<&SourcePartitionStatus>,
-    at_destination: Option<&PartitionRow>,
-    judge: impl Fn(&SourcePartitionStatus, &PartitionRow) -> Option<PartitionActivity>,
-) -> Option<PartitionActivity> {
-    let Some(at_destination) = at_destination else {
-        return Some(PartitionActivity::OnlyAtSource);
-    };
-    if !at_destination.is(MirroringState::Mirroring) {
-        return Some(PartitionActivity::NotMirroring {
-            state: at_destination.state.to_string(),
-            reason: at_destination.reason.clone(),
-        });
-    }
-    match at_source.filter(|at_source| at_source.high_watermark >= 0) {
-        None => Some(PartitionActivity::SourceEndUnknown),
-        Some(at_source) => judge(at_source, at_destination),
-    }
 }
 
 /// Why the copy of a partition that no longer grows is not complete.

@@ -8,7 +8,7 @@ use mirror::problem::Problem;
 use protocol::messages::count_stop_removals_response::{
     PartitionRemoval, StopRemovals, TornTransaction,
 };
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use crate::admin::MirrorAdmin;
 use crate::count::Count;
@@ -28,8 +28,11 @@ pub struct Removals {
 }
 
 /// A producer's transaction that is committed in some partitions and aborted in others.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
 pub struct TornSummary<'a> {
     pub producer_id: i64,
+    #[serde(rename = "certain")]
     pub is_certain: bool,
     pub committed_in: Vec<&'a str>,
     pub aborted_in: Vec<&'a str>,
@@ -125,18 +128,5 @@ impl Removals {
                 aborted_in: Vec::from_iter(BTreeSet::from_iter(aborted)),
             }
         })
-    }
-
-    /// The torn transactions for scripts.
-    pub fn torn_json(&self) -> Value {
-        let torn = self.torn().map(|torn| {
-            json!({
-                "producerId": torn.producer_id,
-                "certain": torn.is_certain,
-                "committedIn": torn.committed_in,
-                "abortedIn": torn.aborted_in,
-            })
-        });
-        torn.collect()
     }
 }

@@ -155,7 +155,7 @@ impl Report {
         };
         json!({
             "partitions": self.losses.iter().map(partition).collect::<Vec<_>>(),
-            "tornTransactions": self.removals.torn_json(),
+            "tornTransactions": Vec::from_iter(self.removals.torn()),
             "source": {
                 "answered": self.source.status.heard_ms >= 0,
                 "errors": Vec::from_iter(self.source.status.errors.iter().map(Problem::decode)),

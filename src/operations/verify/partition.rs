@@ -110,7 +110,7 @@ impl Pair {
                 continue;
             }
             let expired = next.unwrap_or(source_start.min(destination_start))..from;
-            findings.add_expired(expired);
+            add(&mut findings.expired, expired);
             let range = from..source_end.min(destination_end).max(from);
             let mut pass = self.pass(partition, range, bounds, slot, progress).await?;
             let rest = source_end.max(destination_start)..destination_end;
@@ -121,7 +121,7 @@ impl Pair {
                 pass.ended = PassEnd::Different(difference);
             }
             attempts = if next == Some(pass.end) { attempts + 1 } else { 1 };
-            findings.add_equal(from..pass.end);
+            add(&mut findings.equal, from..pass.end);
             findings.compacted += pass.compacted;
             findings.compacted_is_minimum |=
                 self.compacted && !matches!(pass.ended, PassEnd::Complete);
@@ -324,15 +324,6 @@ async fn compare_records(
 }
 
 impl Findings {
-    /// Makes it a difference if the copy lacks offsets that the source has.
-    pub fn require_complete(&mut self) {
-        if let (None, Some(Range { start, end })) = (&self.difference, self.not_copied.clone()) {
-            let extra =
-                Mismatch::ExtraOffsets { location: Location::Source, last_offset: end - 1 };
-            self.difference = Some(Difference::new(start, extra));
-        }
-    }
-
     /// Records which offsets the source has before and after the copy.
     fn note_uncopied(&mut self, bounds: Bounds) {
         let before = bounds.source_start..bounds.destination_start.min(bounds.source_end);
@@ -340,14 +331,6 @@ impl Findings {
         self.behind = (after.end - after.start).max(0);
         self.starts_later = !before.is_empty();
         self.not_copied = [before, after].into_iter().find(|range| !range.is_empty());
-    }
-
-    fn add_equal(&mut self, range: Range<i64>) {
-        add(&mut self.equal, range);
-    }
-
-    fn add_expired(&mut self, range: Range<i64>) {
-        add(&mut self.expired, range);
     }
 }
 
@@ -388,11 +371,11 @@ mod tests {
     #[test]
     fn adjacent_ranges_are_merged() {
         let mut findings = Findings::default();
-        findings.add_equal(5..9);
-        findings.add_equal(9..9);
-        findings.add_equal(9..12);
-        findings.add_expired(12..20);
-        findings.add_equal(20..21);
+        add(&mut findings.equal, 5..9);
+        add(&mut findings.equal, 9..9);
+        add(&mut findings.equal, 9..12);
+        add(&mut findings.expired, 12..20);
+        add(&mut findings.equal, 20..21);
         assert_eq!(findings.equal, [5..12, 20..21]);
         assert_eq!(findings.expired, std::slice::from_ref(&(12..20)));
     }

@@ -1,6 +1,6 @@
 //! Tests of what a drain counts as activity.
 
-use protocol::messages::check_mirror_source_response::{SourceGroupStatus, UnmirroredTopic};
+use protocol::messages::check_mirror_source_response::UnmirroredTopic;
 use protocol::messages::describe_mirror_details_response::{DirectProducer, ForwardingStatus};
 
 use super::*;
