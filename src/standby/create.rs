@@ -7,8 +7,6 @@ mod tool_topics;
 use std::collections::BTreeSet;
 
 use client::admin::Admin;
-use client::admin::configs::{MIRROR, Resource};
-use client::only;
 use config::schema::split_list;
 use config::{MirrorConfig, Properties};
 use mirror::patterns::{PatternSet, TopicPatterns};
@@ -26,7 +24,7 @@ use self::permissions::{MissingPermissions, Needs};
 use super::applications::Application;
 use super::inventory::has_authorizer;
 use super::settings::{
-    ACL_INCLUDE, Difference, EXCLUDE, INTERNAL_TOPICS, PROPERTIES_EXCLUDE, StoredSettings,
+    ACL_INCLUDE, Difference, EXCLUDE, INTERNAL_TOPICS, PROPERTIES_EXCLUDE, StoredSettings, alter,
 };
 
 /// The transactional ids that a standby forwards, unless the operator has chosen others.
@@ -72,7 +70,7 @@ pub enum Exposure {
 }
 
 /// What [`Plan::apply`] will do.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Plan {
     pub mirror: String,
     /// Whether the mirror has to be created.
@@ -146,14 +144,9 @@ pub async fn plan(admin: &MirrorAdmin, source: &Admin, request: Request) -> Resu
         is_new,
         differences: stored.differences(&settings),
         settings: stored.readable().into_iter().chain(settings).collect(),
-        new_topics: BTreeSet::new(),
-        unselected_topics: BTreeSet::new(),
-        leaving_topics: BTreeSet::new(),
         tool_topics,
-        missing_permissions: MissingPermissions::default(),
-        ignores_topics: false,
         exposures,
-        start: TopicSelector::default(),
+        ..Plan::default()
     };
     plan.remove_default_ids();
     plan.find_leaving_topics(&rows, &stored)?;
@@ -162,7 +155,8 @@ pub async fn plan(admin: &MirrorAdmin, source: &Admin, request: Request) -> Resu
     }
     // An earlier run may have been interrupted before it started any topic.
     if rows.is_empty() {
-        plan.start_all(topics.unwrap_or_else(|| TopicSelector::parse(".*")), available)?;
+        plan.start = topics.unwrap_or_else(|| TopicSelector::parse(".*"));
+        plan.new_topics = plan.select(&plan.start, &available)?;
     } else if let Some(topics) = topics {
         plan.change_topics(&topics, &available, &rows, &stored)?;
     }
@@ -271,12 +265,7 @@ impl Plan {
             && config::transactional_ids(&self.settings) == [ALL_IDS]
         {
             let old = self.settings.remove(key);
-            self.differences.push(Difference {
-                key: key.to_owned(),
-                old,
-                new: None,
-                is_uncertain: false,
-            });
+            self.differences.push(Difference::new(key, old, None));
         }
     }
 
@@ -380,12 +369,6 @@ impl Plan {
         Ok(selected)
     }
 
-    fn start_all(&mut self, topics: TopicSelector, available: Vec<String>) -> Result<(), Error> {
-        self.new_topics = self.select(&topics, &available)?;
-        self.start = topics;
-        Ok(())
-    }
-
     /// New topics are started by name, because a start of patterns would include stopped topics.
     fn change_topics(
         &mut self,
@@ -406,12 +389,8 @@ impl Plan {
         self.start = TopicSelector::names(self.new_topics.iter().cloned().collect());
         let old = stored.list(INCLUDE);
         if old != topics.patterns {
-            self.differences.push(Difference {
-                key: INCLUDE.to_owned(),
-                old: Some(old.join(",")),
-                new: Some(topics.patterns.join(",")),
-                is_uncertain: false,
-            });
+            let new = topics.patterns.join(",");
+            self.differences.push(Difference::new(INCLUDE, Some(old.join(",")), Some(new)));
         }
         Ok(())
     }
@@ -448,8 +427,7 @@ impl Plan {
         if changes.is_empty() {
             return Ok(());
         }
-        let resource = Resource { kind: MIRROR, name: self.mirror.clone() };
-        only(&self.mirror, admin.admin.alter_configs(&[(resource, changes)]).await?)?
+        alter(admin, &self.mirror, changes).await
     }
 
     /// The exclusion must be stored first, because a mirror that forwards transactions lets only

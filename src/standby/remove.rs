@@ -3,8 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use client::admin::configs::{MIRROR, Resource};
-use client::{Result, only};
+use client::Result;
 use mirror::MirroringState;
 use mirror::problem::Problem;
 use operations::admin::MirrorAdmin;
@@ -17,7 +16,7 @@ use operations::stop::removals::Removals;
 use operations::wait::{WaitOptions, WaitStatus};
 
 use super::writers::Writers;
-use crate::settings::StoredSettings;
+use crate::settings::{StoredSettings, alter};
 
 /// Whether a copy has records that the source lacks. A topic gets the first of these that applies
 /// to any of its partitions.
@@ -152,9 +151,7 @@ impl Plan {
             }
         }
         if self.bootstrap_port.is_some() {
-            let resource = Resource { kind: MIRROR, name: mirror.clone() };
-            let change = (config::BOOTSTRAP_PORT.to_owned(), None);
-            only(mirror, admin.admin.alter_configs(&[(resource, vec![change])]).await?)??;
+            alter(admin, mirror, vec![(config::BOOTSTRAP_PORT.to_owned(), None)]).await?;
         }
         admin.delete(mirror).await?;
         Ok(Vec::new())

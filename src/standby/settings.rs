@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use client::Result;
-use client::admin::configs::{DEFAULT_SOURCE, MIRROR, Resource};
-use client::only;
+use client::admin::configs::{Change, DEFAULT_SOURCE, MIRROR, Resource};
+use client::{Result, only};
 use config::Properties;
 use config::schema::split_list;
 use operations::admin::MirrorAdmin;
@@ -34,6 +33,12 @@ pub struct Difference {
     pub new: Option<String>,
     /// It is a stored secret, which cannot be read, and so may not differ at all.
     pub is_uncertain: bool,
+}
+
+impl Difference {
+    pub(crate) fn new(key: &str, old: Option<String>, new: Option<String>) -> Difference {
+        Difference { key: key.to_owned(), old, new, is_uncertain: false }
+    }
 }
 
 impl StoredSettings {
@@ -77,13 +82,7 @@ impl StoredSettings {
         }
         for (key, old) in &self.0 {
             if config::is_connection_setting(key) && !wanted.contains_key(key) {
-                let old = old.clone();
-                differences.push(Difference {
-                    key: key.clone(),
-                    old,
-                    new: None,
-                    is_uncertain: false,
-                });
+                differences.push(Difference::new(key, old.clone(), None));
             }
         }
         differences
@@ -92,9 +91,14 @@ impl StoredSettings {
 
 /// Suspends a mirror's automatic failover, or allows it again.
 pub async fn set_disarmed(admin: &MirrorAdmin, mirror: &str, is_disarmed: bool) -> Result<()> {
-    let resource = Resource { kind: MIRROR, name: mirror.to_owned() };
     let change = (config::FAILOVER_DISARMED.to_owned(), is_disarmed.then(|| "true".to_owned()));
-    only(mirror, admin.admin.alter_configs(&[(resource, vec![change])]).await?)?
+    alter(admin, mirror, vec![change]).await
+}
+
+/// Makes all of these changes to a mirror's settings, or none.
+pub(crate) async fn alter(admin: &MirrorAdmin, mirror: &str, changes: Vec<Change>) -> Result<()> {
+    let resource = Resource { kind: MIRROR, name: mirror.to_owned() };
+    only(mirror, admin.admin.alter_configs(&[(resource, changes)]).await?)?
 }
 
 /// The pattern that matches only this topic or group, and that can stand in a list.
