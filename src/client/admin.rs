@@ -49,6 +49,11 @@ const FOR_CONTROLLER: [ApiKey; 5] = [
     ApiKey::ListPartitionReassignments,
 ];
 
+/// The response of one API, such as `MetadataResponse`.
+pub trait ResponseBody: TryFrom<Response, Error = protocol::Error> {}
+
+impl<T: TryFrom<Response, Error = protocol::Error>> ResponseBody for T {}
+
 /// A cluster to query. Clones share the connections.
 #[derive(Clone, Debug)]
 pub struct Admin {
@@ -133,10 +138,7 @@ impl Admin {
 
     /// Sends a request that names no broker. Its API decides where it goes and whether it is
     /// repeated. The caller reads the response's error codes.
-    pub async fn send<T>(&self, request: impl Into<Request>) -> Result<T>
-    where
-        T: TryFrom<Response, Error = protocol::Error>,
-    {
+    pub async fn send<T: ResponseBody>(&self, request: impl Into<Request>) -> Result<T> {
         let request: Request = request.into();
         if REPEATABLE.contains(&request.api_key()) {
             return self.retry(|| self.call_any(request.clone())).await;
@@ -145,10 +147,11 @@ impl Admin {
     }
 
     /// Sends a request to one node, and repeats it only while it cannot have arrived.
-    pub async fn send_to<T>(&self, node: i32, request: impl Into<Request>) -> Result<T>
-    where
-        T: TryFrom<Response, Error = protocol::Error>,
-    {
+    pub async fn send_to<T: ResponseBody>(
+        &self,
+        node: i32,
+        request: impl Into<Request>,
+    ) -> Result<T> {
         let request: Request = request.into();
         let attempt = || async {
             self.client.call(node, request.clone(), self.timeout).await.map_err(Error::Net)
@@ -157,19 +160,17 @@ impl Admin {
     }
 
     /// One attempt, which may reach several brokers, and so take effect several times.
-    pub async fn call_any<T>(&self, request: impl Into<Request>) -> Result<T>
-    where
-        T: TryFrom<Response, Error = protocol::Error>,
-    {
+    pub async fn call_any<T: ResponseBody>(&self, request: impl Into<Request>) -> Result<T> {
         let response = Box::pin(self.client.call_any(request.into(), self.attempt_timeout()));
         Ok(T::try_from(response.await?)?)
     }
 
     /// Sends a request once, to one broker.
-    pub async fn call<T>(&self, broker: i32, request: impl Into<Request>) -> Result<T>
-    where
-        T: TryFrom<Response, Error = protocol::Error>,
-    {
+    pub async fn call<T: ResponseBody>(
+        &self,
+        broker: i32,
+        request: impl Into<Request>,
+    ) -> Result<T> {
         let response = Box::pin(self.client.call(broker, request.into(), self.attempt_timeout()));
         Ok(T::try_from(response.await?)?)
     }

@@ -34,7 +34,7 @@ use tokio::sync::{Semaphore, watch};
 use crate::admin::fetch::{self, FetchOptions, Position};
 use crate::admin::offsets::{self, OffsetSpec};
 use crate::admin::topics::{TopicDescription, find};
-use crate::admin::{Admin, TIMEOUT};
+use crate::admin::{Admin, ResponseBody, TIMEOUT};
 use crate::wait::Wait;
 use crate::{Error, Result, check, only};
 
@@ -312,15 +312,12 @@ impl Topic {
 
     /// Repeats a request until the partition's leader returns a result. `result` finds its code
     /// and value in the response; a broker that throttles the client leaves them out.
-    async fn query_leader<R, T>(
+    async fn query_leader<R: ResponseBody, T>(
         &self,
         partition: i32,
         request: Request,
         result: fn(R) -> Option<(i16, T)>,
-    ) -> Result<T>
-    where
-        R: TryFrom<Response, Error = protocol::Error>,
-    {
+    ) -> Result<T> {
         let read = |response: Response| -> Result<T> {
             let at = self.partition(partition);
             let Some((code, value)) = result(R::try_from(response)?) else {

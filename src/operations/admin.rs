@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::admin::topics::{check_metadata, metadata_request};
-use client::admin::{Admin, TIMEOUT};
+use client::admin::{Admin, ResponseBody, TIMEOUT};
 use client::wait::Wait;
 use client::{Error, Result, check_mirror, upper_snake_case};
 use mirror::problem::Problem;
 use net::Client;
-use protocol::api::{Request, Response};
+use protocol::api::Request;
 use protocol::error_code::{ErrorCode, MirrorErrorCode};
 use protocol::messages::check_mirror_source_request::SourceCheck;
 use protocol::messages::check_mirror_source_response::SourceStatus;
@@ -480,18 +480,12 @@ impl MirrorAdmin {
     }
 
     /// Sends a request that is safe to repeat, even if its response is lost.
-    pub(super) async fn send_patiently<R>(&self, request: Request) -> Result<R>
-    where
-        R: TryFrom<Response, Error = protocol::Error>,
-    {
+    pub(super) async fn send_patiently<R: ResponseBody>(&self, request: Request) -> Result<R> {
         self.patient().retry(|| self.send(request.clone())).await
     }
 
     /// Sends a request until the response is not a retriable error.
-    pub(super) async fn send<R>(&self, request: Request) -> Result<R>
-    where
-        R: TryFrom<Response, Error = protocol::Error>,
-    {
+    pub(super) async fn send<R: ResponseBody>(&self, request: Request) -> Result<R> {
         let attempt = || super::dialect::send(&self.admin, request.clone());
         let response = self.admin.retry_if(Error::is_safe_to_repeat, attempt).await;
         Ok(R::try_from(response.map_err(with_remedy)?)?)

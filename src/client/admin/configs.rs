@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use net::EndpointType;
-use protocol::api::{Request, Response};
+use protocol::api::Request;
 use protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 use protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
@@ -13,8 +13,8 @@ use protocol::messages::{
     IncrementalAlterConfigsResponse,
 };
 
-use super::Admin;
 use super::topics::is_missing;
+use super::{Admin, ResponseBody};
 use crate::{Result, check, only};
 
 /// Types of resources, with their numbers on the wire.
@@ -174,10 +174,11 @@ impl Admin {
         self.retry(attempt).await
     }
 
-    async fn call_node_or_once<T>(&self, node: Option<i32>, request: Request) -> Result<T>
-    where
-        T: TryFrom<Response, Error = protocol::Error>,
-    {
+    async fn call_node_or_once<T: ResponseBody>(
+        &self,
+        node: Option<i32>,
+        request: Request,
+    ) -> Result<T> {
         match node {
             Some(node) => self.send_to(node, request).await,
             None => Ok(T::try_from(self.deliver(request).await?)?),

@@ -12,14 +12,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::{Either, maybe_done, select, select_ok, try_join_all};
-use protocol::api::{ApiKey, Request, Response};
+use protocol::api::{ApiKey, Request};
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicId;
 use protocol::messages::{
     FindCoordinatorRequest, FindCoordinatorResponse, ListGroupsRequest, ListGroupsResponse,
 };
 
-use super::Admin;
+use super::{Admin, ResponseBody};
 use crate::{Error, Result, check, only};
 
 /// Coordinators are called on connections of their own, because a JoinGroup can take minutes.
@@ -191,15 +191,12 @@ impl Group {
 
     /// Sends a request to the coordinator once. `request` builds it for the version in use; the
     /// coordinator may hold it for as long as `wait`.
-    pub async fn call_versioned<T>(
+    pub async fn call_versioned<T: ResponseBody>(
         &self,
         key: ApiKey,
         wait: Duration,
         request: impl FnOnce(i16) -> Request,
-    ) -> Result<T>
-    where
-        T: TryFrom<Response, Error = protocol::Error>,
-    {
+    ) -> Result<T> {
         let call = async {
             let (admin, broker) = (&self.admin, self.coordinator().await?);
             let request = request(admin.version(broker, COORDINATOR_LANE, key).await?);
@@ -212,10 +209,7 @@ impl Group {
     }
 
     /// Sends a request to the coordinator once.
-    pub async fn call<T>(&self, request: impl Into<Request>) -> Result<T>
-    where
-        T: TryFrom<Response, Error = protocol::Error>,
-    {
+    pub async fn call<T: ResponseBody>(&self, request: impl Into<Request>) -> Result<T> {
         let request = request.into();
         self.call_versioned(request.api_key(), Duration::ZERO, |_| request).await
     }
