@@ -11,6 +11,7 @@ use anyhow::{Context, Result, bail};
 use clap::{ArgGroup, value_parser};
 use client::admin::Admin;
 use client::admin::topics::TopicDescription;
+use client::wait::Wait;
 use futures_util::future::join_all;
 use mirror::patterns::PatternSet;
 use protocol::error_code::ErrorCode;
@@ -279,12 +280,11 @@ async fn await_brokers(
     names: &[String],
     is_done: impl Fn(&[TopicDescription]) -> bool,
 ) {
-    let is_done = &is_done;
-    let waits = admin.client().view().brokers.into_keys().map(|broker| async move {
-        while admin.topics_at(broker, names).await.is_ok_and(|known| !is_done(&known)) {
-            tokio::time::sleep(PROPAGATION_POLL_INTERVAL).await;
-        }
+    let waits = admin.client().view().brokers.into_keys().map(|broker| {
+        let wait = Wait::new(PROPAGATION_MAX, PROPAGATION_POLL_INTERVAL);
+        wait.try_until(move || admin.topics_at(broker, names), |known| is_done(known))
     });
+    // A request to a silent broker would outlast the wait.
     tokio::time::timeout(PROPAGATION_MAX, join_all(waits)).await.ok();
 }
 

@@ -3,11 +3,12 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::bail;
 use chaos::{ActorInfo, Command, Endpoint, Error, ErrorKind, NodeRef, Report, Rule, Status};
 use client::settings::ClientSettings;
+use client::wait::Wait;
 use futures_util::future::join_all;
 use net::JsonApi;
 use serde::de::DeserializeOwned;
@@ -180,7 +181,7 @@ impl Processes {
         hits: Option<u64>,
         timeout: Duration,
     ) -> Result<Report, Error> {
-        let began = Instant::now();
+        let wait = Wait::new(timeout, POLL_INTERVAL);
         loop {
             let rules = self.status().await?.rules;
             let Some(info) = rules.iter().find(|info| info.rule.name.as_deref() == Some(name))
@@ -191,13 +192,12 @@ impl Processes {
             if info.hits >= expected {
                 return Ok(Report { hit: vec![name.to_owned()] });
             }
-            if began.elapsed() >= timeout {
+            if !wait.pause().await {
                 return Err(ErrorKind::TimedOut.because(format!(
                     "rule '{name}' has hit {} of {expected} requests after {timeout:?}",
                     info.hits
                 )));
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 

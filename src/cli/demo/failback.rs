@@ -5,6 +5,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 use client::topic::{Isolation, Topic};
+use client::wait::Wait;
 use serde::Deserialize;
 
 use super::application::Progress;
@@ -12,7 +13,7 @@ use super::checks::{self, Check};
 use super::findings::{self, Findings};
 use super::segments::{self, Equal};
 use super::story::{PARTITIONS, Story};
-use super::watch::eventually;
+use super::watch::{POLL_INTERVAL, TIMEOUT};
 use super::{failover, stage};
 
 /// Begins the name of the file with the records that the standby never got.
@@ -119,7 +120,9 @@ async fn compare_partition(source: &Topic, copy: &Topic, partition: i32) -> Resu
         let end = source.end(partition, Isolation::Uncommitted).await.ok()?;
         (copy.end(partition, Isolation::Uncommitted).await.ok()? == end).then_some(end)
     };
-    let end = eventually(common_end).await.context("the clusters end at different offsets")?;
+    let end = Wait::new(TIMEOUT, POLL_INTERVAL).until(common_end, Option::is_some).await;
+    let late = || format!("the clusters end at different offsets: timed out after {TIMEOUT:?}");
+    let end = end.with_context(late)?;
     let original = source.read(partition, end).await?;
     segments::compare(&original, &copy.read(partition, end).await?, end - 1)
 }

@@ -4,8 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 use client::topic::Topic;
+use client::wait::Wait;
 use futures_util::future::try_join_all;
 use operations::rows::PartitionRow;
 use protocol::batch::BatchBuilder;
@@ -84,17 +85,12 @@ pub async fn read_only(standby: &Topic) -> Result<()> {
 async fn first_write(mut writer: Writer, started: Instant) -> Result<(i32, Entry, Duration)> {
     writer.history.sent = FIRST_NUMBER;
     let (partition, batch) = (writer.partition, writer.next_batch(BatchBuilder::new(), 1));
-    loop {
-        match writer.send(&batch).await {
-            Ok(()) => return Ok((partition, writer.history.acknowledged[0], started.elapsed())),
-            Err(error) if started.elapsed() > WRITE_TIMEOUT => {
-                bail!("partition {partition} still refuses writes: {error}")
-            }
-            Err(error) if error.code().is_some_and(ErrorCode::is_retriable) => {
-                writer.topic.refresh().await;
-            }
-            Err(_) => {}
+    let wait = Wait::new(WRITE_TIMEOUT, PAUSE);
+    while let Err(error) = writer.send(&batch).await {
+        if error.code().is_some_and(ErrorCode::is_retriable) {
+            writer.topic.refresh().await;
         }
-        tokio::time::sleep(PAUSE).await;
+        ensure!(wait.pause().await, "partition {partition} still refuses writes: {error}");
     }
+    Ok((partition, writer.history.acknowledged[0], started.elapsed()))
 }

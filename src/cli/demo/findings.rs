@@ -4,10 +4,11 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
 use client::topic::{Isolation, Topic};
+use client::wait::Wait;
 use protocol::batch::RecordBatch;
 
 use super::application::Progress;
@@ -181,12 +182,7 @@ fn longest(cluster: &Path, topic: &str, partition: i32) -> Result<Vec<RecordBatc
 
 /// Reads a replica once it has the offset `last`.
 async fn read_up_to(replica: &Path, last: i64) -> Result<Vec<RecordBatch>> {
-    let began = Instant::now();
-    loop {
-        let batches = segments::read(replica)?;
-        if segments::last_offset(&batches) >= last || began.elapsed() > REPLICAS_TIMEOUT {
-            return Ok(batches);
-        }
-        tokio::time::sleep(PAUSE).await;
-    }
+    let wait = Wait::new(REPLICAS_TIMEOUT, PAUSE);
+    let read = async || segments::read(replica);
+    wait.try_until(read, |batches| segments::last_offset(batches) >= last).await
 }

@@ -5,10 +5,11 @@ use std::time::Instant;
 use actors::process::chaos::Chaos;
 use anyhow::{Context, Result};
 use chaos::{ActorInfo, Command, NodeRef};
+use client::wait::Wait;
 use wording::text::thousands;
 
 use super::narrator::Narrator;
-use super::watch::{Watch, eventually};
+use super::watch::{POLL_INTERVAL, TIMEOUT, Watch};
 
 /// Kills a partition leader, a mirror fetcher and the controller, one after the other.
 ///
@@ -31,14 +32,19 @@ pub async fn kill_actors(
             let prefix = format!("node/{}/{name}", holder().await?);
             running(chaos, |actor| actor.path.starts_with(&prefix)).await
         };
-        let ActorInfo { path, restarts, .. } =
-            eventually(find).await.with_context(|| format!("looking for the actor {name}"))?;
+        let found = Wait::new(TIMEOUT, POLL_INTERVAL).until(find, Option::is_some).await;
+        let ActorInfo { path, restarts, .. } = found.with_context(|| {
+            format!("looking for the actor {name}: timed out after {TIMEOUT:?}")
+        })?;
         narrator.detail(&format!("Killing {path}"));
         let began = Instant::now();
         chaos.execute(Command::Kill { actors: path.clone() }).await?;
         let is_back = |actor: &ActorInfo| actor.path == path && actor.restarts > restarts;
-        let back = eventually(async || running(chaos, is_back).await.and(holder().await));
-        back.await.with_context(|| format!("waiting for {path} to return"))?;
+        let find_again = async || running(chaos, is_back).await.and(holder().await);
+        let back = Wait::new(TIMEOUT, POLL_INTERVAL).until(find_again, Option::is_some).await;
+        back.with_context(|| {
+            format!("waiting for {path} to return: timed out after {TIMEOUT:?}")
+        })?;
         let took = began.elapsed().as_millis();
         watch.until_copying().await?;
         narrator.say(&format!("{what} is back after {} ms.", thousands(took)));

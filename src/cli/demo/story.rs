@@ -1,11 +1,12 @@
 //! The demo's steps in their order. `heliograph standby` makes every change to the mirror; the
 //! demo supplies the clients and the disaster, and checks the data.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use client::admin::topics::new_topic;
 use client::topic::Topic;
+use client::wait::Wait;
 use operations::admin::MirrorAdmin;
 use operations::bootstrap;
 use standby::failback::phases::Phase;
@@ -229,11 +230,9 @@ impl Story<'_> {
 
 /// Writes at full speed until there is something to copy, and steadily from then on.
 async fn start_load(topic: &Topic) -> Result<Load> {
-    let began = Instant::now();
+    let wait = Wait::new(HEAD_START_MAX, Duration::from_millis(10));
     let load = Load::start(topic);
-    while load.bytes() < HEAD_START_BYTES && began.elapsed() < HEAD_START_MAX {
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    wait.until(async || load.bytes(), |bytes| *bytes >= HEAD_START_BYTES).await;
     load.set_pace(Pace::Steady);
     ensure!(load.records() > 0, "the source accepted no write within {HEAD_START_MAX:?}");
     Ok(load)

@@ -4,17 +4,18 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
+use client::wait::Wait;
 use mirror::MirroringState;
 use operations::admin::MirrorAdmin;
 use operations::count::Count;
 use operations::rows::PartitionRow;
 
 /// Time limit for each wait.
-const TIMEOUT: Duration = Duration::from_secs(30);
+pub const TIMEOUT: Duration = Duration::from_secs(30);
 /// The interval between descriptions of the mirror.
 const PERIOD: Duration = Duration::from_millis(50);
-/// The interval of [`eventually`], which is short enough to time the restart of an actor.
-const POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// The interval of other polls, which is short enough to time the restart of an actor.
+pub const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// A mirrored topic, seen from the standby.
 pub struct Watch<'a> {
@@ -101,14 +102,13 @@ impl<'a> Watch<'a> {
         failure: &str,
         mut is_over: impl FnMut(&[PartitionRow]) -> Result<bool>,
     ) -> Result<Vec<PartitionRow>> {
-        let began = Instant::now();
+        let wait = Wait::new(TIMEOUT, PERIOD);
         loop {
             let rows = self.rows().await?;
             if is_over(&rows)? {
                 return Ok(rows);
             }
-            ensure!(began.elapsed() <= TIMEOUT, "{failure} {TIMEOUT:?}: {}", summary(&rows));
-            tokio::time::sleep(PERIOD).await;
+            ensure!(wait.pause().await, "{failure} {TIMEOUT:?}: {}", summary(&rows));
         }
     }
 
@@ -142,18 +142,6 @@ fn summary(rows: &[PartitionRow]) -> String {
         return "the mirror has no partition of the topic".to_owned();
     }
     rows.iter().map(row).collect::<Vec<_>>().join(", ")
-}
-
-/// Repeats `check` until it finds something.
-pub async fn eventually<T>(check: impl AsyncFn() -> Option<T>) -> Result<T> {
-    let began = Instant::now();
-    loop {
-        if let Some(found) = check().await {
-            return Ok(found);
-        }
-        ensure!(began.elapsed() < TIMEOUT, "timed out after {TIMEOUT:?}");
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
 }
 
 #[cfg(test)]

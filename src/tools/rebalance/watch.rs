@@ -8,6 +8,7 @@ use client::admin::offsets::topic_names;
 use client::admin::replicas::{Reassignment, Sizes};
 use client::admin::{Admin, RETRY_PAUSE, topics};
 use client::notice::RetryNotice;
+use client::wait::Wait;
 use protocol::ids::TopicPartition;
 
 use super::report::{bytes, bytes_to_copy, list};
@@ -158,7 +159,7 @@ impl<'a> Watch<'a> {
     /// A cancelled reassignment also leaves the list, so checks where the replicas are.
     async fn confirm(&self, batch: &[Reassignment]) -> Result<()> {
         let names = topic_names(batch.iter().map(|it| &it.partition));
-        let started = Instant::now();
+        let wait = Wait::new(METADATA_LAG_MAX, RETRY_PAUSE);
         loop {
             let topics = self.admin.topics(&names).await?;
             let elsewhere = batch.iter().find_map(|it| {
@@ -169,7 +170,7 @@ impl<'a> Watch<'a> {
                     .then_some((it, replicas))
             });
             let Some((planned, replicas)) = elsewhere else { return Ok(()) };
-            if started.elapsed() > METADATA_LAG_MAX {
+            if !wait.pause().await {
                 bail!(
                     "{} is on the brokers {}, not on {}: its move was cancelled or replaced.",
                     planned.partition,
@@ -177,7 +178,6 @@ impl<'a> Watch<'a> {
                     list(&planned.to)
                 );
             }
-            tokio::time::sleep(RETRY_PAUSE).await;
         }
     }
 }

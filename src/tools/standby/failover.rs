@@ -4,12 +4,13 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
+use client::wait::Wait;
 use operations::admin::MirrorAdmin;
 use operations::check::{Finding, Subject, Verdict};
 use operations::notice::Notice;
 use operations::stop::{self, Stopped};
 use standby::failover::{Assessment, Standby};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 use wording::failover::{REQUESTED_EARLIER, question};
 use wording::remedy::{Command, Side};
 
@@ -25,8 +26,9 @@ use crate::waiting::with_progress;
 /// Time limit for the stored result of the last check, which is only advice.
 const ADVICE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a stop waits for a missing transaction coordinator, which may be restarting.
-const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a stop waits for a missing transaction coordinator, which may be restarting. It is
+/// just under 10 seconds, so that the fifth poll is the last.
+const COORDINATOR_TIMEOUT: Duration = Duration::from_millis(9_999);
 const COORDINATOR_POLL_PAUSE: Duration = Duration::from_secs(2);
 
 const QUORUM_POLL_PAUSE: Duration = Duration::from_secs(5);
@@ -172,11 +174,10 @@ pub(super) async fn unless_blocked(
     stop: impl Future<Output = client::Result<Stopped>>,
 ) -> DialogResult<Stopped> {
     let blocked = async {
-        let mut since = Instant::now();
-        while since.elapsed() < COORDINATOR_TIMEOUT {
-            sleep(COORDINATOR_POLL_PAUSE).await;
+        let mut wait = Wait::new(COORDINATOR_TIMEOUT, COORDINATOR_POLL_PAUSE);
+        while wait.pause().await {
             if !lacks_coordinator(connection).await {
-                since = Instant::now();
+                wait = Wait::new(COORDINATOR_TIMEOUT, COORDINATOR_POLL_PAUSE);
             }
         }
     };
