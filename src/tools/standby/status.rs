@@ -32,6 +32,9 @@ use crate::progress::with_spinner;
 pub(super) const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 const WATCH_PERIOD: Duration = Duration::from_secs(2);
 
+const UNCHECKED_RESTORE: &str =
+    "  The restore may be refused: the standby's transactions could not be checked.";
+
 const HELP: &str = "\
 Examples:
   heliograph standby status
@@ -124,10 +127,11 @@ async fn watch(dialog: &Dialog, connection: &Connection, arguments: &Arguments) 
 pub(super) struct Status<'a> {
     readiness: Readiness,
     paste: Paste<'a>,
-    /// Whether the standby is known to have got nothing since its failover.
-    is_unused: bool,
-    /// The topics whose restore would be refused, because a forwarded commit cannot end.
-    unrestorable: BTreeSet<String>,
+    /// Whether the standby has got nothing since its failover; `None` if that is unknown.
+    is_unused: Option<bool>,
+    /// The topics whose restore would be refused, because a forwarded commit cannot end; `None` if
+    /// they are unknown.
+    unrestorable: Option<BTreeSet<String>>,
 }
 
 impl Status<'_> {
@@ -143,11 +147,12 @@ impl Status<'_> {
         let readiness = readiness
             .with_context(|| format!("Cannot check the standby at {}", connection.servers))?;
         // These only choose the advice, so the status does not fail without them.
-        let is_unused = readiness.verdict == Verdict::FailedOver
-            && or_default(usage::is_unused(admin, mirror)).await;
-        let mut unrestorable = BTreeSet::new();
+        let (mut is_unused, mut unrestorable) = (None, None);
+        if readiness.verdict == Verdict::FailedOver {
+            is_unused = if_known(usage::is_unused(admin, mirror)).await;
+        }
         if readiness.findings.iter().any(is_loss) {
-            unrestorable = or_default(stuck_commits::affected_topics(admin)).await;
+            unrestorable = if_known(stuck_commits::affected_topics(admin)).await;
         }
         let paste = Paste { connection, is_kafka_secured: !is_plain };
         Ok(Status { readiness, paste, is_unused, unrestorable })
@@ -271,6 +276,9 @@ impl Status<'_> {
             } else {
                 lines.push("  To put the data back on Kafka, run:".to_owned());
                 lines.push(self.paste.line(restore));
+                if self.unrestorable.is_none() {
+                    lines.push(UNCHECKED_RESTORE.to_owned());
+                }
             }
             if let Some(drop) = remedy::drop_command(finding) {
                 lines.push("  Or, if you do not need it, delete it from the standby:".to_owned());
@@ -289,10 +297,11 @@ impl Status<'_> {
     }
 
     fn would_refuse_restore(&self, loss: &Finding) -> bool {
+        let Some(unrestorable) = &self.unrestorable else { return false };
         let mut topics = loss.items.iter().filter_map(Item::name);
         let is_everything = loss.problem == Problem::SourceLostTopics;
-        (is_everything && !self.unrestorable.is_empty())
-            || topics.any(|topic| self.unrestorable.contains(topic))
+        (is_everything && !unrestorable.is_empty())
+            || topics.any(|topic| unrestorable.contains(topic))
     }
 
     fn next_step_after_failover(&self) -> String {
@@ -302,7 +311,7 @@ impl Status<'_> {
         let failback = command("failback");
         let only_follows =
             "Unless Kafka has lost or deleted records, a failback only follows Kafka again";
-        match (self.is_unused, is_kafka_in_use) {
+        match (self.is_unused == Some(true), is_kafka_in_use) {
             (true, true) => format!(
                 "{UNUSED} Applications have written to Kafka, and can keep running there. \
                  {only_follows}:\n{failback}"
@@ -317,7 +326,11 @@ impl Status<'_> {
 
     /// The warning that Kafka has been written to since the failover.
     fn use_of_kafka(&self) -> String {
-        let warning = "Warning: applications have written to Kafka since then. Stop them.";
+        let advice = match self.is_unused {
+            Some(_) => "Stop them.",
+            None => "Stop them, unless nobody has used the standby, which could not be checked.",
+        };
+        let warning = format!("Warning: applications have written to Kafka since then. {advice}");
         let mut problems = self.readiness.findings.iter().map(|finding| &finding.problem);
         match problems.find(|it| matches!(it, Problem::SourceTopicsInUse { .. })) {
             Some(topics) => {
@@ -448,9 +461,9 @@ fn is_loss(finding: &Finding) -> bool {
 }
 
 /// The result of a query, unless it fails or takes long.
-async fn or_default<T: Default>(query: impl Future<Output = client::Result<T>>) -> T {
+async fn if_known<T>(query: impl Future<Output = client::Result<T>>) -> Option<T> {
     let result = tokio::time::timeout(CHECK_TIMEOUT, Box::pin(query)).await;
-    result.ok().and_then(Result::ok).unwrap_or_default()
+    result.ok()?.ok()
 }
 
 /// Begins a paragraph about a finding. Only problems show their `number`.
