@@ -6,7 +6,6 @@ mod decoder;
 mod indexes;
 mod json;
 mod segment;
-mod share_states;
 mod transactions;
 
 use std::io::{self, BufWriter, Write};

@@ -1,16 +1,14 @@
-//! The records of consumer, share and streams groups as Kafka's JSON, which leaves out a tagged
-//! field that has its default.
+//! The records of consumer, share and streams groups as Kafka's JSON.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use coordinator::{UnreadableRecord, record_form};
-use protocol::ids::TopicId;
-use protocol::inspect::{Inspect, Value};
+use protocol::inspect::Inspect;
 use protocol::messages::consumer_group_member_metadata_value::ClassicMemberMetadata;
 use protocol::messages::{self, ConsumerGroupMemberMetadataValue, Message};
 
-use super::json::{Decoded, Object, array};
+use super::json::{Decoded, Object, array, object};
 
 /// Decodes a record of `__consumer_offsets`; `None` if it is of another type.
 pub(super) fn decode(
@@ -58,43 +56,6 @@ fn print<M: Message + Inspect>(
     value: &Bytes,
 ) -> Result<Object, UnreadableRecord> {
     Ok(object(record_type, &record_form::read_value::<M>(record_type, value)?))
-}
-
-fn is_tagged_default(record_type: i16, name: &str, json: &str) -> bool {
-    match (record_type, name) {
-        (3, "metadata_hash") | (_, "assignment_timestamp") => json == "0",
-        (_, "assignment_epochs" | "last_assignment_configs") => json == "[]",
-        (17, _) => name.ends_with("topology_epoch") && json == "-1",
-        _ => false,
-    }
-}
-
-fn object(record_type: i16, message: &dyn Inspect) -> Object {
-    let mut object = Object::new();
-    let Value::Struct(fields) = message.inspect() else { return object };
-    for (name, field) in fields {
-        let json = json(record_type, field);
-        if !is_tagged_default(record_type, name, &json) {
-            let mut words = name.split('_');
-            let first = words.next().unwrap_or_default().to_owned();
-            let name = words.fold(first, |name, it| name + &it[..1].to_uppercase() + &it[1..]);
-            object = object.json(&name, json);
-        }
-    }
-    object
-}
-
-fn json(record_type: i16, field: &dyn Inspect) -> String {
-    match field.inspect() {
-        Value::Null | Value::Bytes => "null".to_owned(),
-        Value::Bool(it) => it.to_string(),
-        Value::Integer(it) => it.to_string(),
-        Value::Float(it) => it.to_string(),
-        Value::Id(id) => format!("\"{}\"", TopicId(id)),
-        Value::Text(text) => serde_json::Value::from(text).to_string(),
-        Value::List(len, entry) => array((0..len).map(|at| json(record_type, entry(at)))),
-        Value::Struct(_) => object(record_type, field).to_string(),
-    }
 }
 
 /// The only record with bytes, which cannot be inspected.

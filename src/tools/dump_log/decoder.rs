@@ -9,17 +9,20 @@ use bytes::Bytes;
 use client::admin::versioned;
 use coordinator::groups::GroupRecord;
 use coordinator::mirror_state::MirrorStateRecord;
+use coordinator::{UnreadableRecord, record_form};
 use mirror::problem::Problem;
 use protocol::ids::TopicId;
+use protocol::inspect::Inspect;
 use protocol::messages::group_metadata_value::MemberMetadata;
 use protocol::messages::{
-    ConsumerProtocolAssignment, ConsumerProtocolSubscription, GroupMetadataValue,
-    LastMirrorEpochsValue, MirrorPartitionStateValue, OffsetCommitValue,
+    ConsumerProtocolAssignment, ConsumerProtocolSubscription, GroupMetadataValue, Message,
+    MirrorPartitionStateValue, OffsetCommitValue, ShareSnapshotKey, ShareSnapshotValue,
+    ShareUpdateValue,
 };
 use protocol::record::Record;
 
-use super::json::{Decoded, Object, array};
-use super::{consumer_groups, share_states, transactions};
+use super::json::{Decoded, Object, array, object};
+use super::{consumer_groups, transactions};
 
 /// How keys and values are printed.
 #[derive(Clone, Copy)]
@@ -65,7 +68,7 @@ impl Decoder {
                 consumer_groups::decode(key, value).unwrap_or_else(other)
             }
             (Decoder::Transactions, Some(key)) => transactions::decode(key, value),
-            (Decoder::ShareStates, Some(key)) => share_states::decode(key, value),
+            (Decoder::ShareStates, Some(key)) => share_state(key, value),
             (Decoder::MirrorStates, Some(key)) => {
                 MirrorStateRecord::parse(key, value).map(mirror_state)
             }
@@ -87,6 +90,24 @@ fn version_of(value: &Bytes) -> i16 {
     value.first_chunk().map_or(0, |version| i16::from_be_bytes(*version))
 }
 
+/// Type 0 is a snapshot and type 1 an update; their keys have the same layout.
+fn share_state(key: &Bytes, value: Option<&Bytes>) -> Result<Decoded, UnreadableRecord> {
+    match record_form::split(key).0 {
+        0 => share_record::<ShareSnapshotValue>(0, key, value),
+        1 => share_record::<ShareUpdateValue>(1, key, value),
+        record_type => Err(UnreadableRecord::UnknownType { record_type }),
+    }
+}
+
+fn share_record<V: Message + Inspect>(
+    record_type: i16,
+    key: &Bytes,
+    value: Option<&Bytes>,
+) -> Result<Decoded, UnreadableRecord> {
+    let (key, value) = record_form::read_record::<ShareSnapshotKey, V>(0, key, value)?;
+    Ok((record_type, object(record_type, &key), value.map(|value| object(record_type, &value))))
+}
+
 fn mirror_state(record: MirrorStateRecord) -> Decoded {
     let key = |version, mirror: &str, topic_id: TopicId, partition: i32| {
         let has_partition = version > 0;
@@ -104,7 +125,7 @@ fn mirror_state(record: MirrorStateRecord) -> Decoded {
         MirrorStateRecord::Epochs { key_version, key: k, value } => (
             1,
             key(key_version, &k.mirror_name, TopicId(k.topic_id), k.partition),
-            value.map(epochs),
+            value.map(|value| object(1, &value)),
         ),
     }
 }
@@ -134,32 +155,13 @@ fn state(value: MirrorPartitionStateValue) -> Object {
         .field_if(value.has_diverged, "hasDiverged", value.has_diverged)
 }
 
-fn epochs(value: LastMirrorEpochsValue) -> Object {
-    let topics = value.topics.into_iter().map(|topic| {
-        let partitions = topic.partitions.into_iter().map(|partition| {
-            let last = partition.last_mirrored_offset;
-            Object::new()
-                .field("partitionIndex", partition.partition_index)
-                .field("lastMirrorEpoch", partition.last_mirror_epoch)
-                .field_if(last != -1, "lastMirroredOffset", last)
-        });
-        Object::new().field("name", topic.name).json("partitions", array(partitions))
-    });
-    Object::new().json("topics", array(topics))
-}
-
 fn group(record: GroupRecord, version: i16) -> Decoded {
     match record {
         GroupRecord::Offset { record_type, key, value } => {
-            let key = Object::new()
-                .field("group", key.group)
-                .field("topic", key.topic)
-                .field("partition", key.partition);
-            (record_type, key, value.map(|value| offset(value, version)))
+            (record_type, object(record_type, &key), value.map(|value| offset(value, version)))
         }
         GroupRecord::Group { key, value } => {
-            let key = Object::new().field("group", key.group);
-            (2, key, value.map(|value| generation(value, version)))
+            (2, object(2, &key), value.map(|value| generation(value, version)))
         }
     }
 }

@@ -3,9 +3,8 @@
 
 use std::fmt;
 
-use bytes::Bytes;
-use coordinator::{UnreadableRecord, record_form};
-use protocol::messages::Message;
+use protocol::ids::TopicId;
+use protocol::inspect::{Inspect, Value};
 use serde::Serialize;
 
 /// A JSON object.
@@ -53,15 +52,43 @@ pub(super) fn array(items: impl Iterator<Item = impl fmt::Display>) -> String {
 /// A record's type, key and value.
 pub(super) type Decoded = (i16, Object, Option<Object>);
 
-/// Decodes a record as the messages that the two functions print.
-pub(super) fn decode_with<K: Message, V: Message>(
-    key: &Bytes,
-    print_key: fn(K) -> Object,
-    value: Option<&Bytes>,
-    print_value: fn(V) -> Object,
-) -> Result<Decoded, UnreadableRecord> {
-    let (record_type, fields) = record_form::split(key);
-    let key = record_form::read(record_type, 0, fields)?;
-    let value = value.map(|value| record_form::read_value(record_type, value)).transpose()?;
-    Ok((record_type, print_key(key), value.map(print_value)))
+/// Kafka's JSON lacks a tagged field that has its default, and the fields that only we have.
+fn is_left_out(record_type: i16, name: &str, json: &str) -> bool {
+    match (record_type, name) {
+        (3, "metadata_hash") | (_, "assignment_timestamp") => json == "0",
+        (_, "assignment_epochs" | "last_assignment_configs") => json == "[]",
+        (_, "delivery_complete_count" | "last_mirrored_offset") => json == "-1",
+        (0, "truncation" | "origin") => true,
+        (17, _) => name.ends_with("topology_epoch") && json == "-1",
+        _ => false,
+    }
+}
+
+/// A key, a value or a part of one, with the names and the order of its schema's fields.
+pub(super) fn object(record_type: i16, message: &dyn Inspect) -> Object {
+    let mut object = Object::new();
+    let Value::Struct(fields) = message.inspect() else { return object };
+    for (name, field) in fields {
+        let json = json(record_type, field);
+        if !is_left_out(record_type, name, &json) {
+            let mut words = name.split('_');
+            let first = words.next().unwrap_or_default().to_owned();
+            let name = words.fold(first, |name, it| name + &it[..1].to_uppercase() + &it[1..]);
+            object = object.json(&name, json);
+        }
+    }
+    object
+}
+
+fn json(record_type: i16, field: &dyn Inspect) -> String {
+    match field.inspect() {
+        Value::Null | Value::Bytes => "null".to_owned(),
+        Value::Bool(it) => it.to_string(),
+        Value::Integer(it) => it.to_string(),
+        Value::Float(it) => it.to_string(),
+        Value::Id(id) => format!("\"{}\"", TopicId(id)),
+        Value::Text(text) => serde_json::Value::from(text).to_string(),
+        Value::List(len, entry) => array((0..len).map(|at| json(record_type, entry(at)))),
+        Value::Struct(_) => object(record_type, field).to_string(),
+    }
 }

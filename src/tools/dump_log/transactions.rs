@@ -5,7 +5,7 @@ use bytes::Bytes;
 use coordinator::{UnreadableRecord, record_form};
 use protocol::messages::{TransactionLogKey, TransactionLogValue};
 
-use super::json::{Decoded, Object, array, decode_with};
+use super::json::{Decoded, Object, array, object};
 
 /// Kafka's names of the states, by their numbers in the log.
 const STATES: [&str; 8] = [
@@ -21,22 +21,17 @@ const STATES: [&str; 8] = [
 
 /// Decodes a record.
 pub(super) fn decode(key: &Bytes, value: Option<&Bytes>) -> Result<Decoded, UnreadableRecord> {
-    match record_form::split(key).0 {
-        0 => decode_with(key, transactional_id, value, transaction),
-        record_type => Err(UnreadableRecord::UnknownType { record_type }),
+    let (record_type, _fields) = record_form::split(key);
+    if record_type != 0 {
+        return Err(UnreadableRecord::UnknownType { record_type });
     }
-}
-
-fn transactional_id(key: TransactionLogKey) -> Object {
-    Object::new().field("transactionalId", key.transactional_id)
+    let (key, value) = record_form::read_record::<TransactionLogKey, _>(0, key, value)?;
+    Ok((record_type, object(record_type, &key), value.map(transaction)))
 }
 
 fn transaction(value: TransactionLogValue) -> Object {
-    let topics = value.transaction_partitions.map_or("null".to_owned(), |topics| {
-        array(topics.into_iter().map(|one| {
-            Object::new().field("topic", one.topic).field("partitionIds", one.partition_ids)
-        }))
-    });
+    let topics = value.transaction_partitions.as_ref();
+    let topics = topics.map_or("null".to_owned(), |all| array(all.iter().map(|it| object(0, it))));
     let (previous_id, next_id) = (value.previous_producer_id, value.next_producer_id);
     let (next_epoch, version) = (value.next_producer_epoch, value.client_transaction_version);
     let state = usize::try_from(value.transaction_status).ok().and_then(|at| STATES.get(at));
