@@ -4,6 +4,7 @@
 use std::process::Command;
 
 use anyhow::{Context, Result};
+use futures_util::future::select_all;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 
@@ -33,19 +34,16 @@ impl Interrupt {
             return Ok(Interrupt::never());
         }
         let signal = |kind| signal(kind).context("cannot install the signal handlers");
-        let mut signals = Signals {
-            interrupts: signal(SignalKind::interrupt())?,
-            terminations: signal(SignalKind::terminate())?,
-            hangups: match hangups_are_ignored() {
-                true => None,
-                false => Some(signal(SignalKind::hangup())?),
-            },
-        };
+        let mut signals = vec![signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?];
+        // Under nohup, the process outlives its terminal.
+        if !hangups_are_ignored() {
+            signals.push(signal(SignalKind::hangup())?);
+        }
         let (sender, received) = watch::channel(false);
         tokio::spawn(async move {
-            signals.next().await;
+            next_of(&mut signals).await;
             sender.send_replace(true);
-            signals.next().await;
+            next_of(&mut signals).await;
             before_exit();
             std::process::exit(EXIT_AT_ONCE);
         });
@@ -68,27 +66,8 @@ impl Interrupt {
     }
 }
 
-struct Signals {
-    interrupts: Signal,
-    terminations: Signal,
-    /// `None` under nohup, where the process outlives its terminal.
-    hangups: Option<Signal>,
-}
-
-impl Signals {
-    async fn next(&mut self) {
-        let hangup = async {
-            match &mut self.hangups {
-                Some(hangups) => hangups.recv().await,
-                None => std::future::pending().await,
-            }
-        };
-        tokio::select! {
-            _ = self.interrupts.recv() => {}
-            _ = self.terminations.recv() => {}
-            _ = hangup => {}
-        }
-    }
+async fn next_of(signals: &mut [Signal]) {
+    select_all(signals.iter_mut().map(|signal| Box::pin(signal.recv()))).await;
 }
 
 /// Whether SIGHUP was ignored at startup, as under nohup. True if that cannot be determined.
