@@ -1,7 +1,6 @@
 //! Shows the progress and the result of saving the records that a start discards.
 
 use std::path::Path;
-use std::time::Duration;
 
 use anyhow::anyhow;
 use client::text::plural;
@@ -9,10 +8,7 @@ use operations::admin::TopicOutcome;
 use operations::export::{Event, Export, Position, Rollback, StartError, StopFailure, Truncation};
 use operations::rows::PartitionRow;
 
-use crate::progress::Progress;
-
-/// Interval between lines of progress.
-const LINE_PERIOD: Duration = Duration::from_secs(10);
+use crate::progress::{LINE_PERIOD, Progress};
 
 /// The line that says how many records are in an export file.
 pub fn saved_line(records: u64, path: &Path) -> String {

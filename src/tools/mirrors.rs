@@ -106,10 +106,10 @@ async fn perform(admin: &MirrorAdmin, arguments: &Arguments, plan: &Plan) -> Res
     let redirect_clients = arguments.redirect_clients;
     match &plan.action {
         Action::Create { mirror, config } => create(admin, mirror, config).await,
-        Action::Start { mirror, topics, exclude, mode, wait } => {
+        Action::Start { mirror, topics, exclude, mode } => {
             let request =
                 TopicRequest { mirror, topics, exclude, redirect_clients, from: arguments.from };
-            Box::pin(start_topics(admin, &request, mode, *wait)).await
+            Box::pin(start_topics(admin, &request, mode, arguments.wait)).await
         }
         Action::Stop { mirror, topics, mode } => {
             let request = TopicRequest { redirect_clients, ..TopicRequest::new(mirror, topics) };
@@ -129,19 +129,20 @@ async fn perform(admin: &MirrorAdmin, arguments: &Arguments, plan: &Plan) -> Res
         Action::Export { mirror, config, topics, file } => {
             Box::pin(export::from_source(admin, mirror, config, topics.clone(), file)).await
         }
-        Action::Describe { mirror, topics, json, watch } => {
+        Action::Describe { mirror, topics } => {
             let filter = Filter {
                 mirror: mirror.as_deref(),
                 topics: topics.as_ref(),
                 only_failed: arguments.failed,
             };
-            match watch {
-                true => Box::pin(watch::run(admin, filter, *json)).await,
-                false => describe(admin, filter, *json).await,
+            match arguments.watch {
+                true => Box::pin(watch::run(admin, filter, arguments.json)).await,
+                false => describe(admin, filter, arguments.json).await,
             }
         }
-        Action::Verify { mirror, config, topics, rate_mb, complete } => {
-            Box::pin(verify::run(admin, mirror, config, topics, *rate_mb, *complete)).await
+        Action::Verify { mirror, config, topics, rate_mb } => {
+            Box::pin(verify::run(admin, mirror, config, topics, *rate_mb, arguments.complete))
+                .await
         }
     }
 }

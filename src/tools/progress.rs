@@ -6,6 +6,9 @@ use std::time::{Duration, Instant};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use tokio::task::JoinHandle;
 
+/// The usual interval between lines of progress.
+pub const LINE_PERIOD: Duration = Duration::from_secs(10);
+
 /// The progress of one step.
 #[derive(Debug)]
 pub enum Progress {

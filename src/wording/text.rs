@@ -25,22 +25,17 @@ pub fn some_phrases(phrases: &[impl Borrow<str>]) -> String {
     }
 }
 
-/// `orders 0-5, payments 0,2`; empty without partitions.
-pub fn places<'a>(partitions: impl IntoIterator<Item = (&'a str, i32)>) -> String {
-    Partitions::from_iter(partitions).to_string()
-}
-
 /// The partitions of these rows.
 pub(crate) fn partitions_of(rows: &[&PartitionRow]) -> Partitions {
     rows.iter().map(|row| (row.topic.as_str(), row.partition)).collect()
 }
 
-/// Like [`places`], for rows.
+/// `orders 0-5, payments 0,2`; empty without rows.
 pub fn places_of(rows: &[&PartitionRow]) -> String {
     partitions_of(rows).to_string()
 }
 
-/// Like [`places`], for the names of partitions.
+/// Like [`places_of`], for the names of partitions.
 pub(crate) fn partition_list(partitions: &[TopicPartition]) -> String {
     Partitions::from_iter(partitions).to_string()
 }
@@ -70,7 +65,7 @@ mod tests {
     #[test]
     fn listed_names_cannot_begin_a_line() {
         assert_eq!(some_of(&["a\nb", "c"]), r"a\nb, c");
-        assert_eq!(places([("a\nb", 0)]), r"a\nb 0");
+        assert_eq!(partition_list(&[TopicPartition::new("a\nb", 0)]), r"a\nb 0");
     }
 
     #[test]

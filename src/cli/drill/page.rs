@@ -10,20 +10,16 @@ use wording::timestamp::utc;
 use super::report::{Report, span};
 
 pub fn render(report: &Report) -> String {
-    let mirror = escape(&report.mirror);
-    let source = escape(&report.source);
-    let standby = escape(&report.standby);
-    let time = readable_time(&report.started_at);
     let limits = report.not_proven.iter().map(|line| format!("<li>{}</li>", escape(line)));
     format!(
         include_str!("page.html"),
         style = include_str!("page.css"),
         tone = if report.passed { "good" } else { "bad" },
         verdict = report.verdict(),
-        mirror = mirror,
-        time = time,
-        source = source.replace(',', ", "),
-        standby = standby.replace(',', ", "),
+        mirror = escape(&report.mirror),
+        time = readable_time(&report.started_at),
+        source = escape(&report.source).replace(',', ", "),
+        standby = escape(&report.standby).replace(',', ", "),
         from = escape(&report.from),
         figures = figures(report),
         steps = steps(report),

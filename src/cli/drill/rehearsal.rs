@@ -26,7 +26,7 @@ use storage::disk::Disk;
 use tools::cluster::read_settings;
 use tools::comparison::equal_offsets;
 use tools::now;
-use tools::progress::Progress;
+use tools::progress::{LINE_PERIOD, Progress};
 use tools::properties::Properties;
 use tools::standby::connection::Connection;
 use tools::waiting::with_progress;
@@ -39,9 +39,6 @@ use super::report::{self, DrillStep, Report, TopicResult, span};
 
 /// The name of the temporary cluster's mirror, of our clients, and of the topic for test records.
 const NAME: &str = "heliograph-drill";
-
-/// Interval between lines of progress.
-const LINE_PERIOD: Duration = Duration::from_secs(10);
 
 pub struct Rehearsal<'a> {
     arguments: &'a Arguments,

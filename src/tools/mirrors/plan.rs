@@ -28,7 +28,8 @@ pub struct Plan {
     pub action: Action,
 }
 
-/// The actions and their arguments.
+/// The actions, with the arguments that need parsing or a check. Plain flags such as `--json` are
+/// read from [`Arguments`].
 #[derive(Debug, PartialEq)]
 pub enum Action {
     Create {
@@ -40,8 +41,6 @@ pub enum Action {
         topics: TopicSelector,
         exclude: Vec<String>,
         mode: StartMode,
-        /// Until the topics have caught up with the source.
-        wait: bool,
     },
     Stop {
         mirror: String,
@@ -74,15 +73,12 @@ pub enum Action {
     Describe {
         mirror: Option<String>,
         topics: Option<TopicSelector>,
-        json: bool,
-        watch: bool,
     },
     Verify {
         mirror: String,
         config: PathBuf,
         topics: TopicSelector,
         rate_mb: u32,
-        complete: bool,
     },
 }
 
@@ -291,7 +287,6 @@ fn action(name: ActionName, arguments: &Arguments) -> Result<Action, UsageError>
             topics: topics(arguments, "starting")?,
             exclude: arguments.exclude.as_deref().map(split_list).unwrap_or_default(),
             mode: start_mode(arguments),
-            wait: arguments.wait,
         },
         ActionName::Stop => Action::Stop {
             mirror: mirror()?,
@@ -318,15 +313,12 @@ fn action(name: ActionName, arguments: &Arguments) -> Result<Action, UsageError>
         ActionName::Describe => Action::Describe {
             mirror: arguments.mirror.clone(),
             topics: optional_topics(arguments)?,
-            json: arguments.json,
-            watch: arguments.watch,
         },
         ActionName::Verify => Action::Verify {
             mirror: mirror()?,
             config: mirror_config(arguments, "verifying")?,
             topics: TopicSelector::parse(arguments.topics.as_deref().unwrap_or(ALL_TOPICS)),
             rate_mb: arguments.rate.unwrap_or(RATE_MB),
-            complete: arguments.complete,
         },
     })
 }
@@ -439,7 +431,7 @@ mod tests {
         };
         let (mirror, exclude) = ("m".to_owned(), Vec::new());
         let mode = StartMode::Keep;
-        let start = Action::Start { mirror, topics, exclude, mode, wait: false };
+        let start = Action::Start { mirror, topics, exclude, mode };
         assert_eq!(plan.action, start);
     }
 

@@ -3,6 +3,7 @@
 use anyhow::Result;
 use mirror::MirroringState;
 use operations::rows::{ListRow, PartitionRow};
+use wording::table::or_missing;
 
 use crate::layout::{columns, paragraph};
 
@@ -37,8 +38,8 @@ pub fn table(rows: &[PartitionRow], terminal: Option<usize>) -> String {
             row.mirror.clone(),
             row.topic.clone(),
             row.partition.to_string(),
-            figure(row.source.end_offset),
-            figure(row.destination.end_offset),
+            or_missing(row.source.end_offset),
+            or_missing(row.destination.end_offset),
             lag(row),
             row.state.to_string(),
         ]
@@ -71,9 +72,9 @@ fn lag(row: &PartitionRow) -> String {
     } else if row.is_silent() {
         "?".to_owned()
     } else if !row.is_lag_exact() && row.lag.is_some() {
-        format!(">={}", figure(row.lag))
+        format!(">={}", or_missing(row.lag))
     } else {
-        figure(row.lag)
+        or_missing(row.lag)
     }
 }
 
@@ -103,10 +104,6 @@ fn sorted(rows: &[PartitionRow]) -> Vec<&PartitionRow> {
 
 fn or_dash(text: &str) -> String {
     if text.is_empty() { "-".to_owned() } else { text.to_owned() }
-}
-
-fn figure(number: Option<i64>) -> String {
-    number.map_or_else(|| "-".to_owned(), |number| number.to_string())
 }
 
 #[cfg(test)]

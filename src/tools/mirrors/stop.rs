@@ -42,20 +42,15 @@ pub(super) async fn run(
     }
     let note_mode = if mode == StopMode::DryRun { Mode::Preview } else { Mode::Real };
     let mut notes = Messages::of(wording::stop::notes(&stopped, note_mode));
-    let details = stopped.report.iter().flat_map(wording::report::details);
     let below = match mode {
-        // JSON takes the place of the output, so the details go among its notes.
-        _ if is_json => {
-            notes.add(details);
-            String::new()
-        }
-        StopMode::UntilStopped | StopMode::Drain { .. } => {
+        StopMode::UntilStopped | StopMode::Drain { .. } if !is_json => {
             let (lines, details) = wording::stop::summary(&stopped, Clusters::MIRROR);
             table(lines, &[0], terminal_width()) + &fit(&details, terminal_width())
         }
-        StopMode::DryRun => fit(&wording::stop::forecast(&stopped), terminal_width()),
-        StopMode::Briefly => {
-            notes.add(details);
+        StopMode::DryRun if !is_json => fit(&wording::stop::forecast(&stopped), terminal_width()),
+        // Without a report in the output, the details go among the notes.
+        StopMode::Briefly | StopMode::UntilStopped | StopMode::Drain { .. } | StopMode::DryRun => {
+            notes.add(stopped.report.iter().flat_map(wording::report::details));
             String::new()
         }
     };

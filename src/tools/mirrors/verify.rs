@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::ops::Range;
 use std::path::Path;
-use std::time::Duration;
 
 use anyhow::{Result, bail};
 use client::text::plural;
@@ -23,11 +22,8 @@ use super::printout::{Messages, Printout};
 use super::source::{other_cluster_text, source_client};
 use crate::comparison::show_on;
 use crate::layout::{columns, paragraph};
-use crate::progress::Progress;
+use crate::progress::{LINE_PERIOD, Progress};
 use crate::terminal_width;
-
-/// Interval between lines of progress.
-const LINE_PERIOD: Duration = Duration::from_secs(10);
 
 /// Compares the mirror's topics with the cluster that `config` describes.
 pub(super) async fn run(

@@ -35,7 +35,7 @@ pub(super) async fn run(admin: &MirrorAdmin, filter: Filter<'_>, json: bool) -> 
 
 /// Ends when nobody reads the output any more.
 async fn watch(admin: &MirrorAdmin, filter: Filter<'_>, json: bool) -> Result<()> {
-    let mut screen = Screen::new();
+    let mut screen = Screen { terminal: Term::buffered_stdout(), lines: 0 };
     let mut rates = Rates::default();
     let (mut last, mut responded_at) = (None::<Description>, Instant::now());
     loop {
@@ -79,10 +79,6 @@ struct Screen {
 }
 
 impl Screen {
-    fn new() -> Screen {
-        Screen { terminal: Term::buffered_stdout(), lines: 0 }
-    }
-
     fn show(
         &mut self,
         description: &Description,
