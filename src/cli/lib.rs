@@ -35,7 +35,7 @@ use tools::{
 
 /// A Kafka-compatible broker cluster in one binary, built for cluster mirroring (KIP-1279).
 #[derive(Parser)]
-#[command(name = "heliograph", version)]
+#[command(name = "heliograph", version, mut_subcommands = with_version)]
 #[command(after_help = "Exit codes: 0 success; 1 failure (the reason is on standard error).")]
 struct Arguments {
     #[command(subcommand)]
@@ -51,40 +51,30 @@ enum Command {
     Chaos(chaos::Arguments),
     Rebalance(rebalance::Arguments),
     RebuildQuorum(rebuild_quorum::Arguments),
-    #[command(name = "kafka-mirrors", version)]
     KafkaMirrors(mirrors::Arguments),
-    #[command(name = "kafka-topics", version)]
     KafkaTopics(topics::Arguments),
-    #[command(name = "kafka-console-producer", version)]
     KafkaConsoleProducer(console_producer::Arguments),
-    #[command(name = "kafka-console-consumer", version)]
     KafkaConsoleConsumer(console_consumer::Arguments),
-    #[command(name = "kafka-consumer-groups", version)]
     KafkaConsumerGroups(consumer_groups::Arguments),
-    #[command(name = "kafka-broker-api-versions", version)]
     KafkaBrokerApiVersions(api_versions::Arguments),
-    #[command(name = "kafka-leader-election", version)]
     KafkaLeaderElection(leader_election::Arguments),
-    #[command(name = "kafka-configs", version)]
     KafkaConfigs(configs::Arguments),
-    #[command(name = "kafka-acls", version)]
     KafkaAcls(acls::Arguments),
-    #[command(name = "kafka-features", version)]
     KafkaFeatures(features::Arguments),
-    #[command(name = "kafka-get-offsets", version)]
     KafkaGetOffsets(get_offsets::Arguments),
-    #[command(name = "kafka-delete-records", version)]
     KafkaDeleteRecords(delete_records::Arguments),
-    #[command(name = "kafka-metadata-quorum", version)]
     KafkaMetadataQuorum(metadata_quorum::Arguments),
-    #[command(name = "kafka-cluster", version)]
     KafkaCluster(cluster_tool::Arguments),
-    #[command(name = "kafka-dump-log", version)]
     KafkaDumpLog(dump_log::Arguments),
-    #[command(name = "kafka-storage", version)]
     KafkaStorage(storage_tool::Arguments),
     Guide(guide::Arguments),
     Completions(completions::Arguments),
+}
+
+/// Kafka's tools each have `--version`.
+fn with_version(subcommand: clap::Command) -> clap::Command {
+    let is_tool = subcommand.get_name().starts_with("kafka-");
+    if is_tool { subcommand.version(env!("CARGO_PKG_VERSION")) } else { subcommand }
 }
 
 /// Runs the subcommand in the arguments; the first argument is the binary's name.
