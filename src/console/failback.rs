@@ -23,23 +23,8 @@ pub struct FailbackProgress {
 }
 
 impl FailbackProgress {
-    /// Returns `None` unless a failback of these partitions has begun.
-    pub fn of(rows: &[PartitionRow], image: &MetadataImage) -> Option<FailbackProgress> {
-        FailbackProgress::of_rows(
-            &Vec::from_iter(rows.iter().filter(|row| !row.is_frozen())),
-            image,
-        )
-    }
-
-    /// Returns `None` unless some of these partitions are being restored without a failover.
-    pub fn of_restore(rows: &[PartitionRow], image: &MetadataImage) -> Option<FailbackProgress> {
-        FailbackProgress::of_rows(
-            &Vec::from_iter(rows.iter().filter(|row| row.is_frozen())),
-            image,
-        )
-    }
-
-    fn of_rows(rows: &[&PartitionRow], image: &MetadataImage) -> Option<FailbackProgress> {
+    /// Returns `None` unless a failback or a restore of these partitions has begun.
+    pub fn of(rows: &[&PartitionRow], image: &MetadataImage) -> Option<FailbackProgress> {
         let phase = overall_phase(rows)?;
         let mut offsets_copied: i64 = 0;
         let mut offsets_left = Some(0_i64);

@@ -303,6 +303,9 @@ fn summary(
         .mirror_topics(&listed.mirror)
         .map(|topic| (topic.id, topic.partitions.len()))
         .collect();
+    // A restore without a failover freezes the copy.
+    let (frozen, others): (Vec<_>, Vec<_>) =
+        description.rows.iter().partition(|row| row.is_frozen());
     ListedMirror {
         source: listed.source_bootstrap,
         source_cluster_id: Some(listed.source_cluster_id).filter(|id| !id.is_empty()),
@@ -314,8 +317,8 @@ fn summary(
             shell_word(&listed.mirror)
         ),
         switchover: switchovers.progress(&listed.mirror),
-        failback: FailbackProgress::of(&description.rows, image),
-        restore: FailbackProgress::of_restore(&description.rows, image),
+        failback: FailbackProgress::of(&others, image),
+        restore: FailbackProgress::of(&frozen, image),
         topics: topics.len(),
         partitions: topics.values().sum(),
         states,

@@ -14,12 +14,6 @@ use crate::error::{Error, Result};
 const TIMEOUT: Duration = Duration::from_secs(60);
 const ALL_TOPICS: &str = ".*";
 
-/// When a failover stops the topics.
-enum StopMode {
-    Immediately,
-    AfterDrain,
-}
-
 /// A `source` cluster, and a `destination` that mirrors all its current and future topics; see
 /// [`start_pair`](crate::builder::ClusterBuilder::start_pair). Each wait ends after 60 seconds.
 #[derive(Debug)]
@@ -87,7 +81,7 @@ impl MirroredPair {
     /// [`Error::Unavailable`] if the destination does not respond, and [`Error::Refused`] if it
     /// refuses the request.
     pub fn fail_over(&self) -> Result<()> {
-        self.stop_topics(StopMode::Immediately)
+        self.stop_topics(None)
     }
 
     /// Fails over once the clients have left the source, and the destination has all records and
@@ -97,18 +91,18 @@ impl MirroredPair {
     /// [`Error::Mirror`] if the drain fails or takes longer than 60 seconds, in which case no
     /// topic is stopped. Also those of [`fail_over`](Self::fail_over).
     pub fn fail_over_after_drain(&self) -> Result<()> {
-        self.stop_topics(StopMode::AfterDrain)
+        self.stop_topics(Some(TIMEOUT))
     }
 
-    fn stop_topics(&self, mode: StopMode) -> Result<()> {
+    fn stop_topics(&self, drain_timeout: Option<Duration>) -> Result<()> {
         let topics = TopicSelector::parse(ALL_TOPICS);
         let request = TopicRequest::new(Self::MIRROR, &topics);
         let failures = self.destination.admin(async |admin| {
             let options = WaitOptions::silent(TIMEOUT);
-            let stopped = match mode {
-                StopMode::Immediately => stop::run(admin, &request, options).await?,
-                StopMode::AfterDrain => {
-                    let drain_options = WaitOptions::silent(TIMEOUT);
+            let stopped = match drain_timeout {
+                None => stop::run(admin, &request, options).await?,
+                Some(timeout) => {
+                    let drain_options = WaitOptions::silent(timeout);
                     let drain = stop::after_drain(admin, &request, None, drain_options, options);
                     Box::pin(drain).await?
                 }

@@ -9,6 +9,7 @@ use anyhow::{Context, Result, bail, ensure};
 use client::admin::configs::{self, Resource};
 use client::settings::ClientSettings;
 use client::text::plural;
+use config::Properties;
 use embedded::cluster::Cluster;
 use mirror::MirroringState;
 use mirror::patterns::PatternSet;
@@ -220,7 +221,9 @@ pub async fn create(cluster: &Cluster, bootstrap: &str, spec: &MirrorSpec) -> Re
     let existing = admin.list().await.context("cannot list the mirrors")?;
     match existing.iter().find(|row| row.mirror == MIRROR) {
         None => {}
-        Some(earlier) if earlier.source_bootstrap == *source => return update(&admin, spec).await,
+        Some(earlier) if earlier.source_bootstrap == *source => {
+            return update(&admin, &spec.settings, "--mirror-config").await;
+        }
         // It has never reached its source, so it has copied nothing. Its login must not stay.
         Some(earlier) if earlier.source_cluster_id.is_empty() => {
             admin.delete(MIRROR).await.context("cannot replace the earlier mirror")?;
@@ -235,17 +238,18 @@ pub async fn create(cluster: &Cluster, bootstrap: &str, spec: &MirrorSpec) -> Re
                  cluster {expected}, which was at {old_address}: name that cluster, or choose \
                  another --dir"
             );
-            return update(&admin, spec).await;
+            return update(&admin, &spec.settings, "--mirror-config").await;
         }
     }
     let created = admin.create(MIRROR, &spec.settings).await.map(|_problem| ());
     created.with_context(|| format!("--mirror-from {source}: cannot create the mirror"))
 }
 
-async fn update(admin: &MirrorAdmin, spec: &MirrorSpec) -> Result<()> {
+/// Changes settings of the mirror. An error names the `option` that they come from.
+async fn update(admin: &MirrorAdmin, settings: &Properties, option: &'static str) -> Result<()> {
     let resource = Resource { kind: configs::MIRROR, name: MIRROR.to_owned() };
-    let changes = spec.settings.clone().into_iter().map(|(key, value)| (key, Some(value)));
-    admin.admin.ensure_configs(&[(resource, changes.collect())]).await.context("--mirror-config")
+    let changes = settings.clone().into_iter().map(|(key, value)| (key, Some(value)));
+    admin.admin.ensure_configs(&[(resource, changes.collect())]).await.context(option)
 }
 
 /// Waits until the source responds. Uses only this run's login, so that a stored one never goes
@@ -297,13 +301,8 @@ pub async fn bootstrap_ports(
     }
     let admin = cluster.mirror_admin(bootstrap, CLIENT_ID);
     if let Some(port) = port {
-        let resource = Resource { kind: configs::MIRROR, name: MIRROR.to_owned() };
-        let change = (config::BOOTSTRAP_PORT.to_owned(), Some(port.to_string()));
-        admin
-            .admin
-            .ensure_configs(&[(resource, vec![change])])
-            .await
-            .context("--bootstrap-port")?;
+        let setting = (config::BOOTSTRAP_PORT.to_owned(), port.to_string());
+        update(&admin, &[setting].into(), "--bootstrap-port").await?;
         for broker in cluster.nodes.brokers().values() {
             let host = &broker.host;
             host.wait_for_image(RETRY_PAUSE, |it| it.bootstrap_port(MIRROR) == Some(port)).await;
