@@ -45,8 +45,8 @@ impl Failback<'_> {
     /// The source or the file cannot be read at all.
     pub async fn check(&self) -> Result<(usize, Vec<Check>)> {
         let Findings { acknowledged, failover, .. } = self.findings;
-        let sources = self.topics(&self.story.stage.source_bootstrap()).await?;
-        let copies = self.topics(&self.story.stage.standby_bootstrap()).await?;
+        let sources = self.topics(&self.story.stage.source_bootstrap).await?;
+        let copies = self.topics(&self.story.stage.standby.bootstrap()).await?;
         let [load, application] = &sources;
 
         let records = findings::read_back(load).await?;

@@ -99,7 +99,7 @@ impl Findings {
 
 /// Compares what the application has done with its topic on the standby.
 pub async fn check_application(stage: &Stage, topic: &str, progress: &Progress) -> Result<Check> {
-    let topic = Topic::find(&stage::client(&stage.standby_bootstrap()), topic, 1).await?;
+    let topic = Topic::find(&stage::client(&stage.standby.bootstrap()), topic, 1).await?;
     let stored = application_records(&topic).await?;
     let outcome = checks::clients_followed(&stored, &progress.read, progress.committed).into();
     Ok(Check { promise: "running clients follow the failover", outcome })

@@ -34,15 +34,15 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Sets the scene, prints the consoles' addresses, and runs until it is dropped.
 pub async fn run(stage: &Stage, operator: &Operator) -> Result<Infallible> {
-    let (source, mut topics) = (stage.source_bootstrap(), Vec::new());
-    let standby = stage.standby_bootstrap();
+    let (source, mut topics) = (stage.source_bootstrap.as_str(), Vec::new());
+    let standby = stage.standby.bootstrap();
     say("Two Heliograph clusters run in this process. The primary plays Kafka.\n");
     say(&format!("Kafka    {source}\nstandby  {standby}\n"));
     for (name, partitions) in TOPICS {
         let definition = new_topic(name, partitions, -1, &TOPIC_SETTINGS);
-        topics.push(Topic::create(&stage::client(&source), definition).await?);
+        topics.push(Topic::create(&stage::client(source), definition).await?);
     }
-    operator.run(&["create", "--from", &source, "--on", &standby, "--yes"]).await?;
+    operator.run(&["create", "--from", source, "--on", &standby, "--yes"]).await?;
     say(&format!(
         "Mirror '{MIRROR}' copies the primary's topics to the standby. Producers and the\n\
          group '{GROUP}' use the primary. Open a console, and break something:\n\n"
@@ -55,7 +55,7 @@ pub async fn run(stage: &Stage, operator: &Operator) -> Result<Infallible> {
     for topic in &topics {
         producers.extend(topic.partitions().into_iter().map(|index| produce(topic, index)));
     }
-    let consumers = (0..MEMBERS).map(|_| Box::pin(consume(&source, &topics[0])));
+    let consumers = (0..MEMBERS).map(|_| Box::pin(consume(source, &topics[0])));
     tokio::join!(join_all(producers), join_all(consumers));
     std::future::pending().await
 }

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use actors::host::peers::LinkMode;
 use actors::process::ProcessHandle;
-use actors::process::chaos::Chaos;
 use actors::process::dev::{DevCluster, DevSpec, World};
 use anyhow::{Context, Result, bail};
 use chaos::{Command, Endpoint};
@@ -29,10 +28,13 @@ const SOURCE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The two clusters.
 #[derive(Debug)]
 pub struct Stage {
-    source: Source,
-    /// Stored, because a cluster forgets its addresses when it crashes.
-    source_bootstrap: String,
-    standby: DevCluster,
+    /// The source, unless it runs elsewhere.
+    primary: Option<DevCluster>,
+    /// Where the load writes, and the mirror reads. It is stored, because a cluster forgets its
+    /// addresses when it crashes.
+    pub source_bootstrap: String,
+    /// Where the mirror runs, and where clients go after the failover.
+    pub standby: DevCluster,
     directory: PathBuf,
     consoles: Consoles,
     _process: ProcessHandle,
@@ -40,14 +42,6 @@ pub struct Stage {
 
 /// Set once the clusters have their ports.
 type Consoles = Arc<OnceLock<Vec<ConsoleLink>>>;
-
-#[derive(Debug)]
-enum Source {
-    /// Three nodes in this process.
-    Primary(DevCluster),
-    /// A running cluster.
-    Elsewhere { bootstrap: String },
-}
 
 impl Stage {
     /// Starts the standby, and a primary beside it unless there is a running source.
@@ -63,31 +57,30 @@ impl Stage {
         let process = ProcessHandle::start().await.context("cannot start the root actor")?;
         let (directory, consoles) = (directory.path().to_owned(), Consoles::default());
         let source = async {
-            match source {
-                Some(bootstrap) => unless_interrupted(interrupt, reach(bootstrap)).await,
-                None => {
-                    start(&process, &directory, "primary", &consoles).await.map(Source::Primary)
-                }
+            if let Some(bootstrap) = source {
+                unless_interrupted(interrupt, reach(bootstrap)).await?;
+                return Ok((bootstrap.to_owned(), None));
             }
+            let primary = start(&process, &directory, "primary", &consoles).await?;
+            anyhow::Ok((primary.bootstrap(), Some(primary)))
         };
         // Waits for both even if one fails: nodes that are still starting would run on.
         let (source, standby) =
             tokio::join!(source, start(&process, &directory, "standby", &consoles));
         let stage = match (source, standby) {
-            (Ok(source), Ok(standby)) => {
-                let source_bootstrap = match &source {
-                    Source::Primary(primary) => primary.bootstrap(),
-                    Source::Elsewhere { bootstrap } => bootstrap.clone(),
-                };
-                Stage { source, source_bootstrap, standby, directory, consoles, _process: process }
-            }
-            (Err(error), Ok(mut started)) | (Ok(Source::Primary(mut started)), Err(error)) => {
+            (Ok((source_bootstrap, primary)), Ok(standby)) => Stage {
+                primary,
+                source_bootstrap,
+                standby,
+                directory,
+                consoles,
+                _process: process,
+            },
+            (Err(error), Ok(mut started)) | (Ok((_, Some(mut started))), Err(error)) => {
                 started.crash().await;
                 return Err(error);
             }
-            (Err(error), Err(_)) | (Ok(Source::Elsewhere { .. }), Err(error)) => {
-                return Err(error);
-            }
+            (Err(error), Err(_)) | (Ok((_, None)), Err(error)) => return Err(error),
         };
         match unless_interrupted(interrupt, stage.until_ready()).await {
             Ok(()) => Ok(stage),
@@ -98,13 +91,9 @@ impl Stage {
         }
     }
 
-    fn primary(&self) -> Option<&DevCluster> {
-        if let Source::Primary(primary) = &self.source { Some(primary) } else { None }
-    }
-
     async fn until_ready(&self) -> Result<()> {
         let primary = async {
-            let Some(primary) = self.primary() else { return Ok(()) };
+            let Some(primary) = &self.primary else { return Ok(()) };
             primary.wait_until_ready(READY_TIMEOUT).await.context("primary")
         };
         let standby =
@@ -115,7 +104,7 @@ impl Stage {
     /// The consoles of the clusters in this process. From now on, they link to each other.
     pub fn consoles(&self) -> &[ConsoleLink] {
         self.consoles.get_or_init(|| {
-            let primary = self.primary().and_then(DevCluster::http_url);
+            let primary = self.primary.as_ref().and_then(DevCluster::http_url);
             let urls = [("primary", primary), ("standby", self.standby.http_url())].into_iter();
             let links = urls.filter_map(|(name, url)| {
                 Some(ConsoleLink { name: name.to_owned(), url: console::address(&url?, None) })
@@ -124,29 +113,14 @@ impl Stage {
         })
     }
 
-    /// Where the load writes, and the mirror reads.
-    pub fn source_bootstrap(&self) -> String {
-        self.source_bootstrap.clone()
-    }
-
     /// Whether the source runs in this process.
     pub fn has_primary(&self) -> bool {
-        self.primary().is_some()
-    }
-
-    /// Breaks the standby.
-    pub fn standby_chaos(&self) -> Chaos {
-        self.standby.chaos()
-    }
-
-    /// Where the mirror runs, and where clients go after the failover.
-    pub fn standby_bootstrap(&self) -> String {
-        self.standby.bootstrap()
+        self.primary.is_some()
     }
 
     /// The directory of the primary's nodes; `None` if the source runs elsewhere.
     pub fn primary_directory(&self) -> Option<PathBuf> {
-        self.primary().map(|_| self.directory.join("primary"))
+        self.primary.as_ref().map(|_| self.directory.join("primary"))
     }
 
     /// The directory of the standby's nodes.
@@ -156,9 +130,9 @@ impl Stage {
 
     /// Makes the source unreachable: crashes all nodes of the primary, or cuts the link.
     pub async fn lose_source(&mut self) -> Result<()> {
-        match &mut self.source {
-            Source::Primary(primary) => primary.crash().await,
-            Source::Elsewhere { .. } => {
+        match &mut self.primary {
+            Some(primary) => primary.crash().await,
+            None => {
                 let (from, to) = (Endpoint::Mirror(super::MIRROR.to_owned()), Endpoint::Source);
                 let cut = Command::Cut { from, to, one_way: false, reset: true, dial: false };
                 self.standby.chaos().execute(cut).await?;
@@ -169,14 +143,14 @@ impl Stage {
 
     /// Starts the nodes of the primary again and waits for its partitions, or repairs the link.
     pub async fn restore_source(&self) -> Result<()> {
-        let broken = self.primary().unwrap_or(&self.standby);
+        let broken = self.primary.as_ref().unwrap_or(&self.standby);
         broken.chaos().execute(Command::UndoAll { timeout_ms: None }).await?;
         Ok(())
     }
 
     /// Crashes everything: there is no data worth a clean shutdown.
     pub async fn tear_down(mut self) {
-        if let Source::Primary(primary) = &mut self.source {
+        if let Some(primary) = &mut self.primary {
             primary.chaos().close().await;
             primary.crash().await;
         }
@@ -225,8 +199,8 @@ async fn unless_interrupted<T>(
     }
 }
 
-async fn reach(bootstrap: &str) -> Result<Source> {
+async fn reach(bootstrap: &str) -> Result<()> {
     let unreachable = || format!("--source {bootstrap} does not answer; is it a Kafka broker?");
     client(bootstrap).refresh(SOURCE_TIMEOUT).await.with_context(unreachable)?;
-    Ok(Source::Elsewhere { bootstrap: bootstrap.to_owned() })
+    Ok(())
 }

@@ -62,7 +62,7 @@ impl Story<'_> {
     pub async fn run(mut self) -> Result<Verdict> {
         let narrator = self.narrator;
         self.introduce();
-        let client = stage::client(&self.stage.source_bootstrap());
+        let client = stage::client(&self.stage.source_bootstrap);
         let source =
             Topic::create(&client, new_topic(self.load_topic, PARTITIONS, -1, &[])).await?;
         Topic::create(&client, new_topic(self.application_topic, 1, -1, &[])).await?;
@@ -118,20 +118,20 @@ impl Story<'_> {
             narrator.say("It will be the standby of your Kafka.");
         }
         narrator.say("The demo writes orders to Kafka, and notes each one that is acknowledged.");
-        narrator.detail(&format!("Kafka    {}", stage.source_bootstrap()));
-        narrator.detail(&format!("standby  {}", stage.standby_bootstrap()));
+        narrator.detail(&format!("Kafka    {}", stage.source_bootstrap));
+        narrator.detail(&format!("standby  {}", stage.standby.bootstrap()));
     }
 
     /// Returns the addresses of the bootstrap port.
     async fn create_standby(&self) -> Result<String> {
-        let kafka = self.stage.source_bootstrap();
-        let standby = self.stage.standby_bootstrap();
+        let kafka = &self.stage.source_bootstrap;
+        let standby = self.stage.standby.bootstrap();
         let topics = format!("{},{}", self.load_topic, self.application_topic);
         let mut arguments = if self.stage.has_primary() {
-            vec!["create", "--from", first_address(&kafka)]
+            vec!["create", "--from", first_address(kafka)]
         } else {
             // That Kafka may have ACLs, but the demo's own topics need no protection.
-            vec!["create", "--from", &kafka, "--topics", &topics, "--force"]
+            vec!["create", "--from", kafka, "--topics", &topics, "--force"]
         };
         arguments.extend(["--on", first_address(&standby), "--bootstrap-port=0", "--yes"]);
         self.operator.run(&arguments).await?;
@@ -147,16 +147,16 @@ impl Story<'_> {
         application: &Application<'_>,
     ) -> Result<Outage> {
         let narrator = self.narrator;
-        let client = stage::client(&self.stage.standby_bootstrap());
+        let client = stage::client(&self.stage.standby.bootstrap());
         let standby = Topic::find(&client, self.load_topic, PARTITIONS).await?;
-        let admin = MirrorAdmin::new(stage::client(&self.stage.standby_bootstrap()));
-        let watch = Watch::new(&admin, MIRROR, self.load_topic, source.partitions().len());
+        let admin = MirrorAdmin::new(stage::client(&self.stage.standby.bootstrap()));
+        let watch = Watch { admin, topic: self.load_topic, partitions: source.partitions().len() };
         let kept_up = watch.steady(STEADY).await?;
         let read_only = failover::read_only(&standby).await;
         self.operator.run(&["status"]).await?;
 
         narrator.step(3, "Actors, the tasks inside the standby, are killed. The copying goes on.");
-        kills::kill_actors(&self.stage.standby_chaos(), self.load_topic, &watch, narrator).await?;
+        kills::kill_actors(&self.stage.standby.chaos(), self.load_topic, &watch, narrator).await?;
         application.until_working().await?;
 
         let before_the_loss = self.lose_source(&load, application).await?;

@@ -19,10 +19,10 @@ pub const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// A mirrored topic, seen from the standby.
 pub struct Watch<'a> {
-    admin: &'a MirrorAdmin,
-    mirror: &'a str,
-    topic: &'a str,
-    partitions: usize,
+    pub admin: MirrorAdmin,
+    pub topic: &'a str,
+    /// How many partitions the topic has.
+    pub partitions: usize,
 }
 
 /// How the copy kept up with a steady load.
@@ -34,17 +34,7 @@ pub struct KeptUp {
     pub ends: BTreeMap<i32, i64>,
 }
 
-impl<'a> Watch<'a> {
-    /// Watches a topic that has this number of partitions.
-    pub fn new(
-        admin: &'a MirrorAdmin,
-        mirror: &'a str,
-        topic: &'a str,
-        partitions: usize,
-    ) -> Watch<'a> {
-        Watch { admin, mirror, topic, partitions }
-    }
-
+impl Watch<'_> {
     /// Polls for `span`, under steady load.
     ///
     /// # Errors
@@ -113,7 +103,7 @@ impl<'a> Watch<'a> {
     }
 
     async fn rows(&self) -> Result<Vec<PartitionRow>> {
-        let mut rows = self.admin.describe(Some(self.mirror)).await?;
+        let mut rows = self.admin.describe(Some(super::MIRROR)).await?;
         rows.retain(|row| row.topic == self.topic);
         Ok(rows)
     }
