@@ -82,7 +82,7 @@ pub struct Arguments {
 /// Runs the demo, and fails unless every promise was kept.
 pub fn run(arguments: &Arguments) -> Result<()> {
     // The source dies on purpose, so warnings about it would only distract.
-    logging::start("error");
+    logging::start("error", logging::LogFormat::Text);
     logging::warn_if_unoptimised(logging::LogFormat::Text);
     let runtime = embedded::cluster::main_runtime()?;
     let outcome = runtime.block_on(run_and_clean_up(arguments));

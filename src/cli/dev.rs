@@ -185,7 +185,7 @@ fn parse_container_listener(text: &str) -> Result<HostPort, String> {
 
 /// Runs the cluster until it is stopped or fails.
 pub fn run(arguments: &Arguments, started: Instant) -> Result<()> {
-    logging::start("warn");
+    logging::start("warn", logging::LogFormat::Text);
     ready_file::remove(arguments.ready_file.as_deref())?;
     let directory = DataDirectory::open(arguments.dir.as_deref(), "dev")?;
     let mirror = arguments.mirror_from.as_ref().zip(arguments.topics.as_ref());

@@ -104,7 +104,7 @@ impl Arguments {
 
 /// Runs the drill. The temporary cluster is deleted however it ends.
 pub fn run(arguments: &Arguments) -> Result<ExitCode> {
-    logging::start("error");
+    logging::start("error", logging::LogFormat::Text);
     if !arguments.dry_run {
         check_report_path(arguments.report.as_deref().unwrap_or(Path::new("drill.html")))?;
     }

@@ -26,12 +26,7 @@ pub enum LogFormat {
 
 /// Logs at `level` and above, or whatever RUST_LOG selects. Noisy libraries stay quiet unless it
 /// names them.
-pub fn start(level: &str) {
-    start_as(level, LogFormat::Text);
-}
-
-/// As [`start`], in the given format.
-pub fn start_as(level: &str, format: LogFormat) {
+pub fn start(level: &str, format: LogFormat) {
     let rust_log = std::env::var("RUST_LOG").unwrap_or_default();
     let directives = directives(&rust_log, level);
     // Each call site caches whether it is enabled, so a disabled one never calls the filter.

@@ -91,7 +91,7 @@ impl Arguments {
 
 /// Runs the nodes until they are stopped or one fails, and returns the exit code.
 pub fn run(arguments: &Arguments, started: Instant) -> ExitCode {
-    logging::start_as("info", arguments.log_format);
+    logging::start("info", arguments.log_format);
     let Err(error) = check_and_serve(arguments, started) else { return ExitCode::SUCCESS };
     match arguments.log_format {
         LogFormat::Text => eprintln!("heliograph server: {error:#}"),

@@ -71,12 +71,8 @@ fn figure(name: &str, value: Option<String>, caption: String) -> String {
 
 fn steps(report: &Report) -> String {
     String::from_iter(report.steps.iter().map(|step| {
-        let status = if step.passed {
-            Badge { tone: "good", label: "Passed" }
-        } else {
-            Badge { tone: "bad", label: "Failed" }
-        };
-        status_row(status, step.name, &step.detail)
+        let (tone, label) = if step.passed { ("good", "Passed") } else { ("bad", "Failed") };
+        status_row(tone, label, step.name, &step.detail)
     }))
 }
 
@@ -90,26 +86,19 @@ fn findings(report: &Report) -> String {
         check.checked_ms.map(|time_ms| format!("As of {}.", readable_time(&utc(time_ms))));
     let introduction = Vec::from_iter(checked_at.into_iter().chain(source_error)).join(" ");
     let rows = String::from_iter(check.findings.iter().map(|finding| {
-        let status = match finding.severity {
-            Severity::Blocker => Badge { tone: "bad", label: "Blocker" },
-            Severity::Unknown => Badge { tone: "warn", label: "Unknown" },
-            Severity::Warning => Badge { tone: "warn", label: "Warning" },
-            Severity::Ok => Badge { tone: "good", label: "OK" },
+        let (tone, label) = match finding.severity {
+            Severity::Blocker => ("bad", "Blocker"),
+            Severity::Unknown => ("warn", "Unknown"),
+            Severity::Warning => ("warn", "Warning"),
+            Severity::Ok => ("good", "OK"),
         };
-        status_row(status, finding.subject.title(), finding)
+        status_row(tone, label, finding.subject.title(), finding)
     }));
     format!("<p>{}</p><table class='statuses findings'>{rows}</table>", escape(introduction))
 }
 
-/// The coloured label in front of a step or a finding.
-#[derive(Clone, Copy)]
-struct Badge {
-    /// A class in the style sheet.
-    tone: &'static str,
-    label: &'static str,
-}
-
-fn status_row(Badge { tone, label }: Badge, name: &str, text: impl Display) -> String {
+/// A step or a finding behind its coloured `label`. `tone` is a class in the style sheet.
+fn status_row(tone: &str, label: &str, name: &str, text: impl Display) -> String {
     let badge = format!("<span class='badge {tone}'>{label}</span>");
     format!("<tr><td>{badge}<th scope=row>{name}<td>{}</tr>\n", escape(text))
 }
