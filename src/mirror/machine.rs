@@ -62,11 +62,9 @@ pub use stopping::{StoppedStep, StoppingStep};
 /// Why an event was refused. The state is unchanged; the actor logs the error and carries on.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The event cannot happen in this state.
-    #[error("{event} does not fit a partition that is {state}")]
-    Unexpected {
-        /// What the machine is doing.
-        state: &'static str,
+    /// Only a leader can receive the event.
+    #[error("{event} does not fit a partition that is following")]
+    NotLeading {
         /// The event's name.
         event: &'static str,
     },
@@ -244,7 +242,7 @@ pub fn next(
 ) -> Result<Outcome, Error> {
     // Only a leader has effects under way, so no other event can reach a follower.
     if *state == PartitionMirror::Following && !matches!(event, MirrorEvent::Leadership(_)) {
-        return Err(state.refuse(event.name()));
+        return Err(Error::NotLeading { event: event.name() });
     }
     let (after, effects) = dispatch(state.clone(), event, now)?;
     if cfg!(debug_assertions) {
@@ -394,28 +392,6 @@ impl PartitionMirror {
     fn in_flight(&self) -> Option<&StoredState> {
         if let PartitionMirror::Writing(writing) = self { Some(&writing.row) } else { None }
     }
-
-    /// What the machine is doing, in one word, for messages.
-    #[must_use]
-    pub fn activity(&self) -> &'static str {
-        match self {
-            PartitionMirror::Following => "following",
-            PartitionMirror::Loading { .. } => "loading",
-            PartitionMirror::Writing(_) => "writing",
-            PartitionMirror::Preparing { .. }
-            | PartitionMirror::EpochFencing { .. }
-            | PartitionMirror::Mirroring { .. }
-            | PartitionMirror::Pausing { .. }
-            | PartitionMirror::Paused { .. }
-            | PartitionMirror::Stopping { .. }
-            | PartitionMirror::Stopped { .. }
-            | PartitionMirror::Failed { .. } => self.state().name(),
-        }
-    }
-
-    fn refuse(&self, event: &'static str) -> Error {
-        Error::Unexpected { state: self.activity(), event }
-    }
 }
 
 /// Ignores an event that is late or changes nothing.
@@ -532,6 +508,7 @@ fn on_timer_fired(state: PartitionMirror, now: TimestampMs) -> Outcome {
 
 #[cfg(test)]
 mod tests {
+    mod display;
     mod preview;
     mod properties;
     mod scripted;

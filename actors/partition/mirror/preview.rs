@@ -147,7 +147,9 @@ fn next_step(effects: &[MirrorEffect]) -> Result<PreviewStep, Obstacle> {
                 PreviewStep::Nothing
             }
             other => {
-                return Err(Problem::other(format!("unexpected while preparing: {other}")).into());
+                return Err(
+                    Problem::other(format!("unexpected while preparing: {other:?}")).into()
+                );
             }
         });
     }

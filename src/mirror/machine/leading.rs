@@ -29,7 +29,7 @@ pub(super) fn on_leadership(
         )),
         LeadershipEvent::LeaderEpochRaised { leader_epoch } => {
             if let PartitionMirror::Following = state {
-                return Err(state.refuse("LeaderEpochRaised"));
+                return Err(Error::NotLeading { event: "LeaderEpochRaised" });
             }
             check_epoch(&state, leader_epoch)?;
             Ok(on_raised(state, leader_epoch, now))

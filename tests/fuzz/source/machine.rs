@@ -116,7 +116,7 @@ fn result_of(
         MirrorEffect::ReadLog => LogEvent::Facts(log.clone()).into(),
         MirrorEffect::CountRemoval(_) => LogEvent::Removal(Box::default()).into(),
         MirrorEffect::Truncate { to } | MirrorEffect::Reset { start: to } => {
-            assert!(*to >= Offset::ZERO, "{effect}");
+            assert!(*to >= Offset::ZERO, "{effect:?}");
             log.start = log.start.min(*to);
             log.end = *to;
             LogEvent::Truncated { log_end: *to, records_truncated: 1, starts_over: false }.into()
