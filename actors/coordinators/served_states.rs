@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use coordinator::{MirrorStateCommand, MirrorStateMachine, MirrorStateResponse};
 use futures_util::future::join_all;
+use mirror::MirroringState;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{LeaderEpoch, PartitionIndex, TopicId, TopicIdPartition};
 use protocol::messages::read_mirror_states_request::ReadMirrorStateTopic;
@@ -30,9 +31,6 @@ use super::{Shards, locate};
 
 /// Timeout for one shard, including the replication of a write.
 const SHARD_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The state byte of a partition without a row.
-const UNKNOWN_STATE: i8 = 16;
 
 /// The position of a partition in the request: topic index and partition index.
 type Place = (usize, usize);
@@ -164,7 +162,7 @@ fn unread(
 ) -> ReadMirrorStatePartitionResult {
     ReadMirrorStatePartitionResult {
         partition_index: request.topics[place.0].partitions[place.1].partition_index,
-        state: UNKNOWN_STATE,
+        state: MirroringState::Unknown.as_i8(),
         error_code: code.code(),
         ..ReadMirrorStatePartitionResult::default()
     }

@@ -12,43 +12,43 @@ pub enum MirroringState {
     ///
     /// Writes: none. Fetches: none; followers apply the truncation. Next: EPOCH_FENCING or
     /// MIRRORING once no follower holds more than the leader, STOPPING on a stop, FAILED.
-    Preparing,
+    Preparing = 0,
     /// Our leader epoch is too close to the source's; a bump is requested from the controller.
     ///
     /// Writes: none. Fetches: none. Next: MIRRORING once our leader epoch is high enough, STOPPING
     /// on a stop, FAILED.
-    EpochFencing,
+    EpochFencing = 1,
     /// The leader copies the source's batches byte for byte.
     ///
     /// Writes: the mirror fetcher. Fetches: the leader from the source, followers from the leader.
     /// Next: EPOCH_FENCING when a batch's epoch is above the leader's, PREPARING when the source's
     /// log has diverged, PAUSING, STOPPING, FAILED.
-    Mirroring,
+    Mirroring = 2,
     /// The fetcher is being removed for a pause.
     ///
     /// Writes: no new ones. Fetches: ending. Next: PAUSED once the fetcher is gone, STOPPING.
-    Pausing,
+    Pausing = 3,
     /// Nothing is fetched; the topic stays read-only.
     ///
     /// Writes: none. Fetches: none. Next: MIRRORING on resume, STOPPING on a stop.
-    Paused,
+    Paused = 4,
     /// The failover's steps are running; they never need the source.
     ///
     /// Writes: only ABORT markers and the producer-id reset. Fetches: none. Next: only STOPPED.
-    Stopping,
+    Stopping = 5,
     /// An ordinary writable partition that once was a mirror.
     ///
     /// Writes: clients, once the controller's log has the stop too. Next: PREPARING on a start.
-    Stopped,
+    Stopped = 6,
     /// An error interrupted the work; its reason, the attempt and the state to return to are
     /// stored.
     ///
     /// Writes: none. Fetches: none. Next: the previous state by itself, STOPPING on a stop.
-    Failed,
+    Failed = 7,
     /// No state is recorded.
     ///
     /// Writes: none. Fetches: none. Next: PREPARING on a start, STOPPING on a stop.
-    Unknown,
+    Unknown = 16,
 }
 
 /// What the operator wants a mirror topic to do, as recorded in the controller's log.
@@ -79,17 +79,7 @@ impl MirroringState {
     /// The byte on the wire and in `__mirror_state`.
     #[must_use]
     pub const fn as_i8(self) -> i8 {
-        match self {
-            MirroringState::Preparing => 0,
-            MirroringState::EpochFencing => 1,
-            MirroringState::Mirroring => 2,
-            MirroringState::Pausing => 3,
-            MirroringState::Paused => 4,
-            MirroringState::Stopping => 5,
-            MirroringState::Stopped => 6,
-            MirroringState::Failed => 7,
-            MirroringState::Unknown => 16,
-        }
+        self as i8
     }
 
     /// The state of a byte; −1 means UNKNOWN too. `None` for an undefined byte.
@@ -160,24 +150,6 @@ impl MirroringState {
 }
 
 impl fmt::Display for MirroringState {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
-    }
-}
-
-impl DesiredState {
-    /// The name in messages.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            DesiredState::Active => "active",
-            DesiredState::Paused => "paused",
-            DesiredState::Stopped => "stopped",
-        }
-    }
-}
-
-impl fmt::Display for DesiredState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name())
     }
