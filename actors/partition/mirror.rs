@@ -26,6 +26,7 @@ use std::time::Duration;
 use coordinator::transactions::Producer;
 use mirror::backfill::BackfillPhase;
 use mirror::forwarding::events::CopyEvent;
+use mirror::machine::Lead;
 use mirror::problem::Problem;
 use mirror::producer_order::ProducerOrder;
 use mirror::retry::FailureRetries;
@@ -560,16 +561,8 @@ impl PartitionState {
             let (desired, record) = (runner.desired, runner.record);
             let jitter_seed = runner.generation;
             let retries = retries(&self.host.config.mirror);
-            runner.feed(
-                self,
-                LeadershipEvent::BecameLeader {
-                    leader_epoch,
-                    desired,
-                    record,
-                    jitter_seed,
-                    retries,
-                },
-            );
+            let lead = Lead { leader_epoch, desired, record, jitter_seed, retries };
+            runner.feed(self, LeadershipEvent::BecameLeader(lead));
             self.mirror = Some(runner);
         }
     }

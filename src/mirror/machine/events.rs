@@ -2,10 +2,10 @@
 
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs, TopicId};
 
+use super::Lead;
 use crate::backfill::BackfilledRange;
 use crate::problem::Problem;
 use crate::removal::StartRemoval;
-use crate::retry::FailureRetries;
 use crate::states::DesiredState;
 use crate::stored::StoredState;
 use crate::truncation::{CommonPrefix, LogFacts, Stop};
@@ -87,18 +87,7 @@ impl ControllerRecord {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LeadershipEvent {
     /// This node became the leader, or leads in a new epoch with a new lease.
-    BecameLeader {
-        /// The partition's leader epoch.
-        leader_epoch: LeaderEpoch,
-        /// The desired state.
-        desired: DesiredState,
-        /// The controller's record of the partition.
-        record: ControllerRecord,
-        /// Spreads the retries of many partitions.
-        jitter_seed: u64,
-        /// How failures are retried.
-        retries: FailureRetries,
-    },
+    BecameLeader(Lead),
     /// This node no longer leads, or the topic is no longer a mirror topic.
     LostLeadership,
     /// A bump raised the leader epoch, and this node still leads. The log adopts the new epoch
@@ -336,7 +325,7 @@ impl MirrorEvent {
     pub fn name(&self) -> &'static str {
         match self {
             MirrorEvent::Leadership(event) => match event {
-                LeadershipEvent::BecameLeader { .. } => "BecameLeader",
+                LeadershipEvent::BecameLeader(_) => "BecameLeader",
                 LeadershipEvent::LostLeadership => "LostLeadership",
                 LeadershipEvent::LeaderEpochRaised { .. } => "LeaderEpochRaised",
                 LeadershipEvent::ControllerChanged { .. } => "ControllerChanged",

@@ -18,9 +18,8 @@ pub(super) fn on_leadership(
     now: TimestampMs,
 ) -> Result<Outcome, Error> {
     match event {
-        LeadershipEvent::BecameLeader { leader_epoch, desired, record, jitter_seed, retries } => {
-            check_epoch(&state, leader_epoch)?;
-            let lead = Lead { leader_epoch, desired, record, jitter_seed, retries };
+        LeadershipEvent::BecameLeader(lead) => {
+            check_epoch(&state, lead.leader_epoch)?;
             Ok(become_leader(lead))
         }
         LeadershipEvent::LostLeadership => Ok((

@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 use mirror::backfill::BackfilledRange;
 use mirror::deletion::DelayedStarts;
 use mirror::describe::LagTracker;
+use mirror::machine::Lead;
 use mirror::truncation::{CommonPrefix, LogFacts, Stop};
 use mirror::{
     ControllerRecord, DesiredState, FetchEvent, LeadershipEvent, LogEvent, MirrorEffect,
@@ -70,13 +71,13 @@ fn lead(bits: i8) -> MirrorEvent {
             source_epoch: OWN_EPOCH,
         }),
     };
-    MirrorEvent::Leadership(LeadershipEvent::BecameLeader {
+    MirrorEvent::Leadership(LeadershipEvent::BecameLeader(Lead {
         leader_epoch: OWN_EPOCH,
         desired: DesiredState::Active,
         record,
         jitter_seed: 0,
         retries: Default::default(),
-    })
+    }))
 }
 
 /// An event that is not the result of an effect.

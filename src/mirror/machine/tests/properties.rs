@@ -70,13 +70,13 @@ fn record() -> impl Strategy<Value = ControllerRecord> {
 fn leadership() -> impl Strategy<Value = LeadershipEvent> {
     prop_oneof![
         2 => (epoch(), desired(), record(), any::<u64>()).prop_map(
-            |(leader_epoch, desired, record, jitter_seed)| LeadershipEvent::BecameLeader {
+            |(leader_epoch, desired, record, jitter_seed)| LeadershipEvent::BecameLeader(Lead {
                 leader_epoch,
                 desired,
                 record,
                 jitter_seed,
                 retries: FailureRetries::default(),
-            }
+            })
         ),
         1 => Just(LeadershipEvent::LostLeadership),
         1 => Just(LeadershipEvent::DiscardAllowed),
@@ -217,7 +217,7 @@ fn event_of(
 
 /// The partition is led here.
 fn lead(epoch: LeaderEpoch, log: LogFacts) -> LeadershipEvent {
-    LeadershipEvent::BecameLeader {
+    LeadershipEvent::BecameLeader(Lead {
         leader_epoch: LeaderEpoch(12),
         desired: DesiredState::Active,
         record: ControllerRecord {
@@ -234,7 +234,7 @@ fn lead(epoch: LeaderEpoch, log: LogFacts) -> LeadershipEvent {
         },
         jitter_seed: 3,
         retries: FailureRetries::default(),
-    }
+    })
 }
 
 /// The result that the machine waits for.
@@ -482,7 +482,7 @@ fn stop_cancels_a_pending_truncation() {
         ..StoredState::unknown()
     };
     let leadership = lead(LeaderEpoch(3), log.clone());
-    let LeadershipEvent::BecameLeader { record, .. } = &leadership else {
+    let LeadershipEvent::BecameLeader(Lead { record, .. }) = &leadership else {
         panic!("another event: {leadership:?}");
     };
     let (desired, record) = (DesiredState::Stopped, *record);

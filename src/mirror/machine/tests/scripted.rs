@@ -209,13 +209,13 @@ impl Script {
     fn event(&self, name: &str, words: &Words<'_>) -> MirrorEvent {
         let transition = self.transition();
         match name {
-            "become-leader" => LeadershipEvent::BecameLeader {
+            "become-leader" => LeadershipEvent::BecameLeader(Lead {
                 leader_epoch: words.epoch("epoch"),
                 desired: words.desired(),
                 record: words.record(),
                 jitter_seed: 1,
                 retries: words.retries(),
-            }
+            })
             .into(),
             "lost-leadership" => LeadershipEvent::LostLeadership.into(),
             "raised" => {
