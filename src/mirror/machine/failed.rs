@@ -50,68 +50,40 @@ impl PartitionFailure {
     }
 }
 
-/// What an error of the source means for the partition.
-pub(super) enum Judgement {
-    /// Nothing yet: retry at that time.
-    Wait { at: TimestampMs },
-    /// FAILED, with this row.
-    Fail { failure: PartitionFailure, row: StoredState },
-}
-
-/// Judges an error after `attempt` consecutive failures.
+/// Handles an error of the source after `attempt` consecutive failures. If it is no failure yet,
+/// the outcome is that of `wait`, which gets the time for a retry.
 pub(super) fn judge(
-    context: &Context,
+    context: Box<Context>,
     attempt: i16,
     error: &SourceError,
     now: TimestampMs,
-) -> Judgement {
-    match error {
+    wait: impl FnOnce(Box<Context>, TimestampMs) -> Outcome,
+) -> Outcome {
+    let (failure, stored_attempt) = match error {
         SourceError::Unreachable { since } if now.0 - since.0 < UNREACHABLE_LIMIT_MS => {
             let delay = context.lead.retries.backoff.delay_ms(1, context.lead.jitter_seed);
             let limit = since.0 + UNREACHABLE_LIMIT_MS;
-            Judgement::Wait { at: TimestampMs(limit.min(now.0 + delay)) }
+            return wait(context, TimestampMs(limit.min(now.0 + delay)));
         }
-        SourceError::Unreachable { .. } => Judgement::Fail {
-            failure: PartitionFailure::Unreachable { probes: 0 },
-            row: row(context, 0, error.problem()),
-        },
+        SourceError::Unreachable { .. } => (PartitionFailure::Unreachable { probes: 0 }, 0),
         SourceError::NotLeader
         | SourceError::Temporary { .. }
         | SourceError::LeaderUnreachable { .. } => {
             let delay = LOCAL_BACKOFF.delay_ms(2, context.lead.jitter_seed);
-            Judgement::Wait { at: TimestampMs(now.0 + delay) }
+            return wait(context, TimestampMs(now.0 + delay));
         }
-        SourceError::NotAuthorized { .. } => Judgement::Fail {
-            failure: PartitionFailure::NotAuthorized,
-            row: row(context, 0, error.problem()),
-        },
-        SourceError::NotAuthenticated { .. } => Judgement::Fail {
-            failure: PartitionFailure::NotAuthenticated,
-            row: row(context, 0, error.problem()),
-        },
-        SourceError::TopicDeleted | SourceError::TopicRecreated { .. } => Judgement::Fail {
-            failure: PartitionFailure::TopicMissing { probes: 0 },
-            row: row(context, TOPIC_MISSING, error.problem()),
-        },
+        SourceError::NotAuthorized { .. } => (PartitionFailure::NotAuthorized, 0),
+        SourceError::NotAuthenticated { .. } => (PartitionFailure::NotAuthenticated, 0),
+        SourceError::TopicDeleted | SourceError::TopicRecreated { .. } => {
+            (PartitionFailure::TopicMissing { probes: 0 }, TOPIC_MISSING)
+        }
         SourceError::ClusterChanged { .. } | SourceError::OldFormat => {
-            permanent(context, error.problem())
+            (PartitionFailure::ForGood, NOT_RETRIED)
         }
-        SourceError::Other { .. } => counted(context, attempt, error.problem()),
-    }
-}
-
-fn permanent(context: &Context, reason: Problem) -> Judgement {
-    Judgement::Fail { failure: PartitionFailure::ForGood, row: row(context, NOT_RETRIED, reason) }
-}
-
-fn counted(context: &Context, attempt: i16, reason: Problem) -> Judgement {
-    let attempts_max = context.lead.retries.attempts_max;
-    if attempt >= attempts_max {
-        let reason = Problem::GaveUp { attempts: attempts_max, cause: reason.into() };
-        return permanent(context, reason);
-    }
-    let attempt = attempt.max(0) + 1;
-    Judgement::Fail { failure: PartitionFailure::Retrying, row: row(context, attempt, reason) }
+        SourceError::Other { .. } => return on_error(context, attempt, error.problem()),
+    };
+    let row = row(&context, stored_attempt, error.problem());
+    begin(context, row, failure)
 }
 
 /// The FAILED row; its previous state is the one to return to.
@@ -127,11 +99,7 @@ fn row(context: &Context, attempt: i16, reason: Problem) -> StoredState {
 }
 
 /// Starts the transition to FAILED, and stops a running fetcher immediately.
-pub(super) fn begin(
-    mut context: Box<Context>,
-    row: StoredState,
-    failure: PartitionFailure,
-) -> Outcome {
+fn begin(mut context: Box<Context>, row: StoredState, failure: PartitionFailure) -> Outcome {
     (context.may_discard, context.was_compared_again) = (false, false);
     let fetching = context.row.state == MirroringState::Mirroring;
     let (state, mut effects) = write(context, row, NextStep::Fail(failure));
@@ -143,10 +111,13 @@ pub(super) fn begin(
 
 /// Fails on an error that is retried a limited number of times.
 pub(super) fn on_error(context: Box<Context>, attempt: i16, reason: Problem) -> Outcome {
-    match counted(&context, attempt, reason) {
-        Judgement::Fail { failure, row } => begin(context, row, failure),
-        Judgement::Wait { .. } => unreachable!("a counted failure never waits"),
+    let attempts_max = context.lead.retries.attempts_max;
+    if attempt >= attempts_max {
+        let reason = Problem::GaveUp { attempts: attempts_max, cause: reason.into() };
+        return for_good(context, reason);
     }
+    let row = row(&context, attempt.max(0) + 1, reason);
+    begin(context, row, PartitionFailure::Retrying)
 }
 
 /// Fails without retries.
@@ -256,10 +227,8 @@ pub(super) fn on_source(
             SourceEvent::Failed(error),
         ) => {
             let attempt = context.row.attempt;
-            match judge(&context, attempt, &error, now) {
-                Judgement::Fail { failure, row } => begin(context, row, failure),
-                Judgement::Wait { .. } => keep(PartitionMirror::Failed { context, failure }),
-            }
+            let wait = |context, _| keep(PartitionMirror::Failed { context, failure });
+            judge(context, attempt, &error, now, wait)
         }
         (
             PartitionFailure::Unreachable { .. }

@@ -86,13 +86,12 @@ pub(super) fn on_source(
         }
         (step @ FencingStep::QueryingSource, SourceEvent::Failed(error)) => {
             let attempt = context.row.attempt;
-            match failed::judge(&context, attempt, &error, now) {
-                failed::Judgement::Wait { at } => (
+            failed::judge(context, attempt, &error, now, |context, at| {
+                (
                     PartitionMirror::EpochFencing { context, step },
                     vec![MirrorEffect::SetTimer { at }],
-                ),
-                failed::Judgement::Fail { failure, row } => failed::begin(context, row, failure),
-            }
+                )
+            })
         }
         (
             step,

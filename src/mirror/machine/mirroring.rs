@@ -221,10 +221,9 @@ pub(super) fn on_source(
                 vec![MirrorEffect::SetTimer { at }],
             )
         }
-        SourceEvent::Failed(error) => match failed::judge(&context, attempt, &error, now) {
-            failed::Judgement::Wait { .. } => stay(context, step, attempt),
-            failed::Judgement::Fail { failure, row } => failed::begin(context, row, failure),
-        },
+        SourceEvent::Failed(error) => {
+            failed::judge(context, attempt, &error, now, |context, _| stay(context, step, attempt))
+        }
         SourceEvent::Reached => {
             let step = MirroringStep::Fetching { unreachable_since: None, requested_bump };
             (

@@ -192,13 +192,9 @@ pub(super) fn on_source(
             SourceEvent::Failed(error),
         ) => {
             let attempt = context.row.attempt;
-            match failed::judge(&context, attempt, &error, now) {
-                failed::Judgement::Wait { at } => (
-                    PartitionMirror::Preparing { context, step },
-                    vec![MirrorEffect::SetTimer { at }],
-                ),
-                failed::Judgement::Fail { failure, row } => failed::begin(context, row, failure),
-            }
+            failed::judge(context, attempt, &error, now, |context, at| {
+                (PartitionMirror::Preparing { context, step }, vec![MirrorEffect::SetTimer { at }])
+            })
         }
         (
             step,
