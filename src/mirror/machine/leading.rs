@@ -1,6 +1,8 @@
 //! Handles leadership changes and state transitions, and writes rows to the coordinator. What each
 //! state does is in its own file.
 
+use std::cmp::Ordering;
+
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
 
 use super::{
@@ -166,9 +168,16 @@ pub(super) fn on_store(
         StoreEvent::ReadFailed => {
             Ok(if_loading(state, |lead, attempt| reload(lead, attempt + 1, now)))
         }
-        StoreEvent::Written { transition } => on_written(state, transition, now),
-        StoreEvent::Fenced { transition } => on_fenced(state, transition, now),
-        StoreEvent::WriteFailed { transition } => on_write_failed(state, transition, now),
+        StoreEvent::Written { transition } => {
+            if_in_flight(state, transition, |writing| on_written(*writing, now))
+        }
+        // A different row is stored: read it and start again from there.
+        StoreEvent::Fenced { transition } => {
+            if_in_flight(state, transition, |writing| reload(writing.context.lead, 1, now))
+        }
+        StoreEvent::WriteFailed { transition } => {
+            if_in_flight(state, transition, |writing| on_write_failed(writing, now))
+        }
     }
 }
 
@@ -183,19 +192,8 @@ fn on_read(lead: Lead, attempt: u32, row: Option<StoredState>, now: TimestampMs)
 
 /// Handles the result of a read. In any state but `Loading`, that result is late and is ignored.
 fn if_loading(state: PartitionMirror, handle: impl FnOnce(Lead, u32) -> Outcome) -> Outcome {
-    match state {
-        PartitionMirror::Loading { lead, attempt } => handle(lead, attempt),
-        PartitionMirror::Following
-        | PartitionMirror::Writing(_)
-        | PartitionMirror::Preparing { .. }
-        | PartitionMirror::EpochFencing { .. }
-        | PartitionMirror::Mirroring { .. }
-        | PartitionMirror::Pausing { .. }
-        | PartitionMirror::Paused { .. }
-        | PartitionMirror::Stopping { .. }
-        | PartitionMirror::Stopped { .. }
-        | PartitionMirror::Failed { .. } => keep(state),
-    }
+    let PartitionMirror::Loading { lead, attempt } = state else { return keep(state) };
+    handle(lead, attempt)
 }
 
 fn reload(lead: Lead, attempt: u32, now: TimestampMs) -> Outcome {
@@ -287,16 +285,8 @@ pub(super) fn write(context: Box<Context>, row: StoredState, then: NextStep) -> 
     (PartitionMirror::Writing(Box::new(Writing { context, row, then, attempt: 0 })), effects)
 }
 
-fn on_written(
-    state: PartitionMirror,
-    transition: i64,
-    now: TimestampMs,
-) -> Result<Outcome, Error> {
-    let writing = match in_flight(state, transition)? {
-        Ok(writing) => writing,
-        Err(state) => return Ok(keep(state)),
-    };
-    let Writing { mut context, row, then, .. } = *writing;
+fn on_written(writing: Writing, now: TimestampMs) -> Outcome {
+    let Writing { mut context, row, then, .. } = writing;
     let from = context.row.state;
     context.row = row;
     let mut effects = vec![MirrorEffect::CancelTimer];
@@ -309,59 +299,28 @@ fn on_written(
     }
     let (state, more) = enter(context, then, now);
     effects.extend(more);
-    Ok((state, effects))
+    (state, effects)
 }
 
-/// A different row is stored: read it and start again from there.
-fn on_fenced(state: PartitionMirror, transition: i64, now: TimestampMs) -> Result<Outcome, Error> {
-    match in_flight(state, transition)? {
-        Ok(writing) => Ok(reload(writing.context.lead, 1, now)),
-        Err(state) => Ok(keep(state)),
-    }
+fn on_write_failed(mut writing: Box<Writing>, now: TimestampMs) -> Outcome {
+    writing.attempt += 1;
+    let seed = writing.context.lead.jitter_seed;
+    let at = TimestampMs(now.0 + LOCAL_BACKOFF.delay_ms(writing.attempt, seed));
+    (PartitionMirror::Writing(writing), vec![MirrorEffect::SetTimer { at }])
 }
 
-fn on_write_failed(
+/// Handles the result of the write with this number. A late result for an older one is ignored.
+fn if_in_flight(
     state: PartitionMirror,
     transition: i64,
-    now: TimestampMs,
+    handle: impl FnOnce(Box<Writing>) -> Outcome,
 ) -> Result<Outcome, Error> {
-    match in_flight(state, transition)? {
-        Ok(mut writing) => {
-            writing.attempt += 1;
-            let seed = writing.context.lead.jitter_seed;
-            let at = TimestampMs(now.0 + LOCAL_BACKOFF.delay_ms(writing.attempt, seed));
-            Ok((PartitionMirror::Writing(writing), vec![MirrorEffect::SetTimer { at }]))
-        }
-        Err(state) => Ok(keep(state)),
-    }
-}
-
-/// The write in flight, if it has this number; a late result for an older one returns the state.
-fn in_flight(
-    state: PartitionMirror,
-    transition: i64,
-) -> Result<Result<Box<Writing>, PartitionMirror>, Error> {
-    match state {
-        PartitionMirror::Writing(writing) if writing.row.transition == transition => {
-            Ok(Ok(writing))
-        }
-        PartitionMirror::Writing(ref writing) if transition > writing.row.transition => {
-            Err(Error::WrongTransition {
-                in_flight: writing.row.transition,
-                confirmed: transition,
-            })
-        }
-        PartitionMirror::Following
-        | PartitionMirror::Writing(_)
-        | PartitionMirror::Loading { .. }
-        | PartitionMirror::Preparing { .. }
-        | PartitionMirror::EpochFencing { .. }
-        | PartitionMirror::Mirroring { .. }
-        | PartitionMirror::Pausing { .. }
-        | PartitionMirror::Paused { .. }
-        | PartitionMirror::Stopping { .. }
-        | PartitionMirror::Stopped { .. }
-        | PartitionMirror::Failed { .. } => Ok(Err(state)),
+    let PartitionMirror::Writing(writing) = state else { return Ok(keep(state)) };
+    let in_flight = writing.row.transition;
+    match transition.cmp(&in_flight) {
+        Ordering::Less => Ok(keep(PartitionMirror::Writing(writing))),
+        Ordering::Equal => Ok(handle(writing)),
+        Ordering::Greater => Err(Error::WrongTransition { in_flight, confirmed: transition }),
     }
 }
 
