@@ -483,14 +483,8 @@ fn on_timer_fired(state: PartitionMirror, now: TimestampMs) -> Outcome {
             let effects = vec![MirrorEffect::WriteState(writing.row.clone())];
             (PartitionMirror::Writing(writing), effects)
         }
-        PartitionMirror::Preparing { context, step } => {
-            let effects = step.effects();
-            (PartitionMirror::Preparing { context, step }, effects)
-        }
-        PartitionMirror::EpochFencing { context, step } => {
-            let effects = step.effects();
-            (PartitionMirror::EpochFencing { context, step }, effects)
-        }
+        PartitionMirror::Preparing { context, step } => preparing::go(context, step),
+        PartitionMirror::EpochFencing { context, step } => fencing::go(context, step),
         PartitionMirror::Mirroring { context, step, attempt } => {
             mirroring::on_timer_fired(context, step, attempt, now)
         }

@@ -3,14 +3,11 @@
 
 use protocol::ids::{LeaderEpoch, TimestampMs};
 
-use super::leading::write;
-use super::{
-    Context, MirrorEffect, NextStep, Outcome, PartitionMirror, SourceEvent, failed, keep,
-};
+use super::leading::mirror;
+use super::{Context, MirrorEffect, Outcome, PartitionMirror, SourceEvent, failed, keep};
 use crate::epochs;
 use crate::problem::Problem;
 use crate::retry::LOCAL_BACKOFF;
-use crate::states::MirroringState;
 
 /// What EPOCH_FENCING waits for.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,29 +25,25 @@ pub enum FencingStep {
     },
 }
 
-impl FencingStep {
-    pub(super) fn effects(&self) -> Vec<MirrorEffect> {
-        match self {
-            FencingStep::QueryingSource => vec![MirrorEffect::QuerySource],
-            FencingStep::Bumping { min, .. } => vec![MirrorEffect::BumpLeaderEpoch { min: *min }],
-        }
-    }
+pub(super) fn go(context: Box<Context>, step: FencingStep) -> Outcome {
+    let effect = match step {
+        FencingStep::QueryingSource => MirrorEffect::QuerySource,
+        FencingStep::Bumping { min, .. } => MirrorEffect::BumpLeaderEpoch { min },
+    };
+    (PartitionMirror::EpochFencing { context, step }, vec![effect])
 }
 
 /// If `source_epoch` is `NONE`, it is fetched from the source.
 pub(super) fn enter(context: Box<Context>, source_epoch: LeaderEpoch) -> Outcome {
     if source_epoch == LeaderEpoch::NONE {
-        let step = FencingStep::QueryingSource;
-        let effects = step.effects();
-        return (PartitionMirror::EpochFencing { context, step }, effects);
+        return go(context, FencingStep::QueryingSource);
     }
     raise(context, source_epoch)
 }
 
 fn raise(context: Box<Context>, source_epoch: LeaderEpoch) -> Outcome {
     if !epochs::needs_bump(context.lead.leader_epoch, source_epoch) {
-        let row = context.row.moved_to(MirroringState::Mirroring);
-        return write(context, row, NextStep::Mirror);
+        return mirror(context);
     }
     let (own, min) = (context.lead.leader_epoch, epochs::bump_target(source_epoch));
     if !epochs::may_bump(own, min) {
@@ -62,9 +55,7 @@ fn raise(context: Box<Context>, source_epoch: LeaderEpoch) -> Outcome {
         };
         return failed::for_good(context, reason);
     }
-    let step = FencingStep::Bumping { source_epoch, min, attempt: 0 };
-    let effects = step.effects();
-    (PartitionMirror::EpochFencing { context, step }, effects)
+    go(context, FencingStep::Bumping { source_epoch, min, attempt: 0 })
 }
 
 pub(super) fn on_raised(context: Box<Context>, step: FencingStep) -> Outcome {

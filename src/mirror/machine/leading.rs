@@ -72,10 +72,7 @@ fn on_raised(mut state: PartitionMirror, leader_epoch: LeaderEpoch, now: Timesta
         PartitionMirror::Mirroring { context, step, attempt } => {
             mirroring::on_raised(context, step, attempt)
         }
-        PartitionMirror::Preparing { context, step } => {
-            let effects = step.effects();
-            (PartitionMirror::Preparing { context, step }, effects)
-        }
+        PartitionMirror::Preparing { context, step } => preparing::go(context, step),
         PartitionMirror::Stopping { context, step, .. } => {
             stopping::run(context, step.after_raise(), 0, now)
         }
@@ -122,14 +119,7 @@ fn on_controller_changed(
             DesiredState::Stopped => stop(context.clone()),
             DesiredState::Active | DesiredState::Paused => keep(state),
         },
-        PartitionMirror::Paused { context } => match desired {
-            DesiredState::Stopped => stop(context),
-            DesiredState::Active => {
-                let row = context.row.moved_to(MirroringState::Mirroring);
-                write(context, row, NextStep::Mirror)
-            }
-            DesiredState::Paused => keep(PartitionMirror::Paused { context }),
-        },
+        PartitionMirror::Paused { context } => while_paused(context),
         PartitionMirror::Failed { context, failure } => match desired {
             DesiredState::Stopped => stop(context),
             DesiredState::Active => failed::retry(context),
@@ -232,10 +222,7 @@ fn begin(context: Box<Context>) -> Outcome {
         DesiredState::Active | DesiredState::Paused => match context.lead.record.origin {
             CopyOrigin::Start => prepare(context),
             // This needs no source. The fetcher compares the logs before it appends anything.
-            CopyOrigin::Staging | CopyOrigin::Swap => {
-                let row = context.row.moved_to(MirroringState::Mirroring);
-                write(context, row, NextStep::Mirror)
-            }
+            CopyOrigin::Staging | CopyOrigin::Swap => mirror(context),
         },
     }
 }
@@ -248,6 +235,12 @@ pub(super) fn prepare(context: Box<Context>) -> Outcome {
         ..context.row.moved_to(MirroringState::Preparing)
     };
     write(context, row, NextStep::Prepare)
+}
+
+/// Starts the transition to MIRRORING.
+pub(super) fn mirror(context: Box<Context>) -> Outcome {
+    let row = context.row.moved_to(MirroringState::Mirroring);
+    write(context, row, NextStep::Mirror)
 }
 
 /// Starts the transition to STOPPING.
@@ -266,6 +259,14 @@ pub(super) fn stop(context: Box<Context>) -> Outcome {
 fn pause(context: Box<Context>) -> Outcome {
     let row = StoredState { attempt: 0, ..context.row.moved_to(MirroringState::Pausing) };
     write(context, row, NextStep::Pause)
+}
+
+fn while_paused(context: Box<Context>) -> Outcome {
+    match context.lead.desired {
+        DesiredState::Active => mirror(context),
+        DesiredState::Paused => keep(PartitionMirror::Paused { context }),
+        DesiredState::Stopped => stop(context),
+    }
 }
 
 /// Sends a row to the coordinator. `then` starts only once the row is durable.
@@ -339,14 +340,7 @@ fn enter(context: Box<Context>, then: NextStep, now: TimestampMs) -> Outcome {
         },
         NextStep::Pause if desired == DesiredState::Stopped => stop(context),
         NextStep::Pause => pausing::enter(context),
-        NextStep::StayPaused => match desired {
-            DesiredState::Paused => keep(PartitionMirror::Paused { context }),
-            DesiredState::Active => {
-                let row = context.row.moved_to(MirroringState::Mirroring);
-                write(context, row, NextStep::Mirror)
-            }
-            DesiredState::Stopped => stop(context),
-        },
+        NextStep::StayPaused => while_paused(context),
         NextStep::Stop(step) => stopping::run(context, step, 0, now),
         NextStep::RetryStop { step, attempt } => stopping::wait(context, step, attempt, now),
         NextStep::FinishStop if desired == DesiredState::Stopped => stopping::end(*context, now),

@@ -146,14 +146,17 @@ fn cancel_timer(unreachable_since: Option<TimestampMs>) -> Vec<MirrorEffect> {
 }
 
 pub(super) fn on_log(
-    context: Box<Context>,
+    mut context: Box<Context>,
     step: MirroringStep,
     attempt: i16,
     event: LogEvent,
 ) -> Outcome {
     match (step, event) {
         (MirroringStep::CopyingAgain, LogEvent::Truncated { log_end, records_truncated, .. }) => {
-            on_truncated(context, attempt, log_end, records_truncated, Problem::CopiedAgain)
+            // The next row describes the truncation. It is written once no follower holds more.
+            context.row.reason = Some(Problem::CopiedAgain);
+            context.row.note_truncation(log_end, records_truncated);
+            go(context, MirroringStep::AwaitingFollowers { end: log_end }, attempt)
         }
         (MirroringStep::AwaitingFollowers { .. }, LogEvent::FollowersAligned) => {
             let row = context.row.clone();
@@ -178,19 +181,6 @@ pub(super) fn on_log(
             | LogEvent::FollowersAligned,
         ) => stay(context, step, attempt),
     }
-}
-
-/// Describes a truncation in the next row, which is written once no follower holds more.
-fn on_truncated(
-    mut context: Box<Context>,
-    attempt: i16,
-    log_end: Offset,
-    records_truncated: i64,
-    reason: Problem,
-) -> Outcome {
-    context.row.reason = Some(reason);
-    context.row.note_truncation(log_end, records_truncated);
-    go(context, MirroringStep::AwaitingFollowers { end: log_end }, attempt)
 }
 
 /// Records a repair in the row, then continues fetching.

@@ -72,7 +72,7 @@ pub enum PreparingStep {
 
 impl PreparingStep {
     /// The effects that request the step's result; they may be repeated.
-    pub(super) fn effects(&self) -> Vec<MirrorEffect> {
+    fn effects(&self) -> Vec<MirrorEffect> {
         match self {
             PreparingStep::ReadingLog => vec![MirrorEffect::ReadLog],
             PreparingStep::QueryingSource { .. } => vec![MirrorEffect::QuerySource],
@@ -92,7 +92,7 @@ pub(super) fn enter(context: Box<Context>) -> Outcome {
     go(context, PreparingStep::ReadingLog)
 }
 
-fn go(context: Box<Context>, step: PreparingStep) -> Outcome {
+pub(super) fn go(context: Box<Context>, step: PreparingStep) -> Outcome {
     let effects = step.effects();
     (PartitionMirror::Preparing { context, step }, effects)
 }
