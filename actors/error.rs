@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use mirror::forwarding::effects::RetryReason;
 use mirror::problem::Problem;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{LeaderEpoch, NodeId, Offset};
@@ -107,7 +106,7 @@ pub enum ActorRefusal {
     /// A forwarded write failed for a reason that may pass.
     #[error("the forwarded write has to be retried: {reason}")]
     ForwardingFailed {
-        reason: RetryReason,
+        reason: Problem,
         /// Whether the source may have the batch.
         is_in_doubt: bool,
     },

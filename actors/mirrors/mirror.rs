@@ -19,7 +19,8 @@ use std::time::Duration;
 
 use config::Secret;
 use futures_util::FutureExt;
-use mirror::forwarding::outcome::{ForwardError, SourceFault};
+use mirror::forwarding::outcome::ForwardError;
+use mirror::problem::Problem;
 use mirror::{MirrorEvent, SourceError, SourceFacts};
 use net::Client;
 use protocol::ids::{LeaderEpoch, TopicId, TopicIdPartition, TopicName};
@@ -361,7 +362,7 @@ impl MirrorState {
         let not_written = |fault| Err(ForwardError::NotWritten(fault));
         if self.shared.unreachable_since().is_some() {
             self.on_probe_soon();
-            return batch.finish(not_written(SourceFault::Unreachable));
+            return batch.finish(not_written(Problem::SourceUnreachable));
         }
         let fetched_from = self.fetching.origin_of(batch.partition.id());
         let scanned = || {
@@ -369,7 +370,7 @@ impl MirrorState {
             Some((scan.leader(&batch.partition).ok()?.broker?, scan.source_id(&batch.partition)))
         };
         let Some((broker, source_id)) = fetched_from.or_else(scanned) else {
-            return batch.finish(not_written(SourceFault::UnknownLeader));
+            return batch.finish(not_written(Problem::WriteLeaderUnknown));
         };
         self.fetching.announce(batch.partition.id(), batch.header);
         batch.partition.source_id = source_id;

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use mirror::forwarding::effects::RetryReason;
+use mirror::problem::Problem;
 use mirror::producer_order::ProducerOrder;
 use protocol::batch::BatchHeader;
 use protocol::ids::{LeaderEpoch, TimestampMs};
@@ -67,7 +67,7 @@ impl PartitionState {
         }
         // Its retry gets the final error, from this topic's rules or from its coordinator.
         if append.original.as_ref().is_some_and(|original| original.is_only_for_source) {
-            let reason = RetryReason::NoLongerForwarded;
+            let reason = Problem::WritesNoLongerForwarded;
             return Err(ActorRefusal::ForwardingFailed { reason, is_in_doubt: false }.into());
         }
         if append.origin == Origin::Client {

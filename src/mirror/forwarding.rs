@@ -37,7 +37,7 @@ use protocol::ids::{Offset, TimestampMs};
 use protocol::messages::describe_mirror_details_response::ForwardingStatus;
 
 use self::direct_writes::DirectWrites;
-use self::effects::{Effect, Failure, RetryReason};
+use self::effects::{Effect, Failure};
 use self::events::{
     ClientRequest, CopyEvent, Event, LeaderFacts, Sender, SequenceLookup, Write, WriteId,
 };
@@ -121,7 +121,7 @@ struct OverdueCopy {
 /// The last failure that an operator should see.
 #[derive(Debug)]
 struct LastFailure {
-    reason: RetryReason,
+    reason: Problem,
     at: TimestampMs,
 }
 
@@ -263,7 +263,7 @@ impl<R: ClientRequest> Forwarding<R> {
             last_write_age_ms: self.last_write_at.map_or(-1, |at| now.0 - at.0),
             pending_writes: i32::try_from(sent).unwrap_or(i32::MAX),
             problem: recent
-                .map(|last| Problem::WriteFailed { cause: last.reason.problem().into() }.encode()),
+                .map(|last| Problem::WriteFailed { cause: last.reason.clone().into() }.encode()),
             ..self.direct_writes.status(now)
         })
     }

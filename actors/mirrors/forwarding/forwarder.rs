@@ -10,7 +10,8 @@ use futures_util::future::{Either, Fuse, pending};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use mirror::forwarding::events::Acks;
-use mirror::forwarding::outcome::{ForwardError, SourceFault, SourceRefusal, outcome_of};
+use mirror::forwarding::outcome::{ForwardError, SourceRefusal, outcome_of};
+use mirror::problem::Problem;
 use net::{Client, Connection, Reconnecting};
 use protocol::api::ApiKey;
 use protocol::error_code::ErrorCode;
@@ -254,7 +255,7 @@ fn refuse_transaction(batches: Vec<ForwardedBatch>) {
 
 fn fail(batches: impl IntoIterator<Item = ForwardedBatch>, error: &net::Error) {
     let message = error.to_string().trim_end_matches('.').to_owned();
-    let fault = SourceFault::LinkFailed { message };
+    let fault = Problem::WriteLinkFailed { message };
     let kind =
         if error.had_no_effect() { ForwardError::NotWritten } else { ForwardError::InDoubt };
     for batch in batches {

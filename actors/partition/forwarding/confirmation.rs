@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use mirror::forwarding::effects::RetryReason;
+use mirror::problem::Problem;
 use protocol::batch::{self, RecordBatch};
 use protocol::ids::Offset;
 use storage::{ReadUpTo, ReadView};
@@ -29,7 +29,7 @@ pub(super) fn spawn(
         let is_copied = has_batch_at(&host, &view, sent, result.first_offset).await == Some(true)
             && view.truncations() == truncations_before;
         let not_found =
-            ActorRefusal::ForwardingFailed { reason: RetryReason::NotFound, is_in_doubt: true };
+            ActorRefusal::ForwardingFailed { reason: Problem::WriteNotFound, is_in_doubt: true };
         respond(request.reply, if is_copied { Ok(result) } else { Err(not_found.into()) });
         // The append permit covers the batch's memory, so the task has to hold it until now.
         drop(request.append);

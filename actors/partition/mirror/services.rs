@@ -7,7 +7,8 @@ use std::sync::{Arc, Weak};
 
 use futures_util::future::BoxFuture;
 use mirror::forwarding::events::Acks;
-use mirror::forwarding::outcome::{ForwardError, ForwardOutcome, SourceFault};
+use mirror::forwarding::outcome::{ForwardError, ForwardOutcome};
+use mirror::problem::Problem;
 use mirror::truncation::CommonPrefix;
 use mirror::{SourceError, SourceFacts, StoredState};
 use protocol::batch::{BatchHeader, RecordBatch};
@@ -112,7 +113,7 @@ impl ForwardedBatch {
 impl Drop for ForwardedBatch {
     fn drop(&mut self) {
         if let Some(reply) = self.reply.take() {
-            reply(Err(ForwardError::InDoubt(SourceFault::NoResponse)));
+            reply(Err(ForwardError::InDoubt(Problem::WriteUnanswered)));
         }
     }
 }

@@ -6,9 +6,8 @@ use protocol::batch::RecordBatch;
 use protocol::ids::Offset;
 
 use super::events::{Acks, IsrSize, Sender, WriteId};
-use super::outcome::{SourceAppend, SourceFault, SourceRefusal};
+use super::outcome::{SourceAppend, SourceRefusal};
 use crate::problem::Problem;
-use crate::states::MirroringState;
 
 /// An action for the leader. Effects must be executed in order.
 #[derive(Debug)]
@@ -22,7 +21,7 @@ pub enum Effect<R> {
     /// Respond with success.
     Acknowledge { request: R, appended: SourceAppend },
     /// Respond with success if the local log has these records where the source appended them,
-    /// and otherwise with [`RetryReason::NotFound`].
+    /// and otherwise with [`Problem::WriteNotFound`].
     CompareRecords { request: R, batch: Arc<RecordBatch>, appended: SourceAppend },
     /// Treat the request as an ordinary write to the local log, with all its checks.
     AppendLocally(R),
@@ -41,43 +40,7 @@ pub enum Failure {
     OutdatedBatch,
     /// The copy of the batch could not be committed, so the batch was not sent.
     TooFewInSync(IsrSize),
-    /// The producer should retry. If `is_in_doubt`, the source may have the batch.
-    Retry { reason: RetryReason, is_in_doubt: bool },
-}
-
-/// Why a write has failed through no fault of its producer.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{}", self.problem())]
-pub enum RetryReason {
-    Source(SourceFault),
-    SourceSilent,
-    SourceLackedBatch,
-    NotCopied,
-    NotFound,
-    EarlierBatchFailed,
-    NotCopying { state: MirroringState, mirror: String },
-    HeldTooLong,
-    Stopped,
-    NoLongerForwarded,
-}
-
-impl RetryReason {
-    /// How it is reported to operators.
-    #[must_use]
-    pub fn problem(&self) -> Problem {
-        match self.clone() {
-            RetryReason::Source(fault) => fault.problem(),
-            RetryReason::SourceSilent => Problem::WritesUnanswered,
-            RetryReason::SourceLackedBatch => Problem::WriteOutOfSequence,
-            RetryReason::NotCopied => Problem::WriteNotCopiedBack,
-            RetryReason::NotFound => Problem::WriteNotFound,
-            RetryReason::EarlierBatchFailed => Problem::EarlierWriteFailed,
-            RetryReason::NotCopying { state, mirror } => {
-                Problem::WriteWhileNotCopying { state: state.name().to_owned(), mirror }
-            }
-            RetryReason::HeldTooLong => Problem::WriteHeldTooLong,
-            RetryReason::Stopped => Problem::WriteInterruptedByStop,
-            RetryReason::NoLongerForwarded => Problem::WritesNoLongerForwarded,
-        }
-    }
+    /// The producer is not at fault, and should retry. If `is_in_doubt`, the source may have the
+    /// batch.
+    Retry { reason: Problem, is_in_doubt: bool },
 }

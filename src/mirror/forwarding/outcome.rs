@@ -29,9 +29,9 @@ pub enum ForwardError {
     /// The source has refused the batch's sequence, perhaps only because it has lost records.
     OutOfSequence(SourceRefusal),
     /// A fault has kept the batch out of the source's log.
-    NotWritten(SourceFault),
+    NotWritten(Problem),
     /// A fault has left it unknown whether the source has the batch.
-    InDoubt(SourceFault),
+    InDoubt(Problem),
 }
 
 impl ForwardError {
@@ -46,41 +46,6 @@ impl ForwardError {
 pub struct SourceRefusal {
     pub code: ErrorCode,
     pub message: String,
-}
-
-/// A fault of the source or the mirror, which may be over when the producer retries.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{}", self.problem())]
-pub enum SourceFault {
-    Unreachable,
-    UnknownLeader,
-    LinkFailed { message: String },
-    NoResponse,
-    NoOffset,
-    Unavailable { message: String },
-    LacksWrite { topic: String },
-    LacksIdempotentWrite,
-}
-
-impl SourceFault {
-    /// How it is reported to operators.
-    #[must_use]
-    pub fn problem(&self) -> Problem {
-        match self.clone() {
-            SourceFault::Unreachable => Problem::SourceUnreachable,
-            SourceFault::UnknownLeader => Problem::WriteLeaderUnknown,
-            SourceFault::LinkFailed { message } => Problem::WriteLinkFailed { message },
-            SourceFault::NoResponse => Problem::WriteUnanswered,
-            SourceFault::NoOffset => Problem::WriteWithoutOffset,
-            SourceFault::Unavailable { message } => Problem::WritesUnavailable { message },
-            SourceFault::LacksWrite { topic } => {
-                Problem::NotAuthorized { permission: format!("WRITE on topic {topic}") }
-            }
-            SourceFault::LacksIdempotentWrite => {
-                Problem::NotAuthorized { permission: "IDEMPOTENT_WRITE".to_owned() }
-            }
-        }
-    }
 }
 
 /// Interprets the source's response to a batch of `topic`.
@@ -107,18 +72,15 @@ pub fn outcome_of(
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "Kafka has over a hundred error codes")]
 fn error_of(topic: &str, code: ErrorCode, message: &str) -> ForwardError {
-    let unavailable = || SourceFault::Unavailable { message: message.to_owned() };
+    let unavailable = || Problem::WritesUnavailable { message: message.to_owned() };
+    let denied = |permission| ForwardError::NotWritten(Problem::NotAuthorized { permission });
     let refusal = |hint: &str| SourceRefusal {
         code,
         message: format!("the source refused the write: {message}{hint}"),
     };
     match code {
-        ErrorCode::TopicAuthorizationFailed => {
-            ForwardError::NotWritten(SourceFault::LacksWrite { topic: topic.to_owned() })
-        }
-        ErrorCode::ClusterAuthorizationFailed => {
-            ForwardError::NotWritten(SourceFault::LacksIdempotentWrite)
-        }
+        ErrorCode::TopicAuthorizationFailed => denied(format!("WRITE on topic {topic}")),
+        ErrorCode::ClusterAuthorizationFailed => denied("IDEMPOTENT_WRITE".to_owned()),
         ErrorCode::NotEnoughReplicas => ForwardError::NotWritten(unavailable()),
         ErrorCode::OutOfOrderSequenceNumber | ErrorCode::UnknownProducerId => {
             let hint = " (it may require a producer that is new to it to begin with sequence 0)";
@@ -134,7 +96,7 @@ fn error_of(topic: &str, code: ErrorCode, message: &str) -> ForwardError {
         }
         // Clients would take either code for a success.
         ErrorCode::None | ErrorCode::DuplicateSequenceNumber => {
-            ForwardError::InDoubt(SourceFault::NoOffset)
+            ForwardError::InDoubt(Problem::WriteWithoutOffset)
         }
         _ if code.is_retriable() && code != ErrorCode::CorruptMessage => {
             ForwardError::InDoubt(unavailable())

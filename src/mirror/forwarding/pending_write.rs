@@ -4,10 +4,11 @@ use protocol::batch::BatchHeader;
 use protocol::error_code::ErrorCode;
 use protocol::ids::TimestampMs;
 
-use super::effects::{Effect, Failure, RetryReason};
+use super::effects::{Effect, Failure};
 use super::events::{Acks, LeaderFacts, SequenceLookup, Write, WriteId};
 use super::outcome::{ForwardOutcome, SourceAppend, SourceRefusal};
 use crate::machine::WriteAccess;
+use crate::problem::Problem;
 
 /// The longest hold, whatever a client's timeout is.
 const HOLD_MAX_MS: i64 = 300_000;
@@ -42,9 +43,9 @@ pub(super) enum Verdict {
 impl Verdict {
     /// Why an attempt has failed, if the leader should make another. A source that has accepted a
     /// batch and does not show it might store every repetition.
-    pub fn reason_to_repeat(&self) -> Option<&RetryReason> {
+    pub fn reason_to_repeat(&self) -> Option<&Problem> {
         let Verdict::Fail(Failure::Retry { reason, .. }) = self else { return None };
-        (*reason != RetryReason::NotFound).then_some(reason)
+        (*reason != Problem::WriteNotFound).then_some(reason)
     }
 }
 
@@ -88,7 +89,7 @@ impl<R> PendingWrite<R> {
     }
 
     /// The verdict after which the leader or the producer sends the batch again.
-    pub fn retry(&self, reason: RetryReason) -> Verdict {
+    pub fn retry(&self, reason: Problem) -> Verdict {
         Verdict::Fail(Failure::Retry { reason, is_in_doubt: self.is_in_doubt() })
     }
 
@@ -101,7 +102,7 @@ impl<R> PendingWrite<R> {
         } else if !self.header().has_producer_id() || logged.has_passed(self.header()) {
             Verdict::CompareRecords(appended)
         } else {
-            self.retry(RetryReason::NotFound)
+            self.retry(Problem::WriteNotFound)
         }
     }
 
@@ -109,7 +110,7 @@ impl<R> PendingWrite<R> {
     /// late duplicate of a batch that it no longer remembers.
     pub fn judge_after_stop(&self, log: SequenceLookup<'_>) -> Verdict {
         if self.header().is_transactional() && self.is_in_doubt() {
-            return self.retry(RetryReason::Stopped);
+            return self.retry(Problem::WriteInterruptedByStop);
         }
         let logged = log(self.header());
         if logged.has_passed(self.header()) && logged.duplicate_at.is_none() {
@@ -129,7 +130,7 @@ impl<R> PendingWrite<R> {
         let continues_log = logged.next == Some(self.header().base_sequence);
         let source_knows_producer = refusal.code != ErrorCode::UnknownProducerId;
         if logged.duplicate_at.is_some() || continues_log && source_knows_producer {
-            return self.retry(RetryReason::SourceLackedBatch);
+            return self.retry(Problem::WriteOutOfSequence);
         }
         Verdict::Fail(Failure::Refused(refusal.clone()))
     }

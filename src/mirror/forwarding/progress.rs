@@ -6,13 +6,15 @@ use std::sync::Arc;
 use protocol::batch::BatchHeader;
 use protocol::ids::{Offset, TimestampMs};
 
-use super::effects::{Effect, Failure, RetryReason};
+use super::effects::{Effect, Failure};
 use super::events::{Acks, ClientRequest, Sender};
 use super::interruption::Interruption;
 use super::outcome::ForwardError;
 use super::pending_write::{PendingWrite, Stage, Verdict};
 use super::queue::Queue;
 use super::{ATTEMPT_MS, Context, Forwarding, LastFailure, OverdueCopy, Route};
+use crate::problem::Problem;
+use crate::states::MirroringState;
 
 /// How long the error of a write that cannot be repeated is delayed, if earlier writes have failed
 /// too. Its client would otherwise use up its retries at once.
@@ -96,17 +98,15 @@ impl<R: ClientRequest> Forwarding<R> {
         pending: &PendingWrite<R>,
         queue: &Queue<R>,
         context: &Context<'_>,
-    ) -> Option<RetryReason> {
+    ) -> Option<Problem> {
         let (acks, now) = (pending.write.acks, context.now);
         let fault = match self.route_of(pending) {
-            Route::Nowhere(state) => {
-                RetryReason::NotCopying { state, mirror: self.mirror.clone() }
-            }
+            Route::Nowhere(state) => self.not_copying(state),
             Route::Source if acks == Acks::All && !self.can_commit(context) => {
-                self.report(RetryReason::NotCopied, now)
+                self.report(Problem::WriteNotCopiedBack, now)
             }
             Route::Source => return queue.failed_attempts.as_ref().map(|it| it.reason.clone()),
-            Route::Held => return Some(RetryReason::HeldTooLong),
+            Route::Held => return Some(Problem::WriteHeldTooLong),
             Route::Local => return None,
         };
         self.note_failure(acks, now);
@@ -143,7 +143,7 @@ impl<R: ClientRequest> Forwarding<R> {
         }
         for later in queue.writes.split_off(index) {
             if has_sequences || !later.is_in_doubt() {
-                let verdict = later.retry(RetryReason::EarlierBatchFailed);
+                let verdict = later.retry(Problem::EarlierWriteFailed);
                 self.finish(later, verdict, context);
             } else {
                 queue.writes.push_back(later);
@@ -196,25 +196,30 @@ impl<R: ClientRequest> Forwarding<R> {
                 Verdict::Fail(Failure::TooFewInSync(facts.isr))
             }
             (Stage::Queued, _) => return None,
-            (_, Route::Local) => pending.retry(RetryReason::Stopped),
-            (_, Route::Nowhere(state)) => {
-                pending.retry(RetryReason::NotCopying { state, mirror: self.mirror.clone() })
-            }
+            (_, Route::Local) => pending.retry(Problem::WriteInterruptedByStop),
+            (_, Route::Nowhere(state)) => pending.retry(self.not_copying(state)),
             (Stage::Responded(Err(error)), _) => match error {
                 ForwardError::Refused(refusal) => Verdict::Fail(Failure::Refused(refusal.clone())),
                 ForwardError::OutOfSequence(refusal) => pending.judge_sequence_error(refusal, log),
                 ForwardError::NotWritten(fault) | ForwardError::InDoubt(fault) => {
-                    pending.retry(self.report(RetryReason::Source(fault.clone()), now))
+                    pending.retry(self.report(fault.clone(), now))
                 }
             },
             (_, Route::Source | Route::Held) if !is_late => return None,
-            (Stage::Sent, _) => pending.retry(self.report(RetryReason::SourceSilent, now)),
+            (Stage::Sent, _) => pending.retry(self.report(Problem::WritesUnanswered, now)),
             (Stage::Responded(Ok(appended)), _) => {
                 self.note_overdue(appended.last_offset, now);
-                pending.retry(self.report(RetryReason::NotCopied, now))
+                pending.retry(self.report(Problem::WriteNotCopiedBack, now))
             }
         };
         Some(verdict)
+    }
+
+    fn not_copying(&self, state: MirroringState) -> Problem {
+        Problem::WriteWhileNotCopying {
+            state: state.name().to_owned(),
+            mirror: self.mirror.clone(),
+        }
     }
 
     fn note_overdue(&mut self, last_offset: Offset, now: TimestampMs) {
@@ -224,7 +229,7 @@ impl<R: ClientRequest> Forwarding<R> {
     }
 
     /// Shows the reason in [`Forwarding::status`], and returns it.
-    fn report(&mut self, reason: RetryReason, now: TimestampMs) -> RetryReason {
+    fn report(&mut self, reason: Problem, now: TimestampMs) -> Problem {
         self.problem = Some(LastFailure { reason: reason.clone(), at: now });
         reason
     }

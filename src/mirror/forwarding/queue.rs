@@ -5,8 +5,8 @@ use std::collections::VecDeque;
 use protocol::backoff::Backoff;
 use protocol::ids::TimestampMs;
 
-use super::effects::RetryReason;
 use super::pending_write::{PendingWrite, Stage};
+use crate::problem::Problem;
 
 /// The pauses between the attempts of a write.
 const BACKOFF: Backoff = Backoff::new(50, 1_000);
@@ -22,7 +22,7 @@ pub(super) struct Queue<R> {
 #[derive(Debug)]
 pub(super) struct FailedAttempts {
     /// Why the last one has failed.
-    pub reason: RetryReason,
+    pub reason: Problem,
     count: u32,
     repeat_at: TimestampMs,
 }
@@ -48,7 +48,7 @@ impl<R> Queue<R> {
     }
 
     /// Makes all writes unsent again, and returns the pause before the next attempt.
-    pub fn requeue(&mut self, reason: RetryReason, now: TimestampMs) -> i64 {
+    pub fn requeue(&mut self, reason: Problem, now: TimestampMs) -> i64 {
         assert!(self.is_repeatable(), "only an idempotent batch is repeated while it is in doubt");
         self.writes.iter_mut().for_each(PendingWrite::requeue);
         let count = self.failed_attempts.as_ref().map_or(0, |it| it.count).saturating_add(1);
