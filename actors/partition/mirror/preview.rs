@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use mirror::machine::Lead;
 use mirror::problem::Problem;
-use mirror::removal::{StartPlan, StartRemoval};
+use mirror::removal::StartRemoval;
 use mirror::retry::FailureRetries;
 use mirror::{LogEvent, MirrorEffect, MirrorEvent, PartitionMirror, SourceEvent};
 use protocol::ids::{LeaderEpoch, Offset};
@@ -90,70 +90,46 @@ pub async fn preview(
     let (mut machine, mut effects) = PartitionMirror::preview(lead, blockage.is_some());
     let mut problem = None;
     loop {
-        let event = match next_step(&effects)? {
-            PreviewStep::Log => LogEvent::Facts(own_log::facts(&view)).into(),
-            PreviewStep::Source => {
+        let effect = effects.into_iter().find(|effect| *effect != MirrorEffect::CancelTimer);
+        let Some(effect) = effect else { return Ok(None) };
+        let event = match effect {
+            MirrorEffect::ReadLog => LogEvent::Facts(own_log::facts(&view)).into(),
+            MirrorEffect::QuerySource => {
                 let facts = services.source_facts(&mirror, source.clone()).await;
                 note(&mut problem, facts.map_or_else(SourceEvent::Failed, SourceEvent::Facts))
             }
-            PreviewStep::CompareLogs(epoch) => {
+            MirrorEffect::CompareLogs { epoch } => {
                 let log = Arc::clone(&view);
                 let end = services.compare_logs(&mirror, source.clone(), epoch, log).await;
                 note(&mut problem, end.map_or_else(SourceEvent::Failed, SourceEvent::Compared))
             }
-            PreviewStep::Retry => {
+            // It would wait and query the source again.
+            MirrorEffect::SetTimer { .. } => {
                 return Err(problem.unwrap_or(Problem::SourceUnreachable).into());
             }
-            PreviewStep::Removal(plan) => {
+            MirrorEffect::CountRemoval(plan) => {
                 let truncates = plan.to < view.log_end();
                 let removal = removal::of_start(host, view, plan, until()).await?;
                 let is_changed = truncates || removal != StartRemoval::default();
                 return Ok(is_changed.then_some(PreviewedTruncation { from: plan.to, removal }));
             }
-            PreviewStep::Nothing => return Ok(None),
-        };
-        let next = mirror::next(&machine, event, host.clock.now()).map_err(Problem::other)?;
-        (machine, effects) = next;
-    }
-}
-
-/// The state machine's next query, or the end of the preview.
-enum PreviewStep {
-    Log,
-    Source,
-    CompareLogs(LeaderEpoch),
-    /// It would wait and query the source again.
-    Retry,
-    Removal(StartPlan),
-    Nothing,
-}
-
-fn next_step(effects: &[MirrorEffect]) -> Result<PreviewStep, Obstacle> {
-    for effect in effects {
-        return Ok(match effect {
-            MirrorEffect::CancelTimer => continue,
-            MirrorEffect::ReadLog => PreviewStep::Log,
-            MirrorEffect::QuerySource => PreviewStep::Source,
-            MirrorEffect::CompareLogs { epoch } => PreviewStep::CompareLogs(*epoch),
-            MirrorEffect::SetTimer { .. } => PreviewStep::Retry,
-            MirrorEffect::CountRemoval(plan) => PreviewStep::Removal(*plan),
             // Only FAILED is written before the comparison is complete.
             MirrorEffect::WriteState(row) => {
-                let reason = row.reason.clone().unwrap_or_else(|| Problem::other(row.state));
+                let reason = row.reason.unwrap_or_else(|| Problem::other(row.state));
                 return Err(Obstacle { reason, is_final: row.attempt < 0 });
             }
             // Nothing is left to truncate: at most a log without records is reset.
             MirrorEffect::AwaitFollowers { .. } | MirrorEffect::Truncate { .. } => {
-                PreviewStep::Nothing
+                return Ok(None);
             }
             other => {
-                return Err(
-                    Problem::other(format!("unexpected while preparing: {other:?}")).into()
-                );
+                let problem = Problem::other(format!("unexpected while preparing: {other:?}"));
+                return Err(problem.into());
             }
-        });
+        };
+        let next = mirror::next(&machine, event, host.clock.now()).map_err(Problem::other)?;
+        (machine, effects) = next;
     }
-    Ok(PreviewStep::Nothing)
 }
 
 /// Remembers a failure, in case the machine would wait because of it.
