@@ -27,7 +27,7 @@ use crate::error::Error;
 use crate::host::Host;
 use crate::host::controller_client;
 use crate::partition::mirror::services::{
-    ForwardedBatch, MirrorServices, SourcePartition, StopRecord, StoreError,
+    ForwardedBatch, MirrorServices, SourcePartition, StoreError,
 };
 use crate::runtime::batcher::{Batch, Batcher};
 
@@ -227,20 +227,12 @@ impl MirrorServices for NodeMirrorServices {
         &self,
         mirror: &MirrorName,
         partition: TopicIdPartition,
-        stop: StopRecord,
+        mut stopped: StoppedPartition,
     ) -> BoxFuture<'static, Result<(), Error>> {
         let host = Arc::clone(&self.host);
-        let copied_end = Offset(stop.last_mirrored_offset.0 + 1);
+        let copied_end = Offset(stopped.last_mirrored_offset + 1);
         let lag = self.mirrors.get(mirror).map(|mirror| mirror.lag(partition, copied_end));
-        let stopped = StoppedPartition {
-            partition: partition.partition.0,
-            leader_epoch: stop.leader_epoch.0,
-            last_mirror_epoch: stop.last_mirror_epoch.0,
-            last_mirrored_offset: stop.last_mirrored_offset.0,
-            source_end: lag.map_or(-1, |lag| lag.source_offset),
-            log_start: stop.log_start.0,
-            log_end: stop.log_end.0,
-        };
+        stopped.source_end = lag.map_or(-1, |lag| lag.source_offset);
         let (stops, mirror) = (self.stops.clone(), mirror.clone());
         Box::pin(async move {
             let send = move |mirror, batch| send_stops(Arc::clone(&host), mirror, batch);

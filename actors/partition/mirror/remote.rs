@@ -9,10 +9,11 @@ use mirror::{
     LogEvent, MirrorEvent, MirroringState, SourceEvent, StopEvent, StoreEvent, StoredState,
 };
 use protocol::ids::{LeaderEpoch, Offset, TopicIdPartition};
+use protocol::messages::record_mirror_stops_request::StoppedPartition;
 use raft::{MetadataImage, MirrorDesired, MirrorRole};
 use tokio::time::Instant;
 
-use super::services::{StopRecord, StoreError};
+use super::services::StoreError;
 use super::{MirrorRunner, own_log, removal};
 use crate::runtime::crash_point::crash_point_of;
 use crate::runtime::runtimes::AbortOnDrop;
@@ -154,12 +155,14 @@ impl MirrorRunner {
         }
         crash_point_of("mirror-stop-record", &self.shared.topic);
         let report = self.reporter();
-        let stop = StopRecord {
-            leader_epoch,
-            last_mirror_epoch,
-            last_mirrored_offset,
-            log_start: self.lease.view.log_start(),
-            log_end: self.lease.view.log_end(),
+        let stop = StoppedPartition {
+            partition: self.shared.partition.0,
+            leader_epoch: leader_epoch.0,
+            last_mirror_epoch: last_mirror_epoch.0,
+            last_mirrored_offset: last_mirrored_offset.0,
+            source_end: -1,
+            log_start: self.lease.view.log_start().0,
+            log_end: self.lease.view.log_end().0,
         };
         let recorded = self.services.record_stop(&self.mirror, self.shared.id(), stop);
         let recording = self.host.runtimes.spawn_data(async move {

@@ -13,9 +13,10 @@ use mirror::truncation::CommonPrefix;
 use mirror::{SourceError, SourceFacts, StoredState};
 use protocol::batch::{BatchHeader, RecordBatch};
 use protocol::ids::{
-    LeaderEpoch, Offset, PartitionIndex, TopicId, TopicIdPartition, TopicName, TopicPartition,
+    LeaderEpoch, PartitionIndex, TopicId, TopicIdPartition, TopicName, TopicPartition,
 };
 use protocol::messages::record_mirror_events_request::PartitionEvent;
+use protocol::messages::record_mirror_stops_request::StoppedPartition;
 use raft::{MetadataImage, MirrorName, TopicImage};
 use storage::ReadView;
 
@@ -62,21 +63,6 @@ impl SourcePartition {
             partition: self.partition,
         }
     }
-}
-
-/// Where a partition's mirroring was stopped.
-#[derive(Debug, Clone, Copy)]
-pub struct StopRecord {
-    /// The leader epoch of the stop.
-    pub leader_epoch: LeaderEpoch,
-    /// The newest source epoch in the copy.
-    pub last_mirror_epoch: LeaderEpoch,
-    /// The last offset copied from the source.
-    pub last_mirrored_offset: Offset,
-    /// Where the log starts.
-    pub log_start: Offset,
-    /// Where the log ends, after the stop's control records.
-    pub log_end: Offset,
 }
 
 /// Why the state of a partition was not read or stored.
@@ -202,11 +188,12 @@ pub trait MirrorServices: fmt::Debug + Send + Sync {
         min: LeaderEpoch,
     ) -> BoxFuture<'static, Result<(), Error>>;
 
-    /// Makes the controller record the end of mirroring. The new state arrives with the image.
+    /// Makes the controller record the end of mirroring, and fills in where the source ended. The
+    /// new state arrives with the image.
     fn record_stop(
         &self,
         mirror: &MirrorName,
         partition: TopicIdPartition,
-        stop: StopRecord,
+        stopped: StoppedPartition,
     ) -> BoxFuture<'static, Result<(), Error>>;
 }
