@@ -368,7 +368,7 @@ impl PartitionState {
         self.expel_if_behind(replica, log_end);
         self.maybe_expand_isr(Some(replica));
         if self.mirror.is_some() {
-            self.on_mirror(MirrorInput::FollowersMoved);
+            self.on_mirror(MirrorInput::ReplicationProgressed);
         }
     }
 
@@ -406,7 +406,7 @@ impl PartitionState {
         }
         leader.pending.complete_up_to(view.high_watermark(), enough);
         if self.mirror.is_some() {
-            self.on_mirror(MirrorInput::HighWatermarkMoved);
+            self.on_mirror(MirrorInput::ReplicationProgressed);
         }
     }
 

@@ -83,10 +83,8 @@ pub enum MirrorInput {
     },
     /// The source's high watermark in a fetcher's first response.
     SourceEnd(Offset),
-    /// A follower fetched.
-    FollowersMoved,
-    /// The high watermark may have moved.
-    HighWatermarkMoved,
+    /// A follower fetched, or the high watermark may have moved.
+    ReplicationProgressed,
     /// The log refused the source's log start.
     LogStartRefused {
         /// The leadership.
@@ -432,37 +430,31 @@ impl MirrorRunner {
                     self.feed(partition, event);
                 }
             }
-            MirrorInput::Outcome { generation, event } => {
-                if generation == self.generation {
-                    self.feed(partition, event);
-                }
+            // These belong to an earlier leadership.
+            MirrorInput::Outcome { generation, .. }
+            | MirrorInput::OutcomeOnceCommitted { generation, .. }
+            | MirrorInput::Timer { generation, .. }
+            | MirrorInput::LogStartRefused { generation, .. }
+            | MirrorInput::DeletionTimeout { generation }
+            | MirrorInput::CoordinatorsChecked { generation, .. }
+                if generation != self.generation => {}
+            MirrorInput::Outcome { event, .. } => self.feed(partition, event),
+            MirrorInput::OutcomeOnceCommitted { event, .. } => {
+                self.awaited.committed = Some(event);
+                self.check_awaited(partition);
             }
-            MirrorInput::OutcomeOnceCommitted { generation, event } => {
-                if generation == self.generation {
-                    self.awaited.committed = Some(event);
-                    self.check_awaited(partition);
-                }
-            }
-            MirrorInput::Timer { generation, timer } => {
-                if generation == self.generation && timer == self.timer {
+            MirrorInput::Timer { timer, .. } => {
+                if timer == self.timer {
                     self.feed(partition, MirrorEvent::TimerFired);
                 }
             }
-            MirrorInput::FollowersMoved | MirrorInput::HighWatermarkMoved => {
-                self.check_awaited(partition);
+            MirrorInput::ReplicationProgressed => self.check_awaited(partition),
+            MirrorInput::LogStartRefused { wanted, high_watermark, .. } => {
+                self.on_log_start_refused(wanted, high_watermark);
             }
-            MirrorInput::LogStartRefused { generation, wanted, high_watermark } => {
-                if generation == self.generation {
-                    self.on_log_start_refused(wanted, high_watermark);
-                }
-            }
-            MirrorInput::DeletionTimeout { generation } => {
-                if generation == self.generation {
-                    self.on_deletion_timeout();
-                }
-            }
-            MirrorInput::CoordinatorsChecked { generation, leader_epoch, awaited } => {
-                if (generation, leader_epoch) == (self.generation, self.leader_epoch) {
+            MirrorInput::DeletionTimeout { .. } => self.on_deletion_timeout(),
+            MirrorInput::CoordinatorsChecked { leader_epoch, awaited, .. } => {
+                if leader_epoch == self.leader_epoch {
                     self.on_coordinators_checked(partition, awaited);
                 }
             }

@@ -49,7 +49,7 @@ impl MirrorRunner {
             MirrorEffect::ReportGap { from, to } => self.report_gap(from, to),
             MirrorEffect::AwaitFollowers { end } => {
                 self.awaited.followers = Some(end);
-                self.enqueue(MirrorInput::FollowersMoved);
+                self.enqueue(MirrorInput::ReplicationProgressed);
             }
             MirrorEffect::BumpLeaderEpoch { min } => self.bump_leader_epoch(min),
             MirrorEffect::StartFetching { leader_epoch } => self.start_fetching(leader_epoch),
@@ -58,7 +58,7 @@ impl MirrorRunner {
             MirrorEffect::AwaitHighWatermark => {
                 crash_point_of("mirror-stop-await-high-watermark", &self.shared.topic);
                 self.awaited.high_watermark = true;
-                self.enqueue(MirrorInput::HighWatermarkMoved);
+                self.enqueue(MirrorInput::ReplicationProgressed);
             }
             MirrorEffect::ShrinkIsr => partition.on_tick(),
             MirrorEffect::AppendAborts => self.end_transactions(partition),
