@@ -24,8 +24,9 @@ use std::sync::Arc;
 use protocol::api::{ApiKey, Request, Response};
 use protocol::error_code::ErrorCode;
 use protocol::messages::{
-    AddRaftVoterResponse, ListPartitionReassignmentsResponse, RemoveRaftVoterResponse,
-    UnregisterBrokerResponse,
+    AddRaftVoterResponse, AttachMirrorTopicsResponse, FreezeMirrorTopicsResponse,
+    ListPartitionReassignmentsResponse, RemoveRaftVoterResponse, UnregisterBrokerResponse,
+    UpdateBackfillResponse,
 };
 use raft::acl::{Operation, ResourceType};
 
@@ -432,16 +433,16 @@ apis! {
             mirrors::drain_lease::everywhere(&context.broker.host, &request).await.summarized();
         AttachMirrorTopics, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
         also_needs(mirror_permissions::attach):
-            mirrors::backfill::attach(&context, request).await;
+            admin::forward::<AttachMirrorTopicsResponse>(&context, request).await;
         BindMirrorSource, MirrorAdmins, Mirror(Alter),
         also_needs(mirror_permissions::bind):
             Box::pin(mirrors::binding::bind(&context, request)).await;
         FreezeMirrorTopics, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
         also_needs(mirror_permissions::nothing):
-            mirrors::backfill::freeze(&context, request).await;
+            admin::forward::<FreezeMirrorTopicsResponse>(&context, request).await;
         UpdateBackfill, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
         also_needs(mirror_permissions::nothing), audit_if(mirrors::backfill::changes_phase):
-            mirrors::backfill::update(&context, request).await;
+            admin::forward::<UpdateBackfillResponse>(&context, request).await;
         StageMirrorTopics, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
         also_needs(mirror_permissions::stage), audit_if(mirrors::staging::is_change):
             mirrors::staging::stage(&context, request).await;

@@ -44,7 +44,7 @@ use protocol::messages::{
     ListMirrorsResponse,
 };
 use raft::acl::{Operation, ResourceType};
-use raft::{ExplicitSettings, MetadataImage, MirrorDesired, ResourceKind, TopicImage};
+use raft::{ExplicitSettings, MetadataImage, MirrorDesired, ResourceKind};
 
 use super::admin;
 use crate::host::Host;
@@ -224,10 +224,6 @@ async fn wait_for_desired(context: &RequestContext, topics: &[&str], desired: Mi
         })
     })
     .await;
-}
-
-fn is_writable(topic: &TopicImage) -> bool {
-    topic.partitions.values().all(|partition| !topic.mirror_role(partition).is_read_only())
 }
 
 /// Handles a ListMirrors request.

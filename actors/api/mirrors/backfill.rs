@@ -1,40 +1,11 @@
-//! AttachMirrorTopics, FreezeMirrorTopics and UpdateBackfill: the controller stores the topics and
-//! the checkpoints of a backfill.
+//! Which UpdateBackfill requests are audited. The controller stores the checkpoints of a backfill.
 
 use protocol::ids::PartitionIndex;
+use protocol::messages::UpdateBackfillRequest;
 use protocol::messages::update_backfill_request::BackfillUpdate;
-use protocol::messages::{
-    AttachMirrorTopicsRequest, AttachMirrorTopicsResponse, FreezeMirrorTopicsRequest,
-    FreezeMirrorTopicsResponse, UpdateBackfillRequest, UpdateBackfillResponse,
-};
 use raft::MetadataImage;
 
-use crate::api::admin;
 use crate::request::context::RequestContext;
-
-/// Handles an AttachMirrorTopics request.
-pub async fn attach(
-    context: &RequestContext,
-    request: AttachMirrorTopicsRequest,
-) -> AttachMirrorTopicsResponse {
-    admin::forward(context, request).await
-}
-
-/// Handles a FreezeMirrorTopics request.
-pub async fn freeze(
-    context: &RequestContext,
-    request: FreezeMirrorTopicsRequest,
-) -> FreezeMirrorTopicsResponse {
-    admin::forward(context, request).await
-}
-
-/// Handles an UpdateBackfill request.
-pub async fn update(
-    context: &RequestContext,
-    request: UpdateBackfillRequest,
-) -> UpdateBackfillResponse {
-    admin::forward(context, request).await
-}
 
 /// Whether a request moves a partition to another phase. Only such requests are audited, because
 /// a backfill stores many checkpoints a second.

@@ -16,7 +16,7 @@ use protocol::messages::{
 use raft::acl::{Operation, ResourceType};
 use raft::{MetadataImage, MirrorDesired};
 
-use super::{bootstrap_ports, describe, is_writable, readiness};
+use super::{bootstrap_ports, describe, readiness};
 use crate::api::merging;
 use crate::request::context::RequestContext;
 
@@ -139,7 +139,7 @@ async fn describe_cluster(
 fn is_stopping(image: &MetadataImage, mirror: &str) -> bool {
     image.mirror_topics(mirror).any(|topic| {
         let desired = topic.mirror.as_ref().map(|membership| membership.desired);
-        desired == Some(MirrorDesired::Stopped) && !is_writable(topic)
+        desired == Some(MirrorDesired::Stopped) && topic.is_read_only()
     })
 }
 

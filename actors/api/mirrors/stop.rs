@@ -9,7 +9,7 @@ use protocol::messages::{
 };
 use raft::{MetadataImage, MirrorDesired};
 
-use super::{is_writable, wait_for_desired};
+use super::wait_for_desired;
 use crate::api::admin;
 use crate::request::context::RequestContext;
 
@@ -63,7 +63,7 @@ fn succeeded(results: &[MirrorTopicResult]) -> impl Iterator<Item = &str> {
 fn mark_earlier_stops(before: &MetadataImage, results: &mut [MirrorTopicResult]) {
     for result in results {
         let Some(topic) = before.topics.by_name(&result.name) else { continue };
-        result.was_stopped = is_writable(topic);
+        result.was_stopped = !topic.is_read_only();
         if result.was_stopped && topic.is_opened_by_stop() {
             result.notes.push(Problem::StopEndsBackfill.encode());
         }

@@ -163,7 +163,7 @@ async fn changeable_groups(
         return BTreeSet::new();
     }
     let queries: Vec<_> = groups.iter().map(|name| GroupQuery { name, is_share: true }).collect();
-    let mut start_offsets = stored::load_offsets(context, &queries, errors).await;
+    let mut start_offsets = stored::load_stored(context, &queries, errors).await.offsets;
     let image = context.host.image();
     let mirror = context.mirror();
     let mirrored: BTreeSet<_> = image.mirror_topics(mirror).map(|topic| topic.id).collect();

@@ -114,15 +114,6 @@ pub(super) async fn send_all<'a>(
     failed
 }
 
-/// Like [`load_stored`], without the origins.
-pub(in crate::mirrors) async fn load_offsets(
-    context: &MirrorContext,
-    groups: &[GroupQuery<'_>],
-    errors: &mut Vec<Error>,
-) -> LocalOffsets {
-    load_stored(context, groups, errors).await.offsets
-}
-
 /// Like [`known_offsets`], but waits for coordinators that are loading.
 pub(super) async fn load_stored(
     context: &MirrorContext,

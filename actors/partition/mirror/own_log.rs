@@ -229,21 +229,8 @@ pub fn is_commit(view: &ReadView, marker: &BatchHeader) -> Result<bool, storage:
     Ok(matches!(record, Some(ControlRecord::EndTransaction { end: TransactionEnd::Commit, .. })))
 }
 
-/// Calls `visit` for each batch that ends above `from`. Stops at the log's end, and where it is
-/// not readable.
-pub fn each_batch(
-    view: &ReadView,
-    from: Offset,
-    mut visit: impl FnMut(&RecordBatch),
-) -> Result<(), storage::Error> {
-    let never = |batch: &RecordBatch| {
-        visit(batch);
-        None::<()>
-    };
-    find_batch(view, from, never).map(drop)
-}
-
-/// The first result of `select` among the batches from `from` on. May block.
+/// The first result of `select` among the batches from `from` on. Stops at the log's end, and
+/// where it is not readable. May block.
 pub fn find_batch<T>(
     view: &ReadView,
     from: Offset,

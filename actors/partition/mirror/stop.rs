@@ -199,11 +199,13 @@ async fn committed(pending: PendingAppend) -> Result<(), Error> {
 
 fn newest_reset(view: &ReadView, from: Offset) -> Result<LeaderEpoch, storage::Error> {
     let mut newest = LeaderEpoch::NONE;
-    own_log::each_batch(view, from, |found| {
+    own_log::find_batch(view, from, |found| {
         let record = found.header.is_control().then(|| ControlRecord::of_batch(found));
         if let Some(Ok(Some(ControlRecord::MirrorPidReset { .. }))) = record {
             newest = found.header.leader_epoch;
         }
+        // A later batch may be a newer reset.
+        None::<()>
     })?;
     Ok(newest)
 }
