@@ -13,7 +13,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use mirror::SourceError;
-use mirror::epochs::EpochEnd;
 use net::{
     Client, ClientOptions, Owner, ResponseLimits, SecretAccess, TcpConnector, TlsConnector,
 };
@@ -23,13 +22,10 @@ use protocol::ids::{LeaderEpoch, Offset, TopicIdPartition, TopicName};
 use protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use protocol::messages::fetch_response::PartitionData;
 use protocol::messages::list_offsets_response::ListOffsetsPartitionResponse;
-use protocol::messages::offset_for_leader_epoch_request::{
-    OffsetForLeaderPartition, OffsetForLeaderTopic,
-};
 use protocol::messages::{
     DescribeMirrorDetailsResponse, FetchRequest, FetchResponse, ListMirrorsRequest,
     ListMirrorsResponse, ListOffsetsRequest, ListOffsetsResponse, MetadataRequest,
-    MetadataResponse, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
+    MetadataResponse,
 };
 use protocol::queries::{EARLIEST, LATEST};
 use storage::epochs::EpochStart;
@@ -330,50 +326,6 @@ async fn query_mirrors(
         .map_err(CallError::Source)
 }
 
-/// Where an epoch ends in the log of the partition's leader; `None` if that has no epoch this old.
-///
-/// # Errors
-/// The leader did not respond, has moved, or refused.
-pub async fn epoch_end(
-    client: Client,
-    partition: SourcePartition,
-    leader: i32,
-    epoch: LeaderEpoch,
-    timeout: Duration,
-) -> Result<Option<EpochEnd>, CallError> {
-    let request = OffsetForLeaderEpochRequest {
-        replica_id: -1,
-        topics: vec![OffsetForLeaderTopic {
-            topic: partition.topic.to_string(),
-            partitions: vec![OffsetForLeaderPartition {
-                partition: partition.partition.0,
-                leader_epoch: epoch.0,
-                ..OffsetForLeaderPartition::default()
-            }],
-        }],
-    };
-    let response = client.call_merged(leader, request, timeout).await?;
-    let response = OffsetForLeaderEpochResponse::try_from(response)?;
-    let end = response
-        .topics
-        .iter()
-        .flat_map(|topic| &topic.partitions)
-        .find(|end| end.partition == partition.partition.0)
-        .ok_or_else(|| {
-            CallError::other("OffsetForLeaderEpoch left the partition out".to_owned())
-        })?;
-    check_partition("OffsetForLeaderEpoch", &partition, end.error_code)?;
-    let found = end.leader_epoch >= 0 && end.end_offset >= 0;
-    if found && end.leader_epoch > epoch.0 {
-        let reason = format!("the source answered epoch {} for {epoch}", end.leader_epoch);
-        return Err(CallError::other(reason));
-    }
-    Ok(found.then_some(EpochEnd {
-        epoch: LeaderEpoch(end.leader_epoch),
-        end_offset: Offset(end.end_offset),
-    }))
-}
-
 /// The first batches of a partition's log that end above `from`; `None` if the log does not reach
 /// there.
 ///
@@ -497,16 +449,6 @@ async fn list_offsets(
         timestamp,
     );
     Ok(ListOffsetsResponse::try_from(client.call_merged(leader, request, timeout).await?)?)
-}
-
-async fn list_offset(
-    client: &Client,
-    partition: &SourcePartition,
-    leader: i32,
-    timestamp: i64,
-    timeout: Duration,
-) -> Result<Offset, CallError> {
-    Ok(Offset(list_partition(client, partition, leader, timestamp, timeout).await?.offset))
 }
 
 async fn list_partition(

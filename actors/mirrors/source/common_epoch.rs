@@ -13,6 +13,10 @@ use net::{Client, Dialect, PEEK_BYTES, Position};
 use protocol::batch;
 use protocol::ids::{LeaderEpoch, Offset, TopicPartition};
 use protocol::messages::fetch_response::PartitionData;
+use protocol::messages::offset_for_leader_epoch_request::{
+    OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
+use protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
 use storage::{ReadUpTo, ReadView};
 use tokio::sync::SemaphorePermit;
 
@@ -54,9 +58,7 @@ impl SourceLog {
             LeaderEpoch::NONE => (log.log_end(), false),
             _ => self.prefix_end(log, epoch).await?,
         };
-        let SourceLog { client, partition, leader, timeout, .. } = self;
-        let source_start =
-            source::list_offset(client, partition, *leader, source::EARLIEST, *timeout).await?;
+        let source_start = self.list_offset(source::EARLIEST).await?;
         let backfilled_end = match backfilled_epoch.filter(|epoch| *epoch != LeaderEpoch::NONE) {
             Some(epoch) => self.epoch_end(epoch).await?.filter(|end| end.epoch == epoch),
             None => None,
@@ -66,7 +68,7 @@ impl SourceLog {
         // Older records can stay only if the truncated log still reaches the source's.
         if (log.log_start().next()..=end).contains(&source_start)
             && (is_proven || is_between_batches(log, source_start).await)
-            && client.dialect(*timeout).await? == Dialect::Heliograph
+            && self.client.dialect(self.timeout).await? == Dialect::Heliograph
             && self.sample(log, source_start).await?.is_some_and(|(found, _)| found.is_copy_start)
         {
             return Ok(CommonPrefix { source_start: Offset::ZERO, source_end, end, is_proven });
@@ -127,17 +129,53 @@ impl SourceLog {
     /// # Errors
     /// As [`SourceLog::common_prefix`].
     pub async fn end(&self) -> Result<Offset, CallError> {
-        let SourceLog { client, partition, leader, timeout, .. } = self;
-        source::list_offset(client, partition, *leader, source::LATEST, *timeout).await
+        self.list_offset(source::LATEST).await
     }
 
-    /// Where an epoch ends at the source.
+    async fn list_offset(&self, timestamp: i64) -> Result<Offset, CallError> {
+        let SourceLog { client, partition, leader, timeout, .. } = self;
+        let found =
+            source::list_partition(client, partition, *leader, timestamp, *timeout).await?;
+        Ok(Offset(found.offset))
+    }
+
+    /// Where an epoch ends at the source; `None` if the source has no epoch this old.
     ///
     /// # Errors
     /// As [`SourceLog::common_prefix`].
     pub async fn epoch_end(&self, epoch: LeaderEpoch) -> Result<Option<EpochEnd>, CallError> {
-        let (client, partition) = (self.client.clone(), self.partition.clone());
-        source::epoch_end(client, partition, self.leader, epoch, self.timeout).await
+        let SourceLog { client, partition, leader, timeout, .. } = self;
+        let request = OffsetForLeaderEpochRequest {
+            replica_id: -1,
+            topics: vec![OffsetForLeaderTopic {
+                topic: partition.topic.to_string(),
+                partitions: vec![OffsetForLeaderPartition {
+                    partition: partition.partition.0,
+                    leader_epoch: epoch.0,
+                    ..OffsetForLeaderPartition::default()
+                }],
+            }],
+        };
+        let response = client.call_merged(*leader, request, *timeout).await?;
+        let response = OffsetForLeaderEpochResponse::try_from(response)?;
+        let end = response
+            .topics
+            .iter()
+            .flat_map(|topic| &topic.partitions)
+            .find(|end| end.partition == partition.partition.0)
+            .ok_or_else(|| {
+                CallError::other("OffsetForLeaderEpoch left the partition out".to_owned())
+            })?;
+        source::check_partition("OffsetForLeaderEpoch", partition, end.error_code)?;
+        let found = end.leader_epoch >= 0 && end.end_offset >= 0;
+        if found && end.leader_epoch > epoch.0 {
+            let reason = format!("the source answered epoch {} for {epoch}", end.leader_epoch);
+            return Err(CallError::other(reason));
+        }
+        Ok(found.then_some(EpochEnd {
+            epoch: LeaderEpoch(end.leader_epoch),
+            end_offset: Offset(end.end_offset),
+        }))
     }
 
     /// Compares a sample with `log`. Returns `None` if the source's log does not reach there.
