@@ -54,19 +54,15 @@ fn route(
     for (at_topic, (topic_id, partitions)) in topics.enumerate() {
         for (at_partition, partition) in partitions.into_iter().enumerate() {
             let place = (at_topic, at_partition);
-            let Some(topic_id) = topic_id else {
-                routed.refused.insert(place, ErrorCode::UnknownTopicOrPartition);
-                continue;
-            };
-            let at = TopicIdPartition { topic_id, partition: PartitionIndex(partition) };
-            if let Err(code) = check(&image, place, at) {
-                routed.refused.insert(place, code);
-                continue;
-            }
-            match locate::mirror_partition(&image, mirror, at) {
-                Some(shard) => routed.shards.entry(shard).or_default().push(place),
-                None => {
-                    routed.refused.insert(place, ErrorCode::NotCoordinator);
+            let shard = topic_id.ok_or(ErrorCode::UnknownTopicOrPartition).and_then(|topic_id| {
+                let at = TopicIdPartition { topic_id, partition: PartitionIndex(partition) };
+                check(&image, place, at)?;
+                locate::mirror_partition(&image, mirror, at).ok_or(ErrorCode::NotCoordinator)
+            });
+            match shard {
+                Ok(shard) => routed.shards.entry(shard).or_default().push(place),
+                Err(code) => {
+                    routed.refused.insert(place, code);
                 }
             }
         }

@@ -15,7 +15,7 @@ use raft::MetadataImage;
 use storage::ReadView;
 
 use super::error::Error as SyncError;
-use super::mirror::{EpochQuery, MirrorMsg, UnfetchedPartition};
+use super::mirror::{EpochQuery, MirrorMsg, Query, UnfetchedPartition};
 use super::shared::MirrorShared;
 use super::source::scan::TopicListing;
 use super::source::{CallError, TopicSettings, check_cluster};
@@ -64,7 +64,7 @@ impl MirrorHandle {
         partition: SourcePartition,
         timeout: Duration,
     ) -> Result<SourceFacts, SourceError> {
-        self.call(timeout, |reply| MirrorMsg::SourceFacts { partition, reply }).await
+        self.call(timeout, |reply| MirrorMsg::Query(Query::Facts { partition, reply })).await
     }
 
     /// Compares `log` with that of the partition's leader on the source, from `epoch` down.
@@ -79,7 +79,7 @@ impl MirrorHandle {
         timeout: Duration,
     ) -> Result<CommonPrefix, SourceError> {
         let query = |reply| EpochQuery { partition, epoch, log, reply };
-        self.call(timeout, |reply| MirrorMsg::CompareLogs(query(reply))).await
+        self.call(timeout, |reply| MirrorMsg::Query(Query::EpochEnd(query(reply)))).await
     }
 
     /// Checks that the source responds and is still the same cluster. Concurrent callers share one
@@ -88,7 +88,7 @@ impl MirrorHandle {
     /// # Errors
     /// As [`MirrorHandle::source_facts`].
     pub(crate) async fn probe_source(&self, timeout: Duration) -> Result<(), SourceError> {
-        self.call(timeout, |reply| MirrorMsg::ProbeSource { reply }).await
+        self.call(timeout, |reply| MirrorMsg::Query(Query::Probe { reply })).await
     }
 
     /// Fetches the partition from its log end on, in this leader epoch; restarts if it is already

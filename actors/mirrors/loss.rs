@@ -56,20 +56,16 @@ impl Listing<'_> {
     }
 }
 
-/// Brings the recorded losses up to date.
+/// Brings the recorded losses up to date. Sends no request if a `listing` shows that no topic has
+/// gone.
 ///
 /// # Errors
 /// The source does not respond, or a loss could not be decided or recorded.
-pub(super) async fn update(context: &MirrorContext) -> Result<(), Error> {
-    Box::pin(check_and_record(context, None)).await.map(drop)
-}
-
-/// Like [`update`], but sends no request if the `listing` shows that no topic has gone.
-pub(super) async fn update_from(
+pub(super) async fn update(
     context: &MirrorContext,
-    listing: Listing<'_>,
+    listing: Option<Listing<'_>>,
 ) -> Result<(), Error> {
-    Box::pin(check_and_record(context, Some(listing))).await.map(drop)
+    Box::pin(check_and_record(context, listing)).await.map(drop)
 }
 
 /// Checks that what was just read from the source may be applied here.

@@ -21,7 +21,7 @@ use config::Secret;
 use futures_util::FutureExt;
 use mirror::forwarding::outcome::ForwardError;
 use mirror::problem::Problem;
-use mirror::{MirrorEvent, SourceError, SourceFacts};
+use mirror::{MirrorEvent, SourceError};
 use net::Client;
 use protocol::ids::{LeaderEpoch, TopicId, TopicIdPartition, TopicName};
 use ractor::{ActorCell, ActorRef, RpcReplyPort};
@@ -30,8 +30,8 @@ use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinSet};
 
 use self::fetching::Fetching;
-pub use self::scans::EpochQuery;
-use self::scans::{Query, Scans};
+use self::scans::Scans;
+pub use self::scans::{EpochQuery, Query};
 use super::error::Error;
 use super::forwarding::forwarder;
 use super::mirror_fetcher::{FetcherId, FetcherReport};
@@ -69,12 +69,8 @@ type Reply<T> = RpcReplyPort<Result<T, SourceError>>;
 pub enum MirrorMsg {
     /// The image changed for this mirror.
     ImageChanged,
-    /// See [`super::handle::MirrorHandle::source_facts`].
-    SourceFacts { partition: SourcePartition, reply: Reply<SourceFacts> },
-    /// See [`super::handle::MirrorHandle::compare_logs`].
-    CompareLogs(EpochQuery),
-    /// See [`super::handle::MirrorHandle::probe_source`].
-    ProbeSource { reply: Reply<()> },
+    /// Answer a query once the source has been scanned.
+    Query(Query),
     /// See [`super::handle::MirrorHandle::start_fetching`].
     StartFetching {
         partition: SourcePartition,
@@ -265,11 +261,7 @@ impl Supervisor for MirrorState {
     async fn handle(&mut self, message: MirrorMsg) -> ActorResult {
         match message {
             MirrorMsg::ImageChanged => self.on_image_changed(),
-            MirrorMsg::SourceFacts { partition, reply } => {
-                self.enqueue(Query::Facts { partition, reply });
-            }
-            MirrorMsg::CompareLogs(query) => self.enqueue(Query::EpochEnd(query)),
-            MirrorMsg::ProbeSource { reply } => self.enqueue(Query::Probe { reply }),
+            MirrorMsg::Query(query) => self.enqueue(query),
             MirrorMsg::StartFetching { partition, leader_epoch } => {
                 self.on_start_fetching(partition, leader_epoch);
             }

@@ -107,7 +107,7 @@ pub(super) async fn add_scanned(
     scan: &MetadataScan,
 ) -> Result<(), Error> {
     // With a new topic in the mirror, the loss of all others would look like their deletion.
-    loss::update(context).await?;
+    loss::update(context, None).await?;
     let image = context.host.image();
     let config = image.mirror_config(context.mirror())?;
     let patterns = TopicPatterns::new(&config.topics_include, &config.topics_exclude)?;
@@ -161,7 +161,7 @@ pub(super) async fn list_source(
         }
         result => result?,
     };
-    loss::update_from(context, loss::Listing { image_before: &image, scan: &scan }).await?;
+    loss::update(context, Some(loss::Listing { image_before: &image, scan: &scan })).await?;
     check_cluster(&context.host, context.mirror(), scan.cluster_id.as_deref())?;
     Ok((config, scan))
 }

@@ -119,12 +119,7 @@ impl Watcher {
         self.host.image().mirror_topics(&self.shared.name).any(|topic| {
             let mut roles =
                 topic.partitions.values().map(|partition| topic.mirror_role(partition));
-            roles.any(|role| {
-                matches!(
-                    role.backfill_phase(),
-                    Some(BackfillPhase::Writable | BackfillPhase::ReadOnly)
-                )
-            })
+            roles.any(|role| role.backfill_phase().is_some_and(BackfillPhase::is_failing_back))
         })
     }
 

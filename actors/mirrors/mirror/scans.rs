@@ -39,7 +39,7 @@ const WATCHED_FAILURES: u32 = 2;
 
 /// A query that waits for the next scan.
 #[derive(Debug)]
-pub(super) enum Query {
+pub enum Query {
     Facts { partition: SourcePartition, reply: Reply<SourceFacts> },
     EpochEnd(EpochQuery),
     Probe { reply: Reply<()> },
