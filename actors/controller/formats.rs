@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use protocol::ids::NodeId;
-use protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
+use protocol::messages::ApiVersionsResponse;
 
 use crate::host::Host;
 use crate::host::peers::Plane;
@@ -66,11 +66,7 @@ async fn level_at(host: &Host, voter: NodeId) -> Option<i16> {
 }
 
 async fn api_versions(host: &Host, voter: NodeId) -> Option<ApiVersionsResponse> {
-    let request = ApiVersionsRequest {
-        client_software_name: protocol::api::SOFTWARE_NAME.to_owned(),
-        client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
-        ..ApiVersionsRequest::default()
-    };
+    let request = net::versions_request();
     let link = host.peers.link(voter, Plane::Control);
     let response = link.call(request.into(), RESPONSE_TIMEOUT).await.ok()?;
     ApiVersionsResponse::try_from(response).ok()

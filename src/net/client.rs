@@ -327,7 +327,7 @@ impl Client {
         if let Some(connection) = open {
             return Ok(connection.versions().clone());
         }
-        let response = self.call_any(versions::request(), timeout).await?;
+        let response = self.call_any(versions::versions_request(), timeout).await?;
         let response = ApiVersionsResponse::try_from(response)
             .map_err(|source| Error::Protocol { peer: "the cluster".to_owned(), source })?;
         Ok(PeerVersions::from_response(&response))

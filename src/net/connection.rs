@@ -222,7 +222,7 @@ impl Connection {
     /// includes the wait for earlier requests.
     pub async fn round_trip(&self, timeout: Duration) -> Result<Duration, Error> {
         let began = Instant::now();
-        self.call(&Request::ApiVersions(crate::versions::request()), timeout).await?;
+        self.call(&Request::ApiVersions(crate::versions::versions_request()), timeout).await?;
         Ok(began.elapsed())
     }
 
@@ -412,7 +412,7 @@ async fn shake_hands<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
     peer: &str,
     ConnectionOptions { client_id, responses, .. }: &ConnectionOptions,
 ) -> Result<PeerVersions, Error> {
-    let request = Request::ApiVersions(crate::versions::request());
+    let request = Request::ApiVersions(crate::versions::versions_request());
     let invalid = |source| Error::Protocol { peer: peer.to_owned(), source };
     let closed = || {
         let reason = "the peer closed it at once: it may need TLS or a login, or have no broker";

@@ -65,4 +65,4 @@ pub use tls::TlsConnector;
 pub use tls::authority::CertificateAuthority;
 pub use tls::context::TlsContext;
 pub use tls::validity::Validity;
-pub use versions::{Dialect, PeerVersions, last_version_without_mirroring};
+pub use versions::{Dialect, PeerVersions, last_version_without_mirroring, versions_request};

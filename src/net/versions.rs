@@ -42,7 +42,7 @@ pub struct PeerVersions {
 }
 
 /// The request to which a peer responds with its versions.
-pub(crate) fn request() -> ApiVersionsRequest {
+pub fn versions_request() -> ApiVersionsRequest {
     ApiVersionsRequest {
         client_software_name: protocol::api::SOFTWARE_NAME.to_owned(),
         client_software_version: env!("CARGO_PKG_VERSION").to_owned(),

@@ -30,13 +30,6 @@ const BROKER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum number of topics in one DescribeConfigs request.
 const TOPICS_PER_REQUEST: usize = 2_000;
 
-/// The types of resources in DescribeConfigs.
-const TOPIC: i8 = 2;
-const BROKER: i8 = 4;
-
-/// How DescribeConfigs marks a value that is set on the topic itself.
-const SET_ON_TOPIC: i8 = 1;
-
 /// What the mirror's coordinator remembers of the source.
 #[derive(Default)]
 pub(super) struct SourceProfile {
@@ -150,12 +143,13 @@ impl SourceProfile {
         let entry = |key: &str| result.configs.iter().find(|entry| entry.name == key);
         let own = Settings::new(number(replicas), |key| entry(key)?.value.as_deref());
         let expected = expected_replicas(self.default_replicas, number(self.broker_count));
+        let on_topic = config::Source::DynamicTopic.id();
         let defaults = Settings::new(expected, |key| {
             let entry = entry(key)?;
-            if entry.config_source != SET_ON_TOPIC {
+            if entry.config_source != on_topic {
                 return entry.value.as_deref();
             }
-            entry.synonyms.iter().find(|synonym| synonym.source != SET_ON_TOPIC)?.value.as_deref()
+            entry.synonyms.iter().find(|synonym| synonym.source != on_topic)?.value.as_deref()
         });
         let mut tolerance = Tolerance::of(own, defaults);
         if let Some(earlier) = earlier.filter(|_| self.faulty_topics.contains(topic)) {
@@ -193,7 +187,8 @@ async fn default_replicas(source: &SourceChecker<'_>, metadata: &MetadataRespons
     const KEY: &str = "default.replication.factor";
     let broker = metadata.brokers.first()?.node_id;
     let name = broker.to_string();
-    let request = DescribeConfigsRequest::for_resources([(BROKER, name.as_str())], Some(&[KEY]));
+    let resource = (raft::ResourceKind::Broker.code(), name.as_str());
+    let request = DescribeConfigsRequest::for_resources([resource], Some(&[KEY]));
     let response: DescribeConfigsResponse =
         expect(source.client.call(broker, Request::from(request), BROKER_TIMEOUT).await).ok()?;
     let entry = response.results.first()?.configs.iter().find(|entry| entry.name == KEY)?;
@@ -202,7 +197,7 @@ async fn default_replicas(source: &SourceChecker<'_>, metadata: &MetadataRespons
 
 /// The synonyms reveal the source's defaults without any permission on its cluster.
 fn settings_request(topics: &[&str]) -> Request {
-    let resources = topics.iter().map(|name| (TOPIC, *name));
+    let resources = topics.iter().map(|name| (raft::ResourceKind::Topic.code(), *name));
     let request = DescribeConfigsRequest::for_resources(resources, Some(&Settings::KEYS));
     DescribeConfigsRequest { include_synonyms: true, ..request }.into()
 }

@@ -12,8 +12,7 @@ use net::Client;
 use protocol::api::{Request, Response};
 use protocol::error_code::ErrorCode;
 use protocol::messages::{
-    ApiVersionsRequest, ApiVersionsResponse, EndTxnRequest, InitProducerIdRequest,
-    TxnOffsetCommitRequest,
+    ApiVersionsResponse, EndTxnRequest, InitProducerIdRequest, TxnOffsetCommitRequest,
 };
 use raft::MetadataImage;
 
@@ -173,11 +172,7 @@ impl SourceTransactions {
 
 /// With an older protocol, a delayed EndTxn could end the producer's next transaction.
 async fn check_protocol(client: &Client) -> Result<(), ErrorCode> {
-    let request = ApiVersionsRequest {
-        client_software_name: protocol::api::SOFTWARE_NAME.to_owned(),
-        client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
-        ..ApiVersionsRequest::default()
-    };
+    let request = net::versions_request();
     let response = client.call_any(request, TIMEOUT).await.map_err(|it| link_failed(&it))?;
     let response = ApiVersionsResponse::try_from(response).unwrap_or_default();
     if temporary::is_temporary(response.error_code) {

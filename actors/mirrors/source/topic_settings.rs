@@ -20,9 +20,6 @@ use crate::mirrors::settings::write_rules::add_implied_limits;
 /// The `resource_type` that stands for a topic in DescribeConfigs.
 pub(super) const TOPIC: i8 = 2;
 
-/// The `config_source` with which DescribeConfigs marks a setting that is set on the topic itself.
-const SET_ON_TOPIC: i8 = 1;
-
 /// The maximum number of topics in one DescribeConfigs request.
 const CONFIGS_BATCH: usize = 500;
 
@@ -155,7 +152,7 @@ fn settings_of(
     for config in result.configs {
         let Some(value) = config.value else { continue };
         settings.effective.insert(config.name.clone(), value.clone());
-        if config.config_source == SET_ON_TOPIC {
+        if config.config_source == config::Source::DynamicTopic.id() {
             settings.explicit.insert(config.name, value);
         }
     }

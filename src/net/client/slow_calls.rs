@@ -60,7 +60,7 @@ impl Client {
         let connection = self.reconnecting(node_id, 0).connection(timeout).await?;
         let probes = self.reconnecting(node_id, PROBE_LANE);
         let silence = async {
-            let (probe, mut since) = (Request::from(versions::request()), Instant::now());
+            let (probe, mut since) = (Request::from(versions::versions_request()), Instant::now());
             while since.elapsed() < timeout {
                 sleep(CHECK_PAUSE).await;
                 if probes.call(&probe, timeout).await.is_ok() {

@@ -8,8 +8,7 @@ use mirror::verdict::differences::{DeniedWrites, Differences, TransactionProbe};
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicName;
 use protocol::messages::{
-    ApiVersionsRequest, ApiVersionsResponse, EndTxnRequest, HeartbeatRequest, MetadataRequest,
-    MetadataResponse,
+    ApiVersionsResponse, EndTxnRequest, HeartbeatRequest, MetadataRequest, MetadataResponse,
 };
 use raft::acl::Operation;
 
@@ -160,11 +159,7 @@ impl Comparer<'_> {
     }
 
     async fn transaction_version(&self) -> Result<i16, Error> {
-        let request = ApiVersionsRequest {
-            client_software_name: protocol::api::SOFTWARE_NAME.to_owned(),
-            client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
-            ..ApiVersionsRequest::default()
-        };
+        let request = net::versions_request();
         let response: ApiVersionsResponse =
             expect(self.context.client.call_any(request, SOURCE_TIMEOUT).await)?;
         temporary::rule_out("ApiVersions at the source", response.error_code)?;
