@@ -6,7 +6,7 @@ use mirror::backfill::BackfillPhase;
 use mirror::problem::Problem;
 use protocol::messages::{FailOverMirrorRequest, FailOverMirrorResponse, StopMirroringRequest};
 
-use super::patterns::Patterns;
+use super::patterns;
 use crate::metadata::decision::Decision;
 use crate::metadata::error::Error;
 use crate::metadata::image::{MetadataImage, TopicImage};
@@ -63,7 +63,7 @@ impl MetadataImage {
             return false;
         }
         let list = self.configs.get(ResourceKind::Mirror, mirror, "mirror.topics.exclude");
-        let excluded = Patterns::new(&config::schema::split_list(list.unwrap_or_default()));
+        let excluded = patterns::compile(&config::schema::split_list(list.unwrap_or_default()));
         !excluded.is_ok_and(|excluded| idle.all(|topic| excluded.matches(&topic.name)))
     }
 

@@ -16,29 +16,19 @@ use crate::metadata::records::{MetadataRecord, MirrorStoppedPatterns, ResourceKi
 const INCLUDE: &str = "mirror.topics.include";
 const EXCLUDE: &str = "mirror.topics.exclude";
 
-/// A list of patterns; a name matches if one of them matches it completely. An empty list matches
-/// nothing.
-#[derive(Debug)]
-pub(super) struct Patterns(PatternSet);
-
-impl Patterns {
-    /// # Errors
-    /// A pattern is not a regular expression, or has a comma, which separates list entries; or the
-    /// patterns are too expensive (40).
-    pub(super) fn new<S: AsRef<str>>(patterns: &[S]) -> Result<Self, Error> {
-        let invalid = |reason: String| Error::InvalidConfig { reason };
-        let is_split = |text: &&str| text.contains(',') && split_list(text) != [text.trim()];
-        if let Some(pattern) = patterns.iter().map(AsRef::as_ref).find(is_split) {
-            return Err(invalid(format!(
-                "The pattern '{pattern}' has a comma: use two patterns."
-            )));
-        }
-        PatternSet::new(patterns).map(Self).map_err(|error| invalid(error.to_string()))
+/// Compiles a list of patterns. A name matches if one of them matches it completely. An empty list
+/// matches nothing.
+///
+/// # Errors
+/// A pattern is not a regular expression, or has a comma, which separates list entries; or the
+/// patterns are too expensive (40).
+pub(super) fn compile<S: AsRef<str>>(patterns: &[S]) -> Result<PatternSet, Error> {
+    let invalid = |reason: String| Error::InvalidConfig { reason };
+    let is_split = |text: &&str| text.contains(',') && split_list(text) != [text.trim()];
+    if let Some(pattern) = patterns.iter().map(AsRef::as_ref).find(is_split) {
+        return Err(invalid(format!("The pattern '{pattern}' has a comma: use two patterns.")));
     }
-
-    pub(super) fn matches(&self, name: &str) -> bool {
-        self.0.matches(name)
-    }
+    PatternSet::new(patterns).map_err(|error| invalid(error.to_string()))
 }
 
 /// Checks that a request's patterns fit into a mirror's list, before the controller parses each of
@@ -63,7 +53,7 @@ pub(crate) fn check_setting(name: &str, value: &str) -> Result<(), Error> {
     if !config::mirror_keys().iter().any(|key| key.name == name && key.valid == Valid::Regex) {
         return Ok(());
     }
-    Patterns::new(&split_list(value)).map(|_| ())
+    compile(&split_list(value)).map(|_| ())
 }
 
 impl MetadataImage {

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use mirror::epochs;
+use mirror::patterns::PatternSet;
 use mirror::problem::{List, Problem};
 use protocol::ids::{Offset, PartitionIndex, TopicId, TopicName};
 use protocol::messages::{
@@ -13,8 +14,9 @@ use protocol::messages::{
     start_mirror_topics_response::MirrorTopicResult,
 };
 
-use super::patterns::{self, Patterns};
+use super::patterns;
 use super::source_ids::no_source_id;
+use super::staging::active_state;
 use super::stop::desired_record;
 use super::topic_name;
 use crate::metadata::acl::TopicAwaitsAcls;
@@ -71,8 +73,8 @@ impl MetadataImage {
         }
         let mirror = self.existing_mirror(&request.mirror_name)?;
         let config = self.mirror_config(&mirror)?;
-        let include = Patterns::new(&config.topics_include)?;
-        let exclude = Patterns::new(&config.topics_exclude)?;
+        let include = patterns::compile(&config.topics_include)?;
+        let exclude = patterns::compile(&config.topics_exclude)?;
         let mut request = request.clone();
         request.topics.retain(|StartMirrorTopic { topic_name: name, .. }| {
             include.matches(name)
@@ -105,8 +107,8 @@ impl MetadataImage {
         request.running_topics.iter().try_for_each(|name| self.check_not_stopped(name))?;
         patterns::check_length(&request.include_patterns)?;
         patterns::check_length(&request.exclude_patterns)?;
-        let include = Patterns::new(&request.include_patterns)?;
-        Patterns::new(&request.exclude_patterns)?;
+        let include = patterns::compile(&request.include_patterns)?;
+        patterns::compile(&request.exclude_patterns)?;
         let before = self.configs.settings(ResourceKind::Mirror, &mirror);
         let after =
             self.with_patterns(&mirror, &request.include_patterns, &request.exclude_patterns);
@@ -120,7 +122,7 @@ impl MetadataImage {
         let config = self.mirror_config(&mirror)?;
         let start = StartContext {
             mirror: &mirror,
-            excluded_settings: Patterns::new(&config.topic_properties_exclude)?,
+            excluded_settings: patterns::compile(&config.topic_properties_exclude)?,
             keeps_local_records: request.keep_local_records,
             replication_factor: config.replication_factor.or(args.replication_factor),
             copy_starts: request.copy_starts.iter().map(|it| (&*it.name, &*it.offsets)).collect(),
@@ -239,15 +241,8 @@ impl MetadataImage {
         }
         let incarnation = self.mirrors.next_incarnation();
         records.push(MetadataRecord::MirrorTopicState(MirrorTopicState {
-            topic_id,
-            mirror: start.mirror.clone(),
-            desired: MirrorDesired::Active,
-            adopted: false,
-            incarnation,
-            log_incarnation: incarnation,
             keeps_local_records: start.keeps_local_records,
-            is_drained: false,
-            is_automatic: false,
+            ..active_state(topic_id, start.mirror, incarnation)
         }));
         records.extend(source_id.is_zero().then(|| no_source_id(topic_id)));
         let offsets = start.copy_starts.get(&*requested.topic_name).copied().unwrap_or_default();
@@ -306,15 +301,10 @@ impl MetadataImage {
             .as_ref()
             .map_or_else(|| self.mirrors.next_incarnation(), |membership| membership.incarnation);
         records.push(MetadataRecord::MirrorTopicState(MirrorTopicState {
-            topic_id: topic.id,
-            mirror: mirror.clone(),
-            desired: MirrorDesired::Active,
             adopted,
-            incarnation,
             log_incarnation: topic.log_incarnation,
             keeps_local_records: start.keeps_local_records,
-            is_drained: false,
-            is_automatic: false,
+            ..active_state(topic.id, mirror, incarnation)
         }));
         for (partition, image) in &topic.partitions {
             if matches!(image.stop, StopState::Stopped(_)) {
@@ -361,7 +351,7 @@ impl MetadataImage {
 /// Inputs shared by all topics of one StartMirroring request.
 struct StartContext<'a> {
     mirror: &'a MirrorName,
-    excluded_settings: Patterns,
+    excluded_settings: PatternSet,
     /// Whether partitions fail rather than lose local records.
     keeps_local_records: bool,
     replication_factor: Option<i16>,

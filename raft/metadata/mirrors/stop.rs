@@ -11,7 +11,7 @@ use protocol::messages::{
     resume_mirror_topics_response, stop_mirror_topics_response,
 };
 
-use super::patterns::{self, Patterns};
+use super::patterns;
 use super::topic_name;
 use crate::metadata::decision::Decision;
 use crate::metadata::error::Error;
@@ -53,7 +53,7 @@ impl MetadataImage {
         self.check_mirroring_enabled()?;
         let mirror = self.existing_mirror(&request.mirror_name)?;
         patterns::check_length(&request.patterns)?;
-        let patterns = Patterns::new(&request.patterns)?;
+        let patterns = patterns::compile(&request.patterns)?;
         let named = request.topics.iter().map(|t| (t.topic_name.clone(), TopicId(t.topic_id)));
         // After a disaster, nobody knows which of the missing topics were deleted on purpose.
         let has_lost_data = self.has_lost_data(&mirror);

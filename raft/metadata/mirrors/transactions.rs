@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use config::TRANSACTIONAL_IDS;
 
-use super::patterns::Patterns;
+use super::patterns;
 use crate::metadata::error::Error;
 use crate::metadata::image::{ExplicitSettings, MetadataImage, TopicImage};
 use crate::metadata::internal_topics::TRANSACTION_STATE;
@@ -111,7 +111,7 @@ impl MetadataImage {
         }));
         let running = self.protected_topics(mirror).filter(|topic| is_running(topic));
         let (stopped, left): (Vec<_>, Vec<_>) = running.partition(|topic| ids.contains(&topic.id));
-        let excluded = Patterns::new(&self.mirror_config(mirror)?.topics_exclude)?;
+        let excluded = patterns::compile(&self.mirror_config(mirror)?.topics_exclude)?;
         if stopped.iter().all(|topic| excluded.matches(&topic.name)) {
             return Ok(false);
         }
