@@ -12,7 +12,7 @@ use protocol::ids::{NodeId, Offset, PartitionIndex, TopicId, TopicIdPartition};
 use protocol::messages::locate_offsets_request::{LocatePartition, LocateTopic};
 use protocol::messages::locate_offsets_response::LocatedOffset;
 use protocol::messages::{LocateOffsetsRequest, LocateOffsetsResponse};
-use raft::{MetadataImage, MirrorDesired, TopicImage};
+use raft::{MetadataImage, TopicImage};
 
 use super::context::{CALL_TIMEOUT, MirrorContext};
 use super::error::{Error, expect};
@@ -113,10 +113,6 @@ pub(super) async fn raise_copy_limits(context: &MirrorContext, ends: &Watermarks
         }
     }
     call_leaders(context, requested).await;
-}
-
-pub(super) fn is_stopped(topic: &TopicImage) -> bool {
-    topic.mirror.as_ref().is_none_or(|member| member.desired == MirrorDesired::Stopped)
 }
 
 /// Queries the source's high watermarks for all partitions of these mirror topics.

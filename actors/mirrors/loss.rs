@@ -20,7 +20,7 @@ use raft::{MetadataImage, TopicImage};
 use super::check::watch;
 use super::context::MirrorContext;
 use super::error::Error;
-use super::locate::{self, Located, is_stopped, query_ends};
+use super::locate::{self, Located, query_ends};
 use super::source::scan::MetadataScan;
 use super::source::{self, SOURCE_TIMEOUT, ScanPlan, check_cluster};
 
@@ -141,7 +141,7 @@ impl LossCheck {
     ) -> Result<LossCheck, Error> {
         let topics = image.mirror_topics(context.mirror());
         let topics =
-            Vec::from_iter(topics.filter(|it| !is_stopped(it) && !image.is_restoring_loss(it)));
+            Vec::from_iter(topics.filter(|it| it.is_running() && !image.is_restoring_loss(it)));
         if topics.is_empty() {
             return Ok(LossCheck::default());
         }

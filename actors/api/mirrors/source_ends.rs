@@ -5,7 +5,7 @@
 
 use futures_util::future::join_all;
 use protocol::ids::{TimestampMs, TopicIdPartition};
-use raft::{MetadataImage, MirrorDesired, TopicImage};
+use raft::{MetadataImage, TopicImage};
 
 use crate::mirrors::MirrorHandle;
 use crate::mirrors::mirror::UnfetchedPartition;
@@ -64,7 +64,7 @@ fn is_unknown(
 ) -> bool {
     let offsets = &mirror.shared().offsets;
     // A stopped topic's lag was fixed at the stop.
-    if topic.mirror.as_ref().is_none_or(|held| held.desired == MirrorDesired::Stopped) {
+    if !topic.is_running() {
         return offsets.is_missing(id, now);
     }
     let wait_ms = i64::from(mirror.shared().fetch_config(&broker.host).fetch.wait_max_ms);

@@ -28,7 +28,7 @@ use super::groups::{SourceGroups, SourceOffset};
 use super::round_state::Round;
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::error::Error;
-use crate::mirrors::locate::{self, Located, is_stopped, query_ends};
+use crate::mirrors::locate::{self, Located, query_ends};
 use crate::mirrors::source::scan::{MetadataScan, TopicListing};
 use crate::mirrors::source::{self, SOURCE_TIMEOUT, ScanPlan};
 use crate::mirrors::sync_status::CopyPurpose;
@@ -230,7 +230,7 @@ impl Round {
         self.truncations.iter().any(|(id, number)| {
             let partition = image.topics.partition(*id);
             partition.is_none_or(|partition| partition.history.last_truncation() != *number)
-                || image.topics.by_id(id.topic_id).is_none_or(|topic| is_stopped(topic))
+                || image.topics.by_id(id.topic_id).is_none_or(|topic| !topic.is_running())
         })
     }
 
@@ -249,7 +249,7 @@ impl Round {
 /// Whether the offsets of groups wait for a topic. Nobody writes to one that is gone or is being
 /// created again by a restore, but a new topic of the same name may hold output.
 fn is_awaited(image: &MetadataImage, topic: &TopicImage) -> bool {
-    !is_stopped(topic)
+    topic.is_running()
         && match image.mirrors.loss(topic.id) {
             Some(TopicLoss::Deleted) => false,
             Some(TopicLoss::Diverged) => true,

@@ -300,6 +300,11 @@ impl TopicImage {
         held.is_some_and(|held| *held.mirror == *mirror && held.desired == MirrorDesired::Active)
     }
 
+    /// Whether it is in a mirror, and no stop of it has been requested.
+    pub fn is_running(&self) -> bool {
+        self.mirror.as_ref().is_some_and(|member| member.desired != MirrorDesired::Stopped)
+    }
+
     /// The number of target replicas of its first partition; 0 without partitions.
     pub fn replication_factor(&self) -> i16 {
         self.partitions.get(&PartitionIndex(0)).map_or(0, |partition| {

@@ -7,7 +7,6 @@ use mirror::loss::TopicLoss;
 use protocol::ids::TopicId;
 use protocol::messages::record_mirror_status_request::LossChange;
 
-use super::transactions::is_running;
 use crate::metadata::image::{MetadataImage, TopicImage};
 use crate::metadata::records::{MetadataRecord, MirrorTopicLoss, ResourceKind};
 
@@ -27,7 +26,7 @@ impl MetadataImage {
     /// restored. Such a copy has no part in the state of its mirror.
     pub fn is_deleted_copy(&self, topic: &TopicImage) -> bool {
         self.mirrors.loss(topic.id).is_some_and(TopicLoss::is_deletion)
-            && is_running(topic)
+            && topic.is_running()
             && !topic.is_frozen()
     }
 

@@ -6,9 +6,9 @@ use config::TRANSACTIONAL_IDS;
 
 use super::patterns;
 use crate::metadata::error::Error;
-use crate::metadata::image::{ExplicitSettings, MetadataImage, TopicImage};
+use crate::metadata::image::{ExplicitSettings, MetadataImage};
 use crate::metadata::internal_topics::TRANSACTION_STATE;
-use crate::metadata::records::{MetadataRecord, MirrorDesired, ResourceKind};
+use crate::metadata::records::{MetadataRecord, ResourceKind};
 
 impl MetadataImage {
     /// Whether a mirror has `mirror.transactional.ids`, whatever the state of its topics.
@@ -22,7 +22,7 @@ impl MetadataImage {
         if topics.peek().is_none() {
             return self.mirror_config(mirror).is_ok_and(|it| !it.topics_include.is_empty());
         }
-        topics.any(|topic| is_running(topic))
+        topics.any(|topic| topic.is_running())
     }
 
     /// Whether writes to a topic go to the source of this mirror.
@@ -82,7 +82,7 @@ impl MetadataImage {
             return Err(Error::InvalidConfig { reason });
         }
         let mut topics = self.mirror_topics(mirror);
-        if let Some(topic) = topics.find(|topic| !is_running(topic) && topic.is_read_only()) {
+        if let Some(topic) = topics.find(|topic| !topic.is_running() && topic.is_read_only()) {
             let reason = format!(
                 "Topic '{}' is being stopped, and may be waiting for forwarded transactions. \
                  Remove {TRANSACTIONAL_IDS} once all topics are STOPPED.",
@@ -109,7 +109,7 @@ impl MetadataImage {
             let MetadataRecord::MirrorTopicState(state) = record else { return None };
             Some(state.topic_id)
         }));
-        let running = self.protected_topics(mirror).filter(|topic| is_running(topic));
+        let running = self.protected_topics(mirror).filter(|topic| topic.is_running());
         let (stopped, left): (Vec<_>, Vec<_>) = running.partition(|topic| ids.contains(&topic.id));
         let excluded = patterns::compile(&self.mirror_config(mirror)?.topics_exclude)?;
         if stopped.iter().all(|topic| excluded.matches(&topic.name)) {
@@ -124,8 +124,4 @@ impl MetadataImage {
         );
         Err(Error::InvalidRequest { reason })
     }
-}
-
-pub(super) fn is_running(topic: &TopicImage) -> bool {
-    topic.mirror.as_ref().is_some_and(|member| member.desired != MirrorDesired::Stopped)
 }

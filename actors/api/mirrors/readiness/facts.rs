@@ -70,10 +70,8 @@ pub(super) fn collect<'a>(
 }
 
 fn losses<'a>(image: &'a MetadataImage, mirror: &'a str) -> BTreeMap<&'a str, TopicLoss> {
-    let losses = image.mirror_topics(mirror).filter_map(|topic| {
-        topic.mirror.as_ref().filter(|member| member.desired != MirrorDesired::Stopped)?;
-        Some((topic.name.as_str(), image.mirrors.loss(topic.id)?))
-    });
+    let running = image.mirror_topics(mirror).filter(|topic| topic.is_running());
+    let losses = running.filter_map(|it| Some((it.name.as_str(), image.mirrors.loss(it.id)?)));
     losses.collect()
 }
 
