@@ -125,17 +125,18 @@ def is_compacted(cluster, topic, records=COMPACT_RECORDS):
 
 def compact(cluster, records=COMPACT_RECORDS):
     """(MB/s, MB of memory that a compaction took)"""
+    def is_done():
+        memory.append(cluster.memory())
+        return is_compacted(cluster, topic, records)
+
     with temporary_topic(cluster, 1, **COMPACT_LATER) as topic:
         fill_keyed(cluster, topic, records)
-        before = most = cluster.memory()
+        memory = [cluster.memory()]
         start_compaction(cluster, topic)
         began = time.monotonic()
-        while not is_compacted(cluster, topic, records):
-            most = max(most, cluster.memory())
-            time.sleep(0.01)
-            assert time.monotonic() - began < 600, "the topic is not compacted"
+        harness.eventually(is_done, 600, "the compaction", interval=0.01, retry_on=())
         seconds = time.monotonic() - began
-    return records * RECORD_BYTES / 1e6 / seconds, (most - before) / 1e6
+    return records * RECORD_BYTES / 1e6 / seconds, (max(memory) - memory[0]) / 1e6
 
 
 def produce_while_compacting(cluster):

@@ -194,22 +194,22 @@ def measure_catch_up(report):
             alone = local_latency(cluster, 10)
         cli = cluster.mirrors()
         cli.create("bench", source.bootstrap)
-        before = most = cluster.memory()
-        meanwhile = []
+        memory, meanwhile = [cluster.memory()], []
         client = threading.Thread(target=lambda: meanwhile.append(local_latency(cluster, 10)))
+
+        def is_copied():
+            memory.append(cluster.memory())
+            return sum(row["destinationOffset"] for row in cli.describe("bench")) >= records
         with eager_writes(cluster) as eager_meanwhile:
             began = time.monotonic()
             client.start()
             cli.start("bench", "large")
-            while sum(row["destinationOffset"] for row in cli.describe("bench")) < records:
-                most = max(most, cluster.memory())
-                time.sleep(0.1)
-                assert time.monotonic() - began < 300, "it does not catch up"
+            harness.eventually(is_copied, 300, "the catch-up", interval=0.1, retry_on=())
             seconds = time.monotonic() - began
         client.join()
     what = f"{CATCH_UP_GIGABYTES} GB in {CATCH_UP_PARTITIONS} partitions"
     report.line(f"catch-up of {what}", records * 1024 / 1e6 / seconds, "MB/s")
-    report.line("the same: memory it took", (most - before) / 1e6, "MB", None, 200, True)
+    report.line("the same: memory it took", (max(memory) - memory[0]) / 1e6, "MB", None, 200, True)
     for when, java, eager, target in (("before", alone, eager_alone, None),
                                       ("meanwhile", meanwhile[0], eager_meanwhile, 3 * alone)):
         report.line(f"local writes {when}, 99th percentile", java, "ms", None, target, True)

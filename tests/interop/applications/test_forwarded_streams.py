@@ -62,12 +62,14 @@ class WordCount:
         self.wait_counted(range(self.input.sent + 1, self.input.sent + LINES_PER_SECOND))
 
     def wait_counted(self, numbers):
-        deadline = time.monotonic() + TIMEOUT_S
-        while missing := set(map(str, numbers)) - counts(self.cluster).keys():
+        """Fails at once if a count is wrong or Streams has failed."""
+        def are_counted():
+            missing = set(map(str, numbers)) - counts(self.cluster).keys()
             self.assert_running()
-            assert time.monotonic() < deadline, f"not counted: {sorted(missing)[:20]}"
-            time.sleep(0.5)
-        self.assert_running()
+            if missing:
+                raise LookupError(f"not counted: {sorted(missing)[:20]}")
+            return True
+        harness.eventually(are_counted, TIMEOUT_S, "the counts", 0.5, retry_on=LookupError)
 
 
 def counts(cluster):

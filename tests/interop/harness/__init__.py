@@ -43,8 +43,9 @@ rootLogger.appenderRef.console.ref = console
 """
 
 
-def eventually(check, timeout=30.0, what="the condition", interval=0.05):
-    """Calls `check` until it returns a true value. A false one or an exception means not yet."""
+def eventually(check, timeout=30.0, what="the condition", interval=0.05, retry_on=Exception):
+    """Calls `check` until it returns a true value, and returns that value. A false value or an
+    exception of the types in `retry_on` means not yet. Any other exception ends the wait."""
     deadline = time.monotonic() + timeout
     last = None
     while True:
@@ -52,7 +53,7 @@ def eventually(check, timeout=30.0, what="the condition", interval=0.05):
             last = check()
             if last:
                 return last
-        except Exception as error:  # noqa: BLE001, the last one is reported
+        except retry_on as error:
             last = error
         if time.monotonic() > deadline:
             raise AssertionError(f"{what} did not come true in {timeout} s; last: {last!r}")
@@ -236,9 +237,22 @@ class Process:
         self.child.send_signal(signal.SIGINT)
         return self.child.wait(timeout)
 
+    def logged(self):
+        return self.log.read_text(errors="replace")
+
     def tail(self, lines=40):
-        text = self.log.read_text(errors="replace") if self.log.exists() else ""
+        text = self.logged() if self.log.exists() else ""
         return "\n".join(text.splitlines()[-lines:])
+
+    def wait_ready_file(self, file, timeout):
+        """Returns the content of the file. Fails at once if the process ends without it."""
+        # After a timeout, the assertion below says more, because it shows the log.
+        with contextlib.suppress(AssertionError):
+            eventually(lambda: file.exists() or not self.alive(), timeout, interval=0.01)
+        if file.exists():
+            return json.loads(file.read_text())
+        assert not self.alive(), f"heliograph is not ready after {timeout} s:\n{self.tail()}"
+        raise RuntimeError(f"heliograph exited {self.child.returncode}:\n{self.tail()}")
 
     def memory(self, field="VmRSS"):
         """Bytes of resident memory."""
@@ -509,21 +523,8 @@ class Heliograph:
         ready_file.unlink(missing_ok=True)
         merged = {**os.environ, "RUST_BACKTRACE": "1", **self.environment, **(environment or {})}
         self.process = Process(self.command(ready_file), self.directory / "server.log", merged)
-
-        def ready():
-            if not self.process.alive():
-                code = self.process.child.returncode
-                raise RuntimeError(f"heliograph exited {code}:\n{self.process.tail()}")
-            return ready_file.exists() and json.loads(ready_file.read_text())
-        deadline = time.monotonic() + timeout
-        while True:
-            self.ready = ready()
-            if self.ready:
-                return self
-            if time.monotonic() > deadline:
-                tail = self.process.tail()
-                raise AssertionError(f"heliograph not ready in {timeout} s:\n{tail}")
-            time.sleep(0.01)
+        self.ready = self.process.wait_ready_file(ready_file, timeout)
+        return self
 
     def kill(self):
         """kill -9 of the whole cluster."""

@@ -84,7 +84,8 @@ def test_old_leader_does_not_undo_the_move_of_a_consumer_that_only_disconnected(
         with wire.Connection(source.bootstrap) as during_move:
             assert metadata_error(during_move, "orders") == REBOOTSTRAP_REQUIRED
             with pytest.raises(ConnectionError):
-                while metadata_error(during_move, "orders") == REBOOTSTRAP_REQUIRED:
-                    time.sleep(0.1)
+                harness.eventually(
+                    lambda: metadata_error(during_move, "orders") != REBOOTSTRAP_REQUIRED,
+                    600, "the end of the connection", interval=0.1, retry_on=())
         with wire.Connection(source.bootstrap) as later:
             assert metadata_error(later, "orders") == 0, "a consumer may come back and stay"

@@ -202,10 +202,12 @@ class Failover:
 
     def wait_followed(self, clients, timeout):
         """Waits for each (row, role), and returns those that have not followed."""
-        deadline = time.monotonic() + timeout
-        while clients and time.monotonic() < deadline:
-            time.sleep(0.5)
+        def have_followed():
+            nonlocal clients
             clients = [client for client in clients if not self.has_followed(*client)]
+            return not clients
+        with contextlib.suppress(AssertionError):
+            harness.eventually(have_followed, timeout, interval=0.5, retry_on=())
         return clients
 
 

@@ -127,15 +127,7 @@ class Server(harness.Process):
 
     def wait_ready(self, timeout=60):
         """Returns the content of the ready file."""
-        deadline = time.monotonic() + timeout
-        while not self.ready_file.exists():
-            assert self.alive(), f"the server exited {self.child.returncode}:\n{self.tail()}"
-            assert time.monotonic() < deadline, f"not ready in {timeout} s:\n{self.tail()}"
-            time.sleep(0.01)
-        return json.loads(self.ready_file.read_text())
-
-    def logged(self):
-        return self.log.read_text(errors="replace")
+        return self.wait_ready_file(self.ready_file, timeout)
 
 
 class Cluster:
