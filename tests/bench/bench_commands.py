@@ -13,7 +13,6 @@ import harness
 import standard_case
 from harness.clients import load
 from harness.hosts.link import AdvertisedLink
-from harness.mirroring.backfill import output
 from standard_case import TIMEOUT
 
 REFUSED = 3
@@ -55,11 +54,6 @@ def measure_drill(report):
     report.line("the same: the whole command", seconds, "s")
 
 
-def wait_for_output(run, text):
-    harness.eventually(lambda: text in output(run) or not run.alive(), TIMEOUT, text)
-    assert text in output(run), run.tail()
-
-
 def measure_failback(report):
     """Every partition has a new record, and every group has moved. In a tenth of the topics, Kafka
     has records of its own. A producer runs until the command asks to stop it."""
@@ -76,10 +70,10 @@ def measure_failback(report):
                 began = time.monotonic()
                 run = standby.spawn("failback", "--yes")
                 cleanup.callback(run.kill)
-                wait_for_output(run, "Stop your applications")
+                run.wait_output("Stop your applications", TIMEOUT)
                 application.stop()
             stopped = time.monotonic()
-            wait_for_output(run, "Start your applications")
+            run.wait_output("Start your applications", TIMEOUT, may_end=True)
             pause = time.monotonic() - stopped
             assert run.child.wait(TIMEOUT) == 0, run.tail()
             seconds = time.monotonic() - began

@@ -13,7 +13,7 @@ import harness
 import rival
 from bench_mirrormaker import lag, their_rate
 from harness.clients import confluent, load, transactions
-from harness.mirroring.backfill import RoundTrip, assert_ends, ends, output
+from harness.mirroring.backfill import RoundTrip, assert_ends, ends
 from measure import RECORD_BYTES, WarmClient, temporary_topic
 
 ROUND_TRIP_MS = 80
@@ -116,10 +116,6 @@ def measure_backfill(report):
 def failback_pause(megabytes):
     """Seconds from the applications' stop until they may start again, with default options. A
     producer runs until the command asks to stop it, and a group has read half of the records."""
-    def wait_for(text):
-        harness.eventually(lambda: text in output(run) or not run.alive(), 600, text)
-        assert text in output(run), run.tail()
-
     with (rival.DistantKafka(ROUND_TRIP_MS / 1000) as kafka,
           harness.Heliograph(nodes=1) as standby,
           contextlib.closing(RoundTrip(kafka, standby, "pause", standby.directory)) as trip):
@@ -135,10 +131,10 @@ def failback_pause(megabytes):
         confluent.commit(standby, "readers", trip.topic, halfway)
         with load.Load(standby.bootstrap, trip.topic, rate=100) as application:
             run = trip.spawn_failback()
-            wait_for("Stop your applications")
+            run.wait_output("Stop your applications", 600)
             application.stop()
         stopped = time.monotonic()
-        wait_for("Start your applications")
+        run.wait_output("Start your applications", 600, may_end=True)
         pause = time.monotonic() - stopped
         assert_ends(run, 0)
         trip.assert_copy_equal()

@@ -57,10 +57,6 @@ def lose_cluster(lost, kafka, standby):
     return lose
 
 
-def wait(condition, what):
-    return harness.eventually(condition, TIMEOUT_S, what, interval=0.5)
-
-
 class Input:
     """Calls `write` with the numbers from 0 on, five times a second, during a `with` block."""
 
@@ -85,7 +81,8 @@ class Input:
     def wait_progress(self, read):
         """Waits until `read` returns a number that has not been written yet."""
         number = self.count + 10
-        wait(lambda: number in read(), f"the number {number}")
+        harness.eventually(lambda: number in read(),
+                           TIMEOUT_S, f"the number {number}", interval=0.5)
 
 
 def count_repeats(numbers):
@@ -99,7 +96,8 @@ def count_repeats(numbers):
 def work_through(worker, cluster, count):
     """Writes records, waits until the worker has finished them, and returns their offsets."""
     written = set(confluent.produce(cluster, "orders", count).values())
-    wait(lambda: written <= set(worker.lines("done")), "the worker's acknowledgements")
+    harness.eventually(lambda: written <= set(worker.lines("done")),
+                       TIMEOUT_S, "the worker's acknowledgements", interval=0.5)
     return sorted(offset for _, offset in written)
 
 
@@ -115,7 +113,8 @@ def test_share_group_repeats_its_work_only_if_the_standby_is_lost(kafka, standby
 
     confluent.produce(kafka, "orders", 5)
     assert ShareGroup(kafka, "workers", "orders").alter(5) == 0
-    wait(lambda: ShareGroup(standby, "workers", "orders").start() == 5, "the group's copy")
+    harness.eventually(lambda: ShareGroup(standby, "workers", "orders").start() == 5,
+                       TIMEOUT_S, "the group's copy", interval=0.5)
     with start(standby) as first:
         before = work_through(first, standby, 10)
         with lose_cluster(first, start) as (survivor, last):
@@ -130,7 +129,9 @@ def test_share_group_unknown_to_kafka_skips_its_backlog_unless_it_is_reset(kafka
         return queues.Worker(cluster, group, "orders", tmp_path / f"{group}-{cluster.name}.log")
 
     def wait_started(worker, cluster):
-        wait(lambda: confluent.produce(cluster, "orders", 1) and worker.lines("done"), "a record")
+        harness.eventually(
+            lambda: confluent.produce(cluster, "orders", 1) and worker.lines("done"),
+            TIMEOUT_S, "a record", interval=0.5)
 
     for group in ("forgotten", "reset"):
         with start(standby, group) as worker:
@@ -175,8 +176,10 @@ def test_source_and_sink_connectors_skip_nothing(standby, lost, exactly_once, lo
         connect.call("PUT", "/connectors/out/config", {
             "connector.class": "FileStreamSink", "file": str(sink), "topics": "orders"})
         lines.wait_progress(read_sink)
-        wait(lambda: connect.call("GET", "/connectors/in/offsets")["offsets"], "a stored position")
-        wait(lambda: stored_offsets(standby, "connect-out", "orders")[0], "a commit")
+        harness.eventually(lambda: connect.call("GET", "/connectors/in/offsets")["offsets"],
+                           TIMEOUT_S, "a stored position", interval=0.5)
+        harness.eventually(lambda: stored_offsets(standby, "connect-out", "orders")[0],
+                           TIMEOUT_S, "a commit", interval=0.5)
         with lose_cluster(connect, start) as (survivor, _):
             lines.wait_progress(read_sink)
     by_source, by_both = count_repeats(read_numbers(survivor)), count_repeats(read_sink())
@@ -210,11 +213,13 @@ def test_debezium_misses_no_row_of_postgresql(standby, lose_cluster, tmp_path):
                 "database.hostname": "127.0.0.1", "database.port": database.port,
                 "database.user": "postgres", "database.dbname": "postgres",
                 "value.converter": "org.apache.kafka.connect.json.JsonConverter"})
-            wait(lambda: changes(standby)[-1]["op"] == "c", "the end of the snapshot")
+            harness.eventually(lambda: changes(standby)[-1]["op"] == "c",
+                               TIMEOUT_S, "the end of the snapshot", interval=0.5)
             # PostgreSQL never sends the changes before the slot's position again.
             [now] = database.query("SELECT pg_current_wal_lsn()")
-            wait(lambda: database.query("SELECT 1 FROM pg_replication_slots "
-                                        f"WHERE confirmed_flush_lsn > '{now}'"), "a slot's move")
+            harness.eventually(lambda: database.query("SELECT 1 FROM pg_replication_slots "
+                                                      f"WHERE confirmed_flush_lsn > '{now}'"),
+                               TIMEOUT_S, "a slot's move", interval=0.5)
             with lose_cluster(connect, start) as (survivor, _):
                 rows.wait_progress(lambda: ids(survivor))
     count_repeats(ids(survivor))

@@ -6,7 +6,7 @@ import harness
 import pytest
 from harness.clients import load
 from harness.clusters import segments
-from harness.clusters.topics import create_topic, produce
+from harness.clusters.topics import create_topic, produce, wait_in_sync
 
 pytestmark = [
     pytest.mark.mirroring,
@@ -24,16 +24,6 @@ def more(steady, count=20):
                        interval=0.01)
 
 
-def wait_in_sync(cluster, topic):
-    """Waits until every replica of every partition is in sync again."""
-    def whole():
-        partitions = harness.admin(cluster.bootstrap).list_topics(topic, timeout=3)
-        found = partitions.topics[topic].partitions.values()
-        return len(found) == PARTITIONS and all(
-            p.leader > 0 and len(p.isrs) == len(NODES) for p in found)
-    harness.eventually(whole, 60, "every replica in sync")
-
-
 def run(links, break_something):
     """Calls `break_something(cluster, topic, round)` repeatedly under a load and a reader, then
     checks every promise."""
@@ -46,7 +36,7 @@ def run(links, break_something):
                 break_something(cluster, topic, turn)
                 more(steady)
             acknowledged = steady.stop()
-        wait_in_sync(cluster, topic)
+        wait_in_sync(cluster, topic, NODES, PARTITIONS)
         assert not steady.failed, steady.failed[:3]
         found = load.read_all(cluster.bootstrap, topic, PARTITIONS)
         load.assert_kept(acknowledged, found, f"after {TIMES} rounds")
@@ -58,7 +48,7 @@ def crash_and_start(cluster, topic, turn):
     node = NODES[turn % len(NODES)]
     cluster.chaos("crash", node=node)
     cluster.chaos("start", node=node)
-    wait_in_sync(cluster, topic)
+    wait_in_sync(cluster, topic, NODES, PARTITIONS)
 
 
 def kill_partitions(cluster, topic, turn):

@@ -8,7 +8,7 @@ import harness
 import pytest
 from harness.clients import workload
 from harness.clients.transactions import begin, committed, producer
-from harness.clusters import segments, servers
+from harness.clusters import segments, topics
 from harness.clusters.metrics import Scrape
 
 pytestmark = pytest.mark.mirroring
@@ -27,10 +27,7 @@ SLACK = {"tasks": 15, "files": 15, "memory": 16 << 20}
 
 class Cluster(harness.Heliograph):
     def wait_in_sync(self):
-        def in_sync():
-            partitions = servers.metadata(self.bootstrap.split(",")[0]).partitions.values()
-            return all(one.leader >= 0 and len(one.isr) == self.nodes for one in partitions)
-        harness.eventually(in_sync, 90, "every replica in sync")
+        topics.wait_in_sync(self)
 
     def actors(self, kind=None):
         """The restarts of the running actors, by path."""
@@ -73,12 +70,11 @@ def kill_one(cluster, kind, turn):
                        what=f"the return of the {kind}", interval=0.002)
 
 
-def wait_level(cluster, kind, before):
-    def level():
-        growth = {name: now - before[name] for name, now in cluster.usage().items()}
-        assert all(growth[name] <= SLACK[name] for name in SLACK), growth
-        return growth
-    print(kind, harness.eventually(level, 20, f"level usage after the kills of {kind}"))
+def usage_growth(cluster, before):
+    """How much the usage has grown, which must be within the slack."""
+    growth = {name: now - before[name] for name, now in cluster.usage().items()}
+    assert all(growth[name] <= SLACK[name] for name in SLACK), growth
+    return growth
 
 
 @pytest.mark.promise_acknowledged_is_kept
@@ -100,7 +96,8 @@ def test_every_kind_of_actor_restarts_and_leaks_nothing(kills):
             load.wait_progress()
             application.commit_transaction(60)
             begin(application, "kept", topic)
-            wait_level(cluster, kind, before)
+            print(kind, harness.eventually(lambda: usage_growth(cluster, before), 20,
+                                           f"level usage after the kills of {kind}"))
         application.commit_transaction(60)
         harness.eventually(lambda: committed(cluster, topic) == ["kept"] * (len(KINDS) + 1),
                            what="every transaction")

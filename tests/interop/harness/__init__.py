@@ -244,6 +244,18 @@ class Process:
         text = self.logged() if self.log.exists() else ""
         return "\n".join(text.splitlines()[-lines:])
 
+    def wait_output(self, text, timeout=60, interval=0.05, may_end=False):
+        """Waits until the process has printed the text, in which a space also matches a line
+        break. The process must then still be running, unless it `may_end`."""
+        def is_printed():
+            printed = self.logged()
+            return text in printed or text in " ".join(printed.split())
+        # After a timeout, the assertion below says more, because it shows the log.
+        with contextlib.suppress(AssertionError):
+            eventually(lambda: is_printed() or not self.alive(), timeout, interval=interval)
+        assert is_printed(), f"{text!r} was not printed:\n{self.tail()}"
+        assert may_end or self.alive(), f"the process has ended:\n{self.tail()}"
+
     def wait_ready_file(self, file, timeout):
         """Returns the content of the file. Fails at once if the process ends without it."""
         # After a timeout, the assertion below says more, because it shows the log.

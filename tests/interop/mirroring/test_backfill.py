@@ -29,7 +29,6 @@ from harness.mirroring.backfill import (
     notes,
     promptly,
     total,
-    wait_output,
 )
 from harness.security.certificates import Issuer
 from harness.security.secured_kafka import PERMISSIONS, SECRET, SecuredKafka, login
@@ -216,7 +215,7 @@ def test_transaction_that_was_open_at_the_stop_is_awaited_on_kafka(trip, standby
     trip.write(standby, 5)
     trip.place_groups([16])
     run = trip.spawn("--export", trip.file)
-    wait_output(run, "transaction is open")
+    run.wait_output("transaction is open")
     assert trip.ends() == [13]
     getattr(client, end)(30)
     assert_ends(run, 0)
@@ -329,7 +328,7 @@ def test_topic_that_only_kafka_compacts_is_refused_in_the_plan_and_before_the_sw
     trip.write(standby, 20, key="same")
     producer = trip.begin(standby)
     run = trip.spawn_failback("--quiet-period", "200ms")
-    wait_output(run, "Stop your applications")
+    run.wait_output("Stop your applications")
     alter(trip.kafka, trip.topic, cleanup_policy="compact")
     producer.abort_transaction(30)
     assert_ends(run, 1, "compaction would remove")
@@ -370,9 +369,9 @@ def test_group_with_members_is_not_moved_and_holds_back_the_drain(trip, standby,
         assert [it["moved"] for it in report["groups"]] == [False]
         assert group in str(report["notes"]) and trip.position(group).offset < 0
         run = trip.spawn()
-        wait_output(run, group)
+        run.wait_output(group)
         if side == "standby":
-            wait_output(run, "session.timeout.ms")
+            run.wait_output("session.timeout.ms")
         trip.write(standby, 1)
         trip.remember()
     assert_ends(run, 0)
@@ -386,12 +385,12 @@ def test_member_that_joins_on_kafka_during_the_drain_holds_it_back(trip, standby
     trip.place_groups([4])
     holding = trip.begin(standby)
     run = trip.spawn()
-    wait_output(run, "Stop your applications")
+    run.wait_output("Stop your applications")
     with contextlib.closing(confluent.consumer(trip.kafka, *trip.groups)) as member:
         member.subscribe([trip.topic])
         harness.eventually(lambda: (member.poll(0.1), member.assignment())[1])
         holding.commit_transaction(30)
-        wait_output(run, "Waiting for: - groups with members on Kafka")
+        run.wait_output("Waiting for: - groups with members on Kafka")
         assert trip.position(*trip.groups).offset < 0
         trip.wait_stable(standby)
         trip.remember()

@@ -74,13 +74,6 @@ def commit(consumer, topic, offset):
     consumer.commit(offsets=[TopicPartition(topic, 0, offset)], asynchronous=False)
 
 
-def wait_shown(process, text):
-    def is_shown():
-        assert text in process.log.read_text(), process.tail()
-        return True
-    harness.eventually(is_shown, what=text)
-
-
 @pytest.mark.promise_acknowledged_is_kept
 def test_drain_under_load_loses_and_repeats_nothing(source, destination, unique, tmp_path):
     mirrored = Mirrored(source, destination, unique("cutover"), partitions=3)
@@ -92,7 +85,7 @@ def test_drain_under_load_loses_and_repeats_nothing(source, destination, unique,
         read(unrelated, [], unrelated.assignment)
         read(consumer, keys, lambda: len(keys) > 200)
         with mirrored.draining(tmp_path) as drain:
-            shown = pool.submit(wait_shown, drain, f"written to: {topic} 0-2\n"
+            shown = pool.submit(drain.wait_output, f"written to: {topic} 0-2\n"
                                 f"- groups with members: {topic}\n")
             read(consumer, keys, shown.done)
             shown.result()
@@ -127,7 +120,7 @@ def test_quiet_period_follows_the_gaps_between_batches(source, destination, uniq
     topic, now = mirrored.topic, int(time.time() * 1000)
     write(source.bootstrap, topic, timestamp=now - 600_000)
     with mirrored.draining(tmp_path) as drain:
-        wait_shown(drain, "a quiet period of 1m, because of the gaps between the latest writes")
+        drain.wait_output("a quiet period of 1m, because of the gaps between the latest writes")
         assert mirrored.states() == {"MIRRORING"}
         # The old batch is then neither among the last 32 nor in the last two minutes.
         for step in range(32):
@@ -143,7 +136,7 @@ def test_quiet_period_spans_bursts_of_many_batches(source, destination, unique, 
     for step in range(40):
         write(source.bootstrap, mirrored.topic, timestamp=next_burst + step)
     with mirrored.draining(tmp_path) as drain:
-        wait_shown(drain, "a quiet period of 1m, because of the gaps between the latest writes")
+        drain.wait_output("a quiet period of 1m, because of the gaps between the latest writes")
         assert mirrored.states() == {"MIRRORING"}
 
 
@@ -193,7 +186,7 @@ def test_drain_waits_for_records_that_an_in_sync_follower_lacks(destination, uni
         source.kill(2)
         write(source.address(1), topic, 900, acks=1)
         with mirrored.draining(tmp_path, "--quiet-period", "0s") as drain:
-            wait_shown(drain, f"followers at the source are behind: {topic} 0")
+            drain.wait_output(f"followers at the source are behind: {topic} 0")
             source.start(2)
             assert drain.child.wait(60) == 0, drain.tail()
         assert len(load.read_all(destination.bootstrap, topic, 1)) == 1000
@@ -211,7 +204,7 @@ def test_interrupted_drain_stops_nothing(source, destination, unique, tmp_path):
         read(consumer, [], consumer.assignment)
         commit(consumer, topic, 0)
         with mirrored.draining(tmp_path) as drain:
-            wait_shown(drain, f"open transactions: {topic} 0\n- groups with members: {topic}")
+            drain.wait_output(f"open transactions: {topic} 0\n- groups with members: {topic}")
             assert drain.interrupt() == 1 and "Nothing was stopped." in drain.tail()
     assert mirrored.states() == {"MIRRORING"}
     producer.commit_transaction(30)
@@ -235,7 +228,7 @@ def test_drain_waits_for_members_that_block_the_offset_sync(source, destination,
             read(at_source, [], at_source.assignment)
             commit(at_source, topic, 90)
         with mirrored.draining(tmp_path) as drain:
-            wait_shown(drain, f"members on this cluster have left or timed out: {topic}")
+            drain.wait_output(f"members on this cluster have left or timed out: {topic}")
             notes = str(mirrored.json("--stop", "--dry-run")["notes"])
             assert f"groups that had members on the standby: {topic}" in notes
             at_destination.close()
@@ -255,9 +248,9 @@ def test_drain_sees_consumer_groups_of_heliograph(single, destination, unique, t
         read(at_source, [], at_source.assignment)
         commit(at_source, topic, 90)
         with mirrored.draining(tmp_path) as drain:
-            wait_shown(drain, f"groups with members: {topic}")
+            drain.wait_output(f"groups with members: {topic}")
             at_source.close()
-            wait_shown(drain, f"members on this cluster have left or timed out: {topic}")
+            drain.wait_output(f"members on this cluster have left or timed out: {topic}")
             at_destination.close()
             assert drain.child.wait(60) == 0, drain.tail()
     with member(destination, topic, **settings) as at_destination:

@@ -25,7 +25,6 @@ from harness.mirroring.backfill import (
     lost_in_a_power_cut,
     notes,
     output,
-    wait_output,
 )
 from harness.mirroring.forwarding_standby import FEW_PARTITIONS, KAFKA_SETTINGS
 from harness.mirroring.mirrors import wait_equal
@@ -141,8 +140,7 @@ def write_during_outage(trip, partitions):
 
 def fail_back_until(trip, phase):
     run = trip.spawn_failback("--json-phases", *PROMPTLY)
-    harness.eventually(lambda: f'"{phase}"' in output(run) or not run.alive(), 120, phase, 0.002)
-    assert f'"{phase}"' in output(run), run.tail()
+    run.wait_output(f'"{phase}"', 120, interval=0.002, may_end=True)
     return run
 
 
@@ -330,7 +328,7 @@ def test_crash_of_kafka_that_loses_records_during_a_run_costs_at_most_a_retry(tr
         member.subscribe([trip.topic])
         harness.eventually(lambda: (member.poll(0.1), member.assignment())[1])
         run = trip.spawn_failback(*PROMPTLY)
-        wait_output(run, "Stop your applications")
+        run.wait_output("Stop your applications")
         with lost_in_a_power_cut(trip):
             trip.write(trip.standby, 4)
             harness.eventually(lambda: trip.ends() == [21], what="the backfill")
@@ -442,7 +440,7 @@ def test_running_transaction_is_not_aborted_and_its_other_outcome_is_reported(tr
     trip.stop()
     trip.write(trip.standby, 5)
     run = trip.spawn_failback(*PROMPTLY, "--json", "--export", trip.file)
-    wait_output(run, "transaction is open")
+    run.wait_output("transaction is open")
     producer.commit_transaction(30)
     assert_ends(run, 0)
     assert exported(trip.file, trip.topic) == trip.read(trip.kafka)[10:13]

@@ -35,10 +35,6 @@ class Member:
         text = self.process.log.read_text()
         return [int(it) for it in re.findall(rf"^{event} {partition} (\d+)\n", text, re.MULTILINE)]
 
-    def wait_committed(self, partition, offset):
-        harness.eventually(lambda: self.offsets("committed", partition)[-1] >= offset, TIMEOUT_S,
-                           f"a commit of offset {offset} in partition {partition}", interval=0.2)
-
 
 @pytest.fixture
 def members(running):
@@ -62,7 +58,8 @@ def wait_progress(members, cluster, topic):
     assert len(newest) == PARTITIONS
     for member in members:
         for partition, offset in newest.items():
-            member.wait_committed(partition, offset + 1)
+            harness.eventually(lambda: member.offsets("committed", partition)[-1] > offset,
+                               TIMEOUT_S, f"a commit after {offset} in partition {partition}", 0.2)
 
 
 def assert_read_once(members, cluster, topic, first_offset=0):

@@ -171,14 +171,12 @@ class Applications:
 
     def make_progress(self):
         """Waits until new lines are counted. The consumers read only a part of what is there."""
-        self.wait_counted(self.input.sent + 20)
+        expected = words(self.input.sent + 20).keys()
+        harness.eventually(
+            lambda: {word for _, _, word, _ in self.site.read("counts")} >= expected,
+            TIMEOUT_S, "the counts of new lines", interval=1)
         self.read_as_group(10)
         self.read_from_stored_offsets(50)
-
-    def wait_counted(self, lines):
-        def are_counted():
-            return {word for _, _, word, _ in self.site.read("counts")} >= words(lines).keys()
-        harness.eventually(are_counted, TIMEOUT_S, f"{lines} counted lines", interval=1)
 
     def read_as_group(self, count):
         client = confluent.consumer(self.site, "audit", **self.site.login)

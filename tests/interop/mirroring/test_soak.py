@@ -14,6 +14,7 @@ from confluent_kafka import KafkaException, Producer
 from confluent_kafka.admin import NewPartitions
 from harness.clients import load
 from harness.clusters.compaction import COMPACTED, QUICK
+from harness.clusters.topics import wait_in_sync
 
 pytestmark = [
     pytest.mark.mirroring,
@@ -77,23 +78,11 @@ class Transactions:
             producer.commit_transaction(20)
         self.ended += 1
 
-    def wait_for_more(self, count=5):
-        enough = self.ended + count
-        harness.eventually(lambda: self.ended >= enough, 90, f"{count} transactions more")
-
 
 def partitions(cluster):
     """The partitions of all topics, by topic."""
     topics = harness.admin(cluster.bootstrap).list_topics(timeout=5).topics
     return {name: topic.partitions for name, topic in topics.items()}
-
-
-def wait_in_sync(cluster):
-    """Only then may the next node die: the last replica in sync would take records with it."""
-    def is_in_sync():
-        found = [one for topic in partitions(cluster).values() for one in topic.values()]
-        return all(one.leader > 0 and len(one.isrs) == NODES for one in found)
-    harness.eventually(is_in_sync, 90, "every replica in sync")
 
 
 def wait_for_another_leader(cluster, topic, dead):
@@ -102,6 +91,7 @@ def wait_for_another_leader(cluster, topic, dead):
 
 
 def a_leader_of_the_source_dies(source, destination, topics):
+    # If the last replica in sync died, it would take records with it.
     wait_in_sync(source)
     leader = partitions(source)[topics[0]][0].leader
     source.kill(leader)
@@ -170,7 +160,8 @@ def test_mirror_equals_its_source_after_a_soak_run(seconds, tmp_path):
         end = time.monotonic() + seconds
         with Transactions(source, topics) as transactions:
             for event in itertools.cycle(EVENTS):
-                transactions.wait_for_more()
+                enough = transactions.ended + 5
+                harness.eventually(lambda: transactions.ended >= enough, 90, "more transactions")
                 if event is EVENTS[0] and time.monotonic() > end:
                     break
                 event(source, destination, topics)

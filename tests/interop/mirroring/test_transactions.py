@@ -41,15 +41,11 @@ def plain(kafka, tag, count):
     assert client.flush(20) == 0
 
 
-def wait_markers(kafka, count):
-    """The source confirms the end of a transaction before its markers are in the partitions."""
-    def written():
-        logs = (segments.replicas(kafka.data(1), TOPIC, partition)[0]
-                for partition in range(PARTITIONS))
-        found = [sum(batch.is_control for batch in log) for log in logs]
-        assert found == [count] * PARTITIONS, f"markers by partition: {found}"
-        return True
-    harness.eventually(written, what=f"{count} markers in every partition of the source")
+def has_markers(kafka, count):
+    logs = (segments.replicas(kafka.data(1), TOPIC, index)[0] for index in range(PARTITIONS))
+    found = [sum(batch.is_control for batch in log) for log in logs]
+    assert found == [count] * PARTITIONS, f"markers by partition: {found}"
+    return True
 
 
 def write_ledger(source):
@@ -70,7 +66,8 @@ def write_ledger(source):
     a.producer.commit_transaction(20)
     plain(source, "plain2", 1)
     again.write(1, "d3")
-    wait_markers(source, 4)  # before, the first d, c, a
+    # The source confirms the end of a transaction before its markers are in the partitions.
+    harness.eventually(lambda: has_markers(source, 4), what="markers of before, the first d, c, a")
     counts = {"before": 2, "a1": 3, "a2": 1, "plain1": 2, "plain2": 1}
     committed = {f"{tag}-{i}-{partition}" for tag, count in counts.items()
                  for i in range(count) for partition in range(PARTITIONS)}

@@ -27,6 +27,7 @@ BOOTSTRAP = f"{DOMAIN}:9092"
 PODS = ["standby-0", "standby-1", "standby-2"]
 PARTITIONS = 3
 RECORDS_PER_S = 10
+TIMEOUT_S = 300
 ONE_MACHINE = {"image": {"repository": "heliograph", "tag": "latest"},
                "spread": {"zones": "preferred", "machines": "preferred"},
                "resources": {"requests": {"cpu": "100m", "memory": "256Mi"}}}
@@ -34,10 +35,6 @@ ONE_MACHINE = {"image": {"repository": "heliograph", "tag": "latest"},
 IMPATIENT = {"socket.timeout.ms": 10_000, "socket.connection.setup.timeout.ms": 5000,
              "topic.metadata.refresh.interval.ms": 5000, "metadata.max.age.ms": 900_000,
              "reconnect.backoff.max.ms": 2000, "log_level": 0}
-
-
-def eventually(check, what):
-    return harness.eventually(check, 300, what, interval=2)
 
 
 def block(phrase):
@@ -122,7 +119,8 @@ class Release:
         return self.shell(f"kubectl exec {pod} -- heliograph standby {arguments}", code)
 
     def wait_protected(self):
-        eventually(lambda: self.shell(block("standby status")), "the verdict READY")
+        harness.eventually(lambda: self.shell(block("standby status")),
+                           TIMEOUT_S, "the verdict READY", interval=2)
 
     def wait_ready(self, pods=PODS):
         for pod in pods:
@@ -142,7 +140,8 @@ class Release:
 
     def metadata(self, pod="standby-0", **login):
         settings = {"bootstrap.servers": f"{pod}.{BOOTSTRAP}", **self.login, **login}
-        return eventually(lambda: AdminClient(settings).list_topics(timeout=10), "metadata")
+        return harness.eventually(lambda: AdminClient(settings).list_topics(timeout=10),
+                                  TIMEOUT_S, "metadata", interval=2)
 
     def read(self, topic):
         return load.read_all(BOOTSTRAP, topic, PARTITIONS, timeout=300, **self.login)
@@ -194,7 +193,8 @@ class Traffic(contextlib.ExitStack):
         def has_progressed():
             seen = self.reader.seen.copy().items()
             return len({at[0] for at, key in seen if int(key) > sent}) == PARTITIONS
-        eventually(lambda: self.reader.faults or has_progressed(), f"progress in {self.topic}")
+        harness.eventually(lambda: self.reader.faults or has_progressed(),
+                           TIMEOUT_S, f"progress in {self.topic}", interval=2)
         assert not self.reader.faults and not self.producer.failed
         load.assert_kept(acknowledged, self.release.read(self.topic), self.topic)
 
@@ -239,8 +239,8 @@ def rotate_secrets(release, kafka):
     certificate = (release.directory / "tls.crt").read_text()
     for pod in PODS:
         address = f"{pod}.{DOMAIN}", 9092
-        eventually(lambda: ssl.get_server_certificate(address, timeout=10) == certificate,
-                   "the new certificate")
+        harness.eventually(lambda: ssl.get_server_certificate(address, timeout=10) == certificate,
+                           TIMEOUT_S, "the new certificate", interval=2)
     for user, password in ("admin", awkward), ("shipping", "new-secret"):
         release.metadata(**{"sasl.username": user, "sasl.password": password})
     # This also makes the mirror log in again.
@@ -307,7 +307,8 @@ def test_no_record_is_lost_through_new_volumes_secrets_upgrades_and_a_failover(r
     # These follow any records that only Kafka had, so their offsets may differ.
     moved = {key: (at[0], None) for key, at in during.producer.acknowledged.items()}
     load.assert_kept(moved, at_kafka, "written to the standby")
-    eventually(lambda: sorted(release.read("orders")) == at_kafka, "an equal copy")
+    harness.eventually(lambda: sorted(release.read("orders")) == at_kafka,
+                       TIMEOUT_S, "an equal copy", interval=2)
     release.wait_protected()
 
 
@@ -337,18 +338,19 @@ def test_one_volume_rebuilds_the_cluster_and_an_upgrade_keeps_the_copy_paused(re
         return sorted(release.read("orders")) == sorted(at_kafka)
 
     produce(kafka, "orders", 30, "before-the-loss-")
-    eventually(is_equal, "an equal copy")
+    harness.eventually(is_equal, TIMEOUT_S, "an equal copy", interval=2)
     release.shell("kubectl delete pvc data-standby-0 data-standby-2 --wait=false\n"
                   "kubectl delete pod standby-0 standby-2")
     release.shell(block("rebuild.pod=standby-1\n"))
-    eventually(lambda: "dry run" in release.shell("kubectl logs standby-1 | head -30"), "the plan")
+    harness.eventually(lambda: "dry run" in release.shell("kubectl logs standby-1 | head -30"),
+                       TIMEOUT_S, "the plan", interval=2)
     release.shell(block("rebuild.confirm"))
     release.wait_ready()
     assert "paused topics" in release.upgrade()
-    eventually(is_equal, "the surviving records")
+    harness.eventually(is_equal, TIMEOUT_S, "the surviving records", interval=2)
     release.shell(block("--resume"))
     produce(kafka, "orders", 30, "after-the-loss-")
-    eventually(is_equal, "an equal copy")
+    harness.eventually(is_equal, TIMEOUT_S, "an equal copy", interval=2)
     release.wait_protected()
 
 

@@ -62,15 +62,17 @@ def delete_records(kafka, topic, before, partition=0):
     return deleted[partition].result(20).low_watermark
 
 
-def leaders_and_isrs(cluster, topic):
-    partitions = harness.admin(cluster.bootstrap).list_topics(topic, timeout=3).topics[topic]
-    return {p.id: (p.leader, sorted(p.isrs)) for p in partitions.partitions.values()}
-
-
-def wait_in_sync(cluster, topic, nodes=(1, 2, 3)):
-    harness.eventually(lambda: all(leader in nodes and isr == list(nodes) for leader, isr in
-                                   leaders_and_isrs(cluster, topic).values()),
-                       60, f"{topic} in sync on {nodes}")
+def wait_in_sync(cluster, topic=None, nodes=(1, 2, 3), partitions=None):
+    """Waits until each partition of the topic, or of all topics, is led by one of these nodes, and
+    exactly they are in sync. `partitions` is the number of partitions to expect."""
+    def is_in_sync():
+        topics = harness.admin(cluster.bootstrap).list_topics(topic, timeout=5).topics
+        found = [(it.leader, sorted(it.isrs))
+                 for one in topics.values() for it in one.partitions.values()]
+        assert found and partitions in (None, len(found)), found
+        assert all(leader in nodes and isr == list(nodes) for leader, isr in found), found
+        return True
+    harness.eventually(is_in_sync, 90, f"{topic or 'every topic'} in sync on {nodes}")
 
 
 def assert_serves_clients(cluster, topic, replicas=None):

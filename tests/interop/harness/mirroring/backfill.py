@@ -98,11 +98,6 @@ def assert_ends(run, code, text=""):
     assert text in output(run)
 
 
-def wait_output(run, text):
-    harness.eventually(lambda: text in output(run) or not run.alive(), 60, text)
-    assert run.alive(), run.tail()
-
-
 @contextlib.contextmanager
 def lost_in_a_power_cut(trip, topic=None):
     """Kafka dies after the block, without the records that the topic got during it."""
