@@ -41,7 +41,7 @@ def measure_failover(report):
 def measure_drill(report):
     """A drill talks only to the standby, so here the standby is the distant cluster."""
     case = standard_case.shared()
-    with (standard_case.Standby(1, arguments=AdvertisedLink.ARGUMENTS) as standby,
+    with (standard_case.MeasuredStandby(1, arguments=AdvertisedLink.ARGUMENTS) as standby,
           AdvertisedLink(standby, standard_case.ROUND_TRIP, case.link.window) as link):
         standby.run("create", "--from", case.kafka.bootstrap, "--yes")
         standby.wait_ready()

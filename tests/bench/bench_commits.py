@@ -18,7 +18,7 @@ import rival
 from harness.protocol.group_offsets import stored_offsets
 from harness.clients import confluent
 from harness.protocol.wire import TAGS, Connection, compact_array, compact_string
-from standard_case import Standby
+from standard_case import MeasuredStandby
 
 GROUPS = int(os.environ.get("BENCH_COMMIT_GROUPS", 500))
 # Of warm-up, and again of measurement.
@@ -84,7 +84,7 @@ def measure(report):
         confluent.produce(kafka, harness.create_topic(kafka, TOPIC, 1), 2 * SECONDS)
         confluent.commit(kafka, "first", TOPIC, [0])
         rival.warm_up(lambda: percentiles(kafka, kafka.far, "warm-up", False), rival.jvms(kafka))
-        with Standby(1) as standby:
+        with MeasuredStandby(1) as standby:
             standby.run("create", "--from", kafka.far, "--forward", "--yes")
             confluent.commit(standby, "first", TOPIC, [0])
             forwarded = [percentiles(kafka, standby.bootstrap, "forwarded", it)

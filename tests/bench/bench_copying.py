@@ -62,7 +62,7 @@ def first_copy(case, partitions):
     with own_topic(case.kafka, f"history-{partitions}", partitions) as topic:
         perf(case.kafka, topic, COPY_RECORDS)
         case.link.heal()
-        with standard_case.Standby(1) as standby, case.link.recording() as traffic:
+        with standard_case.MeasuredStandby(1) as standby, case.link.recording() as traffic:
             command = standby.spawn("create", "--from", case.kafka.far, "--yes")
             try:
                 began, first = wait_for_records(standby, topic, partitions, 1)

@@ -6,9 +6,7 @@ passes through the relay, whose own cost would flatter the comparison.
 """
 
 import contextlib
-import json
 import os
-import subprocess
 import time
 from types import SimpleNamespace
 
@@ -16,6 +14,7 @@ import harness
 import rival
 from harness.clients import steady_producers
 from measure import RECORD_BYTES, perf
+from standard_case import MeasuredStandby
 
 ROUND_TRIPS_MS = (0, 10)
 PRODUCERS = (1, 100)
@@ -91,30 +90,14 @@ def measure_link(report, kafka, round_trip_ms):
                 target=90 if round_trip_ms else 70)
 
 
-def run_standby(standby, *arguments, check):
-    environment = {**os.environ, "XDG_CONFIG_HOME": str(standby.directory)}
-    done = subprocess.run([standby.binary, "standby", *arguments], text=True, timeout=120,
-                          capture_output=True, cwd=standby.directory, env=environment)
-    assert done.returncode == 0 or not check, done.stdout + done.stderr
-    return done.stdout
-
-
 @contextlib.contextmanager
 def automatic_standby(kafka):
     """Yields a standby for the topic "orders" that fails over by itself."""
     harness.create_topic(kafka, "orders", steady_producers.PARTITIONS)
-    with harness.Heliograph(nodes=1) as standby:
-        run_standby(standby, "create", "--from", kafka.bootstrap, "--on", standby.bootstrap,
-                    "--topics", "orders", "--forward", "--failover-after",
-                    f"{FAILOVER_AFTER_MS // 1000}s", "--yes", check=True)
+    with MeasuredStandby(1) as standby:
+        standby.run("create", "--from", kafka.bootstrap, "--topics", "orders", "--forward",
+                    "--failover-after", f"{FAILOVER_AFTER_MS // 1000}s", "--yes")
         yield standby
-
-
-def is_armed(standby):
-    printed = run_standby(standby, "status", "--json", check=False)
-    status = json.loads(printed.splitlines()[-1])["automaticFailover"]
-    assert status["state"] == "armed", status
-    return True
 
 
 def measure_failover(report, kafka, standby):
@@ -124,7 +107,7 @@ def measure_failover(report, kafka, standby):
     try:
         producer.write_to("orders")
         producer.wait_for_more()
-        harness.eventually(lambda: is_armed(standby), 120, "an armed standby", 0.5)
+        standby.wait_armed()
         killed_at = time.monotonic()
         kafka.kill()
         # Writes that were copied before the kill are still acknowledged after it.

@@ -10,7 +10,6 @@ import contextlib
 import functools
 import os
 import struct
-import subprocess
 
 import harness
 import rival
@@ -20,6 +19,7 @@ from harness.hosts.link import Link
 from harness.hosts.relay import OFFSET_COMMIT
 from harness.mirroring import many_topics
 from harness.mirroring.many_topics import string
+from harness.mirroring.standby import Standby
 from harness.protocol import group_offsets, wire
 
 SCALE = float(os.environ.get("BENCH_SCALE", 1))
@@ -34,27 +34,14 @@ MIRROR = "standard"
 TIMEOUT = 1200
 
 
-class Standby(harness.Heliograph):
-    """A cluster with default settings, operated with `heliograph standby`."""
+class MeasuredStandby(Standby):
+    """Its commands may take long, and their output stays out of the report."""
 
-    def _command(self, action, *options):
-        return ["env", "-C", str(self.directory), f"XDG_CONFIG_HOME={self.directory}",
-                *self.mirrors().standby_command(action, MIRROR, *options)]
+    timeout = TIMEOUT
+    prints_commands = False
 
-    def run(self, action, *options, code=0):
-        """Runs a command that must exit with this code, and returns its output."""
-        done = subprocess.run(self._command(action, *options), text=True, capture_output=True,
-                              timeout=TIMEOUT)
-        assert done.returncode == code, done.stdout + done.stderr
-        return done.stdout
-
-    def spawn(self, action, *options):
-        log = self.directory / f"{action}.log"
-        log.unlink(missing_ok=True)
-        return harness.Process(self._command(action, *options), log)
-
-    def wait_ready(self):
-        harness.eventually(lambda: self.run("status"), TIMEOUT, "the verdict READY", interval=2)
+    def _command_line(self, action, *options):
+        return super()._command_line(action, "--on", self.bootstrap, "--name", MIRROR, *options)
 
 
 class StandardCase:
@@ -110,7 +97,7 @@ class StandardCase:
     def standby(self, *options, nodes=1):
         """Yields a new standby once it is READY. The options are those of `standby create`."""
         self.link.heal()
-        with Standby(nodes) as standby:
+        with MeasuredStandby(nodes) as standby:
             standby.run("create", "--from", self.kafka.far, "--yes", *options)
             standby.wait_ready()
             yield standby

@@ -81,4 +81,4 @@ def test_reset_application_counts_from_zero(running, tmp_path, guarantee, protoc
 
         run_until(2 * LINES)
         assert counts(kafka) == counts(standby) == 2 * list(range(1, LINES + 1))
-        harness.eventually(lambda: standby.run("status"), TIMEOUT_S, "READY", interval=2)
+        standby.wait_ready()

@@ -23,8 +23,9 @@ from harness.clients.steady_producers import (
     SteadyProducer,
     assert_stored_once_in_order,
 )
-from harness.clusters.metrics import Scrape, assert_alerts
+from harness.clusters.metrics import assert_alerts
 from harness.hosts import namespaces
+from harness.mirroring.standby import Standby
 from harness.security.certificates import Issuer
 from harness.security.scram_kafka import SCRAM, at_source
 
@@ -33,6 +34,7 @@ pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(900)]
 PAGE = harness.ROOT / "src" / "guides" / "reference" / "incidents.md"
 BROKERS, CONTROLLER = (1, 2, 3), 4
 CAN_MOUNT = namespaces.available()
+TIMEOUT_S = 200
 
 # The alerts that name a situation. Exactly those in the table must fire.
 MAIN_ALERTS = "MirrorKafka.*|MirrorNotReady"
@@ -106,30 +108,15 @@ def shared_kafka(tmp_path_factory):
         yield stack.enter_context(kafka)
 
 
-class Standby:
-    def __init__(self, cluster, topic):
-        self.cluster, self.topic, self.producer = cluster, topic, None
+class WatchingStandby(Standby):
+    def __init__(self, nodes, topic):
+        super().__init__(nodes)
+        self.topic, self.producer = topic, None
 
-    def run(self, *arguments):
-        directory = self.cluster.directory
-        done = subprocess.run([harness.heliograph_binary(), "standby", *arguments], text=True,
-                              stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=180,
-                              cwd=directory, env={**os.environ, "XDG_CONFIG_HOME": str(directory)})
-        print(f"{self.topic}$ heliograph standby {' '.join(arguments)}\n{done.stdout}")
-        return done
-
-    def state(self, metric="mirror_state"):
-        return [sample.labels["state"] for sample in Scrape(self.cluster).of(metric)]
-
-    def reach(self, state, metric="mirror_state"):
-        def is_reached():
-            assert self.state(metric) == [state]
-            return True
-        harness.eventually(is_reached, 200, state, interval=1)
-
-    def status(self, verdict, *phrases):
+    def wait_status(self, verdict, *phrases):
         def is_shown():
-            text = " ".join(self.run("status").stdout.split())
+            done = self.run("status", code=None)
+            text = " ".join((done.stdout + done.stderr).split())
             return text.startswith(verdict) and all(phrase in text for phrase in phrases)
         harness.eventually(is_shown, 120, f"{verdict} with {phrases}", interval=3)
 
@@ -151,8 +138,8 @@ class Incident:
         self.manual = self.standby("orders")
         self.automatic = self.standby(
             "payments", "--failover-after", f"{self.failover_after_seconds}s")
-        self.manual.reach("ready")
-        self.automatic.reach("armed", "mirror_automatic_failover")
+        self.manual.wait_state("ready", "mirror_state", TIMEOUT_S)
+        self.automatic.wait_state("armed", timeout=TIMEOUT_S)
 
     def clear_kafka(self):
         def is_empty():
@@ -168,17 +155,15 @@ class Incident:
 
     def standby(self, topic, *options):
         self.create_topics(topic)
-        cluster = self.stack.enter_context(harness.Heliograph(self.standby_nodes))
-        standby = Standby(cluster, topic)
-        file = cluster.directory / "kafka.properties"
+        standby = self.stack.enter_context(WatchingStandby(self.standby_nodes, topic))
+        file = standby.directory / "kafka.properties"
         file.write_text(self.kafka.client_settings(self.protocol))
-        created = standby.run("create", "--from", str(file), "--on", cluster.bootstrap, "--yes",
-                              "--force", "--topics", f"{topic}.*", "--forward", *options)
-        assert created.returncode == 0
-        at_source(cluster, "configs --alter --entity-type mirrors --entity-name main --add-config "
+        standby.run("create", "--from", str(file), "--on", standby.bootstrap, "--yes", "--force",
+                    "--topics", f"{topic}.*", "--forward", *options)
+        at_source(standby, "configs --alter --entity-type mirrors --entity-name main --add-config "
                            f"mirror.check.exclude=[{self.protocol},standby,orders.*,payments.*]")
         standby.producer = SteadyProducer([sys.executable, LOOPS / "steady_producer.py"],
-                                          cluster.bootstrap, topic, cluster.directory)
+                                          standby.bootstrap, topic, standby.directory)
         self.stack.callback(standby.producer.kill)
         standby.producer.write_to(topic)
         standby.producer.wait_for_more()
@@ -301,7 +286,7 @@ class LostTail(Incident):
             for segment in self.kafka.directory.glob(f"node-*/data/{topic}-?/*.log"):
                 os.truncate(segment, 500)
         self.kafka.restart()
-        self.automatic.reach("kafka-lost-data")
+        self.automatic.wait_state("kafka-lost-data", "mirror_state", TIMEOUT_S)
 
 
 class Password(Incident):
@@ -319,8 +304,8 @@ class StandbyQuorum(Incident):
     def cause(self):
         for standby in self.manual, self.automatic:
             for node in 2, 3:
-                standby.cluster.chaos("crash", node=node)
-            del standby.cluster.ready["nodes"][1:]
+                standby.chaos("crash", node=node)
+            del standby.ready["nodes"][1:]
 
 
 INCIDENTS = {
@@ -350,20 +335,20 @@ def test_incident_has_the_status_alert_and_automatic_failover_of_its_row(shared_
     with contextlib.ExitStack() as stack:
         incident = INCIDENTS[name](shared_kafka, stack)
         manual, automatic = incident.manual, incident.automatic
-        stack.callback(automatic.run, "status")
+        stack.callback(automatic.run, "status", code=None)
         incident.cause()
         verdict = status.split(",")[0]
-        manual.status(verdict, *incident.phrases)
-        assert_alerts(manual.cluster, *re.findall(r"Mirror\w+", alerts), among=MAIN_ALERTS)
-        assert manual.run("failover", "--yes").returncode == incident.exit_code
+        manual.wait_status(verdict, *incident.phrases)
+        assert_alerts(manual, *re.findall(r"Mirror\w+", alerts), among=MAIN_ALERTS)
+        manual.run("failover", "--yes", code=incident.exit_code)
         writable = [manual] if incident.exit_code == 0 else []
         if reaction == "Fails over":
-            automatic.reach("failed-over")
+            automatic.wait_state("failed-over", "mirror_state", TIMEOUT_S)
             writable.append(automatic)
         else:
             assert reaction == "Does not act"
             time.sleep(2 * incident.failover_after_seconds)
-            automatic.status(verdict)
+            automatic.wait_status(verdict)
         for standby in writable:
             standby.producer.flush()
-            assert_stored_once_in_order(standby.cluster, standby.topic, [standby.producer])
+            assert_stored_once_in_order(standby, standby.topic, [standby.producer])

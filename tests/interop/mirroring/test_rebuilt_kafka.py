@@ -103,7 +103,7 @@ class Kafka(harness.Kafka):
                    "--cluster")
 
 
-class Standby(ForwardingStandby):
+class SecuredStandby(ForwardingStandby):
     # On a busy machine, the copy to three brokers cannot keep up with Streams' transactions.
     requests_to_stop = ("Stop your applications", "stop the applications early")
 
@@ -120,16 +120,10 @@ class Standby(ForwardingStandby):
         self.run("create", "--from", kafka.client_file("mirror"), "--on", self.client_file,
                  "--yes", *options)
 
-    def wait_ready(self):
-        def is_ready():
-            status = self.status()
-            assert status["verdict"] == "ready", status
-            return True
-        harness.eventually(is_ready, TIMEOUT_S, "READY", interval=1)
-
     def fail_back_to(self, kafka, applications):
         options = ["--from", kafka.client_file("admin"), "--cluster-id", kafka.cluster_id]
-        assert "kafka-configs" in self.run("failback", "--yes", *options, code=EXIT_REFUSED)
+        refused = self.run("failback", "--yes", *options, code=EXIT_REFUSED)
+        assert "kafka-configs" in refused.stdout + refused.stderr
         heliograph("kafka-configs", "--bootstrap-server", self.bootstrap, "--command-config",
                    self.client_file, "--entity-type", "mirrors", "--entity-name", "main",
                    "--alter", "--add-config-file", kafka.client_file("mirror", has_address=False))
@@ -228,7 +222,8 @@ def applications(running, tmp_path):
 
 @pytest.mark.promise_acknowledged_is_kept
 def test_results_are_exact_through_a_rebuilt_kafka_and_its_loss(applications, tmp_path):
-    with Kafka(tmp_path, "old", 3) as old, Standby() as standby, contextlib.ExitStack() as stack:
+    with (Kafka(tmp_path, "old", 3) as old, SecuredStandby() as standby,
+          contextlib.ExitStack() as stack):
         old.set_up()
         standby.create(old, "--forward")
         with applications.on(standby.site):
@@ -252,7 +247,7 @@ def test_results_are_exact_through_a_rebuilt_kafka_and_its_loss(applications, tm
 def test_applications_continue_on_a_rebuilt_kafka_3_9(applications, tmp_path):
     new = Kafka(tmp_path, "new", 1)
     new.libs = harness.download("old", "3.9.1")
-    with Kafka(tmp_path, "old", 1) as old, Standby() as standby, new:
+    with Kafka(tmp_path, "old", 1) as old, SecuredStandby() as standby, new:
         old.set_up()
         with applications.on(old.site):
             applications.stop()

@@ -1,11 +1,11 @@
 """A standby that forwards to a real Kafka, operated only with `heliograph standby`."""
 
 import contextlib
-import json
 import os
 
 import harness
 from harness.clusters import segments
+from harness.mirroring.standby import Standby
 
 TIMEOUT_S = 180
 FEW_PARTITIONS = {"offsets.topic.num.partitions": 2, "transaction.state.log.num.partitions": 2}
@@ -18,51 +18,16 @@ STANDBY_SETTINGS = {**FEW_PARTITIONS, "mirror.topic.num.partitions": 2,
                     "group.consumer.heartbeat.interval.ms": 5000}
 
 
-class ForwardingStandby(harness.Heliograph):
-    """The commands run in the cluster's directory, and remember both clusters there."""
-
+class ForwardingStandby(Standby):
     # The words with which a failback makes the operator stop the applications.
     requests_to_stop = ("Stop your applications",)
 
     def __init__(self, nodes, arguments=()):
         super().__init__(nodes, STANDBY_SETTINGS, arguments=arguments)
 
-    def _start_command(self, *arguments):
-        log = self.directory / "command.log"
-        log.unlink(missing_ok=True)
-        command = ["env", "-C", self.directory, self.binary.resolve(), "standby", *arguments]
-        environment = {**os.environ, "XDG_CONFIG_HOME": str(self.directory)}
-        return harness.Process(command, log, environment)
-
-    def run(self, *arguments, meanwhile=lambda _: None, code=0):
-        """Runs a command that must exit with this code, and returns its output."""
-        process = self._start_command(*arguments)
-        try:
-            meanwhile(process)
-            assert process.child.wait(TIMEOUT_S) == code, process.tail()
-        finally:
-            process.kill()
-            print(f"$ heliograph standby {' '.join(arguments)}\n{process.log.read_text()}")
-        return process.log.read_text()
-
-    def status(self):
-        process = self._start_command("status", "--json")
-        try:
-            process.child.wait(TIMEOUT_S)
-        finally:
-            process.kill()
-        return json.loads(process.tail(1))
-
     def create(self, kafka, *options):
         self.run("create", "--from", kafka.bootstrap, "--on", self.bootstrap, "--forward", "--yes",
                  *options)
-
-    def wait_armed(self):
-        def is_armed():
-            status = self.status()
-            assert status["automaticFailover"]["state"] == "armed", status
-            return True
-        harness.eventually(is_armed, TIMEOUT_S, "an armed failover", interval=1)
 
     @contextlib.contextmanager
     def lost_in_a_power_cut(self):
@@ -80,12 +45,17 @@ class ForwardingStandby(harness.Heliograph):
 
     def fail_back(self, stop_applications, *options):
         """Stops the applications only when the command asks for that. Returns its output."""
-        def asks_to_stop(process):
-            printed = process.log.read_text()
+        def asks_to_stop():
+            printed = process.logged()
             return any(words in printed for words in self.requests_to_stop) or not process.alive()
 
-        def obey(process):
-            harness.eventually(lambda: asks_to_stop(process), TIMEOUT_S,
-                               "the request to stop the applications", interval=0.2)
+        process = self.spawn("failback", "--yes", *options)
+        try:
+            harness.eventually(asks_to_stop, TIMEOUT_S, "the request to stop the applications",
+                               interval=0.2)
             stop_applications()
-        return self.run("failback", "--yes", *options, meanwhile=obey)
+            assert process.child.wait(TIMEOUT_S) == 0, process.tail()
+        finally:
+            process.kill()
+            print(f"$ heliograph standby failback --yes {' '.join(options)}\n{process.logged()}")
+        return process.logged()
