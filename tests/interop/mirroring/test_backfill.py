@@ -15,7 +15,7 @@ from confluent_kafka import TopicPartition
 from confluent_kafka.admin import AclOperation, NewPartitions, ResourceType
 from harness.clients import confluent, load
 from harness.clusters.topics import alter, delete_records
-from harness.hosts.relay import OFFSET_COMMIT, PRODUCE, WRITE_TXN_MARKERS, Relay
+from harness.hosts.relay import OFFSET_COMMIT, PRODUCE, WRITE_TXN_MARKERS, HoldingRelay
 from harness.mirroring.mirrors import assert_refuses_writes, wait_equal
 from harness.mirroring.backfill import (
     COPIED,
@@ -58,7 +58,7 @@ def issuer(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def relay():
-    with Relay() as relay:
+    with HoldingRelay() as relay:
         yield relay
 
 

@@ -17,7 +17,7 @@ from harness.clients import confluent, transactions
 from harness.clusters import segments
 from harness.clusters.topics import alter
 from harness.hosts.distance import DistantKafka
-from harness.hosts.relay import PRODUCE, Relay
+from harness.hosts.relay import PRODUCE, HoldingRelay
 from harness.mirroring.backfill import (
     RoundTrip,
     assert_ends,
@@ -342,18 +342,17 @@ def test_crash_of_kafka_that_loses_records_during_a_run_costs_at_most_a_retry(tr
 
 @pytest.mark.long
 def test_forwarded_write_whose_response_was_lost_in_the_outage_is_stored_once(standby, round_trip):
-    with DistantKafka(0) as kafka, Relay() as relay, round_trip(kafka, standby) as trip:
-        relay.target, kafka.relay.target = kafka.relay.target, relay.server_address[1]
+    with DistantKafka(0, relay=HoldingRelay) as kafka, round_trip(kafka, standby) as trip:
         trip.mirror(settings={"bootstrap.servers": kafka.far, "mirror.writes": "forward"})
         producer = confluent.producer(standby, **{"enable.idempotence": True})
         trip.send(producer, 3)
-        relay.hold(PRODUCE, 1)
+        kafka.relay.hold(PRODUCE, 1)
         producer.produce(trip.topic, "value", "retried")
-        request = relay.held.get(timeout=60)
+        request = kafka.relay.held.get(timeout=60)
         cut_link(trip)
         trip.must("--stop", "--wait")
-        relay.deliver(request)
-        relay.hang_up.set()
+        kafka.relay.deliver(request)
+        kafka.relay.hang_up.set()
         trip.send(producer, 3)
         assert [trip.read(it)[13].key for it in (kafka, standby)] == [b"retried"] * 2
         trip.place_groups([13, trip.read(standby)[14].offset])

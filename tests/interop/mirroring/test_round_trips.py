@@ -13,8 +13,8 @@ from pathlib import Path
 import harness
 import pytest
 from harness.clusters.metrics import Scrape
-from harness.hosts.distance import DelayRelay, DistantKafka
-from harness.hosts.relay import read_frame
+from harness.hosts.distance import DistantKafka
+from harness.hosts.relay import Relay, read_frame
 from harness.mirroring import many_topics
 from harness.protocol import wire
 from harness.protocol.share_offsets import QUICK, ShareGroup
@@ -42,14 +42,14 @@ def is_mirror_fetch(frame):
             and any(frame[15 + length:23 + length]))
 
 
-class CountingRelay(DelayRelay):
+class CountingRelay(Relay):
     """Holds requests until all have been sent that need no further response. Then it lets them
     through together, which is one round trip."""
 
-    def __init__(self, target):
+    def __init__(self, target, round_trip):
         self.held, self.lock, self.trips, self.frames = [], threading.Lock(), 0, 0
         self.seen, self.held_since = None, 0
-        super().__init__(target, round_trip=0)
+        super().__init__(target, round_trip)
 
     def _carry(self, sender, receiver, *_):
         receiver.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -81,16 +81,15 @@ class CountingRelay(DelayRelay):
 
 @pytest.mark.long
 def test_round_trips_do_not_grow_with_topics_and_groups():
-    with (DistantKafka(0, many_topics.KAFKA) as kafka, CountingRelay(kafka.relay.target) as relay,
+    with (DistantKafka(0, many_topics.KAFKA, CountingRelay) as kafka,
           harness.Heliograph(nodes=1, overrides=many_topics.STANDBY) as standby):
-        kafka.relay.target = relay.server_address[1]
         counts = {}
 
         @contextlib.contextmanager
         def counted(name):
-            relay.trips = 0
+            kafka.relay.trips = 0
             yield
-            counts[name] = relay.trips
+            counts[name] = kafka.relay.trips
             print(f"{name}: {counts[name]} round trips")
             assert 0 < counts[name] <= ROUND_TRIPS_MAX[name], name
 

@@ -17,7 +17,7 @@ from harness.clients.confluent import commit, produce
 from harness.clusters.metrics import Scrape
 from harness.commands.guides import page
 from harness.hosts.distance import DistantKafka
-from harness.hosts.relay import WRITE_TXN_MARKERS, Relay
+from harness.hosts.relay import WRITE_TXN_MARKERS, HoldingRelay
 from harness.mirroring.backfill import read
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(180)]
@@ -451,8 +451,7 @@ def test_failback_lists_the_users_acls_and_quotas_that_have_changed(tmp_path):
 @pytest.mark.long
 @pytest.mark.parametrize("options", [[], ["--yes"]], ids=["answered", "yes"])
 def test_growing_backlog_shifts_offsets_only_after_an_answer(options, tmp_path):
-    with DistantKafka(0) as kafka, Relay() as relay, harness.Heliograph(1) as standby:
-        relay.target, kafka.relay.target = kafka.relay.target, relay.server_address[1]
+    with DistantKafka(0, relay=HoldingRelay) as kafka, harness.Heliograph(1) as standby:
         operator = Operator(kafka, standby, tmp_path, "shop")
         operator.create()
         operator.run("switchover", "--yes")
@@ -467,13 +466,13 @@ def test_growing_backlog_shifts_offsets_only_after_an_answer(options, tmp_path):
         def slow_down_filler():
             time.sleep(0.7)
             transact(next(new_transactions, 0))
-            relay.run_before(WRITE_TXN_MARKERS, 1, slow_down_filler)
+            kafka.relay.run_before(WRITE_TXN_MARKERS, 1, slow_down_filler)
 
         # The first pass backfills 6 transactions, the second 30, and the third 3.
         transact(6)
         new_transactions = iter([30, *[0] * 10, 3])
         # The dry run and the real run each test the permission to write markers first.
-        relay.run_before(WRITE_TXN_MARKERS, 3, slow_down_filler)
+        kafka.relay.run_before(WRITE_TXN_MARKERS, 3, slow_down_filler)
         output = operator.answer("y\ny", "failback", "--from", kafka.far, *options)
         assert output.index("not catching up") < output.index("Stop your applications")
         offsets = [record.offset for record in read(kafka, operator.orders, 1)]

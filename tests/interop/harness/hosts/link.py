@@ -13,7 +13,7 @@ import threading
 import time
 
 import harness
-from harness.hosts.distance import DelayRelay
+from harness.hosts.relay import Relay
 
 # Enough for the size and the header of a request.
 HEAD_BYTES = 256
@@ -91,7 +91,7 @@ class _Frames:
 _Connection = collections.namedtuple("_Connection", "requests responses pending")
 
 
-class Link(DelayRelay):
+class Link(Relay):
     """`connections` has an entry for each open connection."""
 
     allow_reuse_address = True
