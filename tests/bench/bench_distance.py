@@ -124,19 +124,27 @@ def failback_pause(megabytes):
         trip.fail_over(OUTAGE_PARTITIONS,
                        settings={"bootstrap.servers": kafka.far, "mirror.writes": "forward"})
         # Kafka usually has records of its own after a crash, so offsets must be translated.
+        history = trip.read(kafka)
         trip.write(kafka, 5)
+        own = [it for it in trip.read(kafka) if it not in history]
         for _ in range(megabytes // OUTAGE_PARTITIONS):
             trip.write(standby, 1000, size=1000)
         halfway = [end // 2 for end in ends(standby, trip.topic, OUTAGE_PARTITIONS)]
         confluent.commit(standby, "readers", trip.topic, halfway)
+        # Reading all records during the pause would prolong it, and could end after the swap.
+        trip.remember()
         with load.Load(standby.bootstrap, trip.topic, rate=100) as application:
             run = trip.spawn_failback()
             run.wait_output("Stop your applications", 600)
-            application.stop()
+            acknowledged = application.stop()
         stopped = time.monotonic()
         run.wait_output("Start your applications", 600, may_end=True)
         pause = time.monotonic() - stopped
         assert_ends(run, 0)
+        # The producer's records were not remembered. Only they have no headers.
+        produced = [it for it in trip.read(kafka) if not it.headers]
+        assert sorted(it.key.decode() for it in produced) == sorted(acknowledged)
+        trip.assert_shifted(sorted(own + produced, key=lambda it: it[:2]))
         trip.assert_copy_equal()
     return pause
 

@@ -273,9 +273,9 @@ class RoundTrip:
 
     def assert_shifted(self, own=()):
         """Besides its `own`, Kafka has the remembered records in the same order."""
-        records = self.read(self.kafka)
-        assert [it for it in records if it in own] == list(own)
-        assert [it._replace(offset=0) for it in records if it not in own] == [
+        records, positions = self.read(self.kafka), {it[:2] for it in own}
+        assert [it for it in records if it[:2] in positions] == list(own)
+        assert [it._replace(offset=0) for it in records if it[:2] not in positions] == [
             it._replace(offset=0) for it in self.remembered]
 
     def place_groups(self, offsets):
