@@ -122,7 +122,7 @@ impl Admin {
     where
         F: Future<Output = Result<T>>,
     {
-        let wait = Wait::below(self.timeout, RETRY_PAUSE);
+        let wait = Wait::new(self.timeout, RETRY_PAUSE);
         loop {
             match Box::pin(attempt()).await {
                 Err(error @ Error::Net(_)) if !self.is_patient => return Err(error),
@@ -245,7 +245,7 @@ impl Admin {
     /// Waits until the cluster lists a broker, and reports why it does not. False if it still
     /// lists none after the timeout.
     pub async fn wait_for_brokers(&self) -> Result<bool> {
-        let (wait, mut notice) = (Wait::below(self.timeout, RETRY_PAUSE), self.retry_notice());
+        let (wait, mut notice) = (Wait::new(self.timeout, RETRY_PAUSE), self.retry_notice());
         loop {
             let has_brokers = self.brokers().await.map(|brokers| !brokers.is_empty());
             match &has_brokers {

@@ -23,11 +23,6 @@ impl Wait {
         Wait { timeout, pause, since: Instant::now(), fewest_left: usize::MAX }
     }
 
-    /// Like [`Wait::new`], but the time is up as soon as `limit` is reached, not only after that.
-    pub fn below(limit: Duration, pause: Duration) -> Wait {
-        Wait::new(limit.saturating_sub(Duration::from_nanos(1)), pause)
-    }
-
     /// Polls until `is_done` accepts the result, or the time is up. Returns the last result.
     pub async fn until<T, F: Future<Output = T>>(
         self,
@@ -78,7 +73,7 @@ impl Wait {
 
     /// Whether the time is up.
     pub fn is_over(&self) -> bool {
-        self.since.elapsed() > self.timeout
+        self.since.elapsed() >= self.timeout
     }
 
     /// Notes how many things are left. The timeout begins again if they are fewer than ever.
@@ -109,11 +104,9 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_a_wait_below_a_limit_is_over_at_exactly_that_time() {
-        let second = Duration::from_secs(1);
-        let waits = [Wait::new(second, second), Wait::below(second, second)];
-        tokio::time::sleep(second).await;
-        assert_eq!(waits.map(|wait| wait.is_over()), [false, true]);
+    async fn wait_is_over_at_exactly_its_timeout() {
+        let wait = Wait::new(Duration::from_secs(1), Duration::from_secs(1));
+        assert_eq!([wait.pause().await, wait.pause().await], [true, false]);
     }
 
     #[tokio::test(start_paused = true)]

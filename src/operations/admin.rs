@@ -252,7 +252,7 @@ impl MirrorAdmin {
             Ok(Vec::from_iter(response.topics.into_iter().map(TopicPreview::from)))
         };
         let passes = |one: &TopicPreview| one.outcome.code == NOT_COMPARABLE_NOW.code();
-        let wait = Wait::below(PREVIEW_TIMEOUT, PREVIEW_PAUSE);
+        let wait = Wait::new(PREVIEW_TIMEOUT, PREVIEW_PAUSE);
         wait.try_until(preview, |previews| !previews.iter().any(passes)).await
     }
 

@@ -116,7 +116,7 @@ impl DropPlan {
 
     /// Waits until the truncated topics are mirrored again. Returns false if that takes too long.
     pub async fn wait(&self, admin: &MirrorAdmin, mirror: &str) -> Result<bool> {
-        let wait = Wait::below(RESUME_TIMEOUT, POLL_PAUSE);
+        let wait = Wait::new(RESUME_TIMEOUT, POLL_PAUSE);
         loop {
             admin.check(mirror, CHECK_TIMEOUT).await?;
             let rows = admin.describe(Some(mirror)).await?;

@@ -200,7 +200,7 @@ impl Standby {
         silent: &mut Vec<&'a PartitionRow>,
         refuses_connections: bool,
     ) -> Vec<&'a PartitionRow> {
-        let wait = Wait::below(FETCH_TIMEOUT, POLL_PAUSE);
+        let wait = Wait::new(FETCH_TIMEOUT, POLL_PAUSE);
         let mut fetched = Vec::new();
         let seems_current = |row: &&PartitionRow| {
             let is_cut_off = refuses_connections && row.source.round_trip_ms.is_none();

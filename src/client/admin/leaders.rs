@@ -96,7 +96,7 @@ impl Admin {
         mut pending: Vec<TopicPartition>,
         call: &Call<'_>,
     ) -> Result<PartitionResults> {
-        let wait = Wait::below(self.timeout, RETRY_PAUSE);
+        let wait = Wait::new(self.timeout, RETRY_PAUSE);
         let mut notice = self.retry_notice();
         let mut results = PartitionResults::new();
         loop {

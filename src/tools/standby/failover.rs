@@ -26,9 +26,8 @@ use crate::waiting::with_progress;
 /// Time limit for the stored result of the last check, which is only advice.
 const ADVICE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a stop waits for a missing transaction coordinator, which may be restarting. It is
-/// just under 10 seconds, so that the fifth poll is the last.
-const COORDINATOR_TIMEOUT: Duration = Duration::from_millis(9_999);
+/// How long a stop waits for a missing transaction coordinator, which may be restarting.
+const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(10);
 const COORDINATOR_POLL_PAUSE: Duration = Duration::from_secs(2);
 
 const QUORUM_POLL_PAUSE: Duration = Duration::from_secs(5);
