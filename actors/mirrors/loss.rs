@@ -22,7 +22,7 @@ use super::context::MirrorContext;
 use super::error::Error;
 use super::locate::{self, Located, query_ends};
 use super::source::scan::MetadataScan;
-use super::source::{self, SOURCE_TIMEOUT, ScanPlan, check_cluster};
+use super::source::{self, SOURCE_TIMEOUT, check_cluster};
 
 /// A topic must be gone in two scans this far apart, because a broker's metadata may be outdated.
 const CONFIRMATION_PAUSE: Duration = Duration::from_secs(1);
@@ -149,8 +149,7 @@ impl LossCheck {
         let scan = if let Some(listing) = listing.filter(|it| it.suffices(image, &names)) {
             listing.scan.clone()
         } else {
-            let plan = ScanPlan { topics: Some(names), mirrors_of: None };
-            source::scan(context.client.clone(), plan, SOURCE_TIMEOUT).await?
+            source::scan(&context.client, Some(&names), SOURCE_TIMEOUT).await?
         };
         let cluster = check_cluster(&context.host, context.mirror(), scan.cluster_id.as_deref());
         let is_other_cluster = matches!(cluster, Err(SourceError::ClusterChanged { .. }));

@@ -184,31 +184,32 @@ pub(super) fn check_cluster(
     })
 }
 
-/// What a scan includes.
-#[derive(Debug, Clone)]
-pub struct ScanPlan {
-    /// The topics; all if `None`.
-    pub topics: Option<Vec<TopicName>>,
-    /// This cluster's id, to include the source's mirrors that copy from it.
-    pub mirrors_of: Option<String>,
-}
-
-/// Scans the source.
+/// Scans these topics of the source; all if `None`.
 ///
 /// # Errors
 /// No broker responded, or the response as a whole was an error.
 pub async fn scan(
-    client: Client,
-    plan: ScanPlan,
+    client: &Client,
+    topics: Option<&[TopicName]>,
     timeout: Duration,
 ) -> Result<MetadataScan, CallError> {
-    let request = metadata_request(plan.topics.as_deref());
-    let mut scan = read_metadata(&client, request, timeout).await?;
-    if let Some(requested) = &plan.topics {
+    let mut scan = read_metadata(client, metadata_request(topics), timeout).await?;
+    if let Some(requested) = topics {
         scan.restrict_to(requested);
     }
-    confirm_missing(&client, &mut scan, timeout).await;
-    let Some(ours) = plan.mirrors_of else {
+    confirm_missing(client, &mut scan, timeout).await;
+    Ok(scan)
+}
+
+/// Like [`scan()`]. Given this cluster's id, it includes the source's mirrors that copy from it.
+pub(super) async fn scan_with_mirrors(
+    client: Client,
+    topics: Vec<TopicName>,
+    ours: Option<String>,
+    timeout: Duration,
+) -> Result<MetadataScan, CallError> {
+    let scan = scan(&client, Some(&topics), timeout).await?;
+    let Some(ours) = ours else {
         return Ok(scan);
     };
     let mirrors = match query_mirrors(&client, &ours, timeout).await {
@@ -240,14 +241,12 @@ pub async fn scan_for_start(
     topics: Option<Vec<TopicName>>,
     timeout: Duration,
 ) -> Result<MetadataScan, CallError> {
-    let plan = ScanPlan { topics, mirrors_of: None };
-    let mut found = scan(client.clone(), plan, timeout).await?;
+    let mut found = scan(&client, topics.as_deref(), timeout).await?;
     let missing = found.topic_names().filter(|topic| found.missing(topic).is_some());
     let missing: Vec<TopicName> = missing.cloned().collect();
     if !missing.is_empty() {
         tokio::time::sleep(NEW_TOPIC_PAUSE).await;
-        let plan = ScanPlan { topics: Some(missing), mirrors_of: None };
-        found.replace(scan(client, plan, timeout).await?);
+        found.replace(scan(&client, Some(&missing), timeout).await?);
     }
     Ok(found)
 }

@@ -24,7 +24,7 @@ use crate::mirrors::error::{Error, expect};
 use crate::mirrors::offsets::{groups, share_groups};
 use crate::mirrors::source::allowance::Allowance;
 use crate::mirrors::source::scan::{MetadataScan, metadata_request};
-use crate::mirrors::source::{self, ScanPlan, check_cluster};
+use crate::mirrors::source::{self, check_cluster};
 use crate::mirrors::sync;
 use crate::partition::mirror::services::SourcePartition;
 
@@ -166,8 +166,7 @@ impl SourceAdmin {
         mut names: BTreeSet<TopicName>,
     ) -> Result<BTreeSet<TopicName>, Error> {
         let MirrorContext { host, shared, client } = &self.context;
-        let plan = ScanPlan { topics: Some(names.iter().cloned().collect()), mirrors_of: None };
-        let scan = source::scan(client.clone(), plan, TIMEOUT).await?;
+        let scan = source::scan(client, Some(&Vec::from_iter(names.clone())), TIMEOUT).await?;
         check_cluster(host, &shared.name, scan.cluster_id.as_deref())?;
         let brokers = client.view().brokers.len();
         names.retain(|name| scan.presence(name, TopicId::ZERO, brokers) == Presence::Missing);

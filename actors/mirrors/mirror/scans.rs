@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::{MirrorMsg, MirrorState, REFRESH_MIN, REQUEST_TIMEOUT, Reply, source_error};
 use crate::mirrors::source::common_epoch::SourceLog;
 use crate::mirrors::source::scan::{MetadataScan, Missing, TopicFault};
-use crate::mirrors::source::{self, CallError, ScanPlan};
+use crate::mirrors::source::{self, CallError};
 use crate::partition::mirror::services::SourcePartition;
 use crate::runtime::mailbox::{respond, send_after};
 use crate::runtime::runtimes::AbortOnDrop;
@@ -222,17 +222,15 @@ impl MirrorState {
         let queries = std::mem::take(&mut self.scans.waiting);
         let needs_mirrors = queries.iter().any(|q| matches!(q, Query::Facts { .. }));
         let image = self.host.image();
-        let plan = ScanPlan {
-            topics: Some(self.topics_to_scan(&queries)),
-            mirrors_of: image.cluster.id().filter(|_| needs_mirrors).map(str::to_owned),
-        };
+        let topics = self.topics_to_scan(&queries);
+        let ours = image.cluster.id().filter(|_| needs_mirrors).map(str::to_owned);
         self.scans.number += 1;
         self.scans.next_at = None;
         self.scans.last_began = Some(Instant::now());
         let number = self.scans.number;
         let (client, myself) = (self.client.clone(), self.myself.clone());
         let task = self.host.runtimes.spawn_data(async move {
-            let outcome = source::scan(client, plan, SCAN_TIMEOUT).await;
+            let outcome = source::scan_with_mirrors(client, topics, ours, SCAN_TIMEOUT).await;
             if myself.cast(MirrorMsg::Scanned { number, outcome }).is_err() {
                 tracing::trace!("the mirror is gone");
             }

@@ -30,7 +30,7 @@ use crate::mirrors::context::MirrorContext;
 use crate::mirrors::error::Error;
 use crate::mirrors::locate::{self, Located, query_ends};
 use crate::mirrors::source::scan::{MetadataScan, TopicListing};
-use crate::mirrors::source::{self, SOURCE_TIMEOUT, ScanPlan};
+use crate::mirrors::source::{self, SOURCE_TIMEOUT};
 use crate::mirrors::sync_status::CopyPurpose;
 
 /// If an operator has requested a copy of offsets, it waits this long for its round's release.
@@ -261,8 +261,7 @@ async fn scan(
     context: &MirrorContext,
     topics: Option<Vec<TopicName>>,
 ) -> Result<MetadataScan, Error> {
-    let plan = ScanPlan { topics, mirrors_of: None };
-    let scan = source::scan(context.client.clone(), plan, SOURCE_TIMEOUT).await?;
+    let scan = source::scan(&context.client, topics.as_deref(), SOURCE_TIMEOUT).await?;
     Ok(scan.with_local_ids(&context.host.image()))
 }
 

@@ -25,7 +25,7 @@ use protocol::queries::{EARLIEST, LATEST};
 use tokio::time::Instant;
 
 pub use self::samples::Sample;
-use super::{CallError, ScanPlan, SourceSettings, check_partition};
+use super::{CallError, SourceSettings, check_partition};
 use crate::partition::mirror::services::SourcePartition;
 
 /// Timeout for each request.
@@ -138,9 +138,8 @@ impl RangeQuery<'_> {
     }
 
     async fn attempt(&self, topics: &[&StartMirrorTopic]) -> Result<CopyRanges, CallError> {
-        let names = topics.iter().map(|topic| TopicName::from(&*topic.topic_name)).collect();
-        let plan = ScanPlan { topics: Some(names), mirrors_of: None };
-        let scan = super::scan(self.client.clone(), plan, TIMEOUT).await?;
+        let names = Vec::from_iter(topics.iter().map(|topic| TopicName::from(&*topic.topic_name)));
+        let scan = super::scan(self.client, Some(&names), TIMEOUT).await?;
         let no_leader = || CallError::Source(SourceError::NotLeader);
         let mut by_leader: BTreeMap<i32, Vec<SourcePartition>> = BTreeMap::new();
         for topic in scan.topic_names() {

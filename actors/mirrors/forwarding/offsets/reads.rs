@@ -25,7 +25,7 @@ use crate::limits::log_limit::Shortened;
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::locate::query_ends;
 use crate::mirrors::loss;
-use crate::mirrors::source::{self, ScanPlan, check_cluster};
+use crate::mirrors::source::{self, check_cluster};
 
 /// How long a read waits for the logs here to reach its offsets. After that, its client retries.
 const LOG_WAIT_MAX: Duration = Duration::from_millis(500);
@@ -184,9 +184,8 @@ pub(super) async fn source_ends(
     let topics = BTreeSet::from_iter(ids.iter().map(|id| id.topic_id));
     let topics: Vec<&TopicImage> =
         topics.into_iter().filter_map(|id| Some(&**image.topics.by_id(id)?)).collect();
-    let names = topics.iter().map(|topic| topic.name.clone()).collect();
-    let plan = ScanPlan { topics: Some(names), mirrors_of: None };
-    let scan = source::scan(context.client.clone(), plan, TIMEOUT).await.ok().filter(|scan| {
+    let names = Vec::from_iter(topics.iter().map(|topic| topic.name.clone()));
+    let scan = source::scan(&context.client, Some(&names), TIMEOUT).await.ok().filter(|scan| {
         check_cluster(&context.host, context.mirror(), scan.cluster_id.as_deref()).is_ok()
     });
     let Some(scan) = scan else { return BTreeMap::new() };
