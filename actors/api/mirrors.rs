@@ -118,7 +118,7 @@ pub async fn delete(
 /// Checks that this broker can read the certificates and secrets in a mirror's settings.
 async fn check_files(host: &Host, config: &config::MirrorConfig) -> Result<(), String> {
     if let Some(tls) = &config.security.tls {
-        let checked = source::check_stores(host, tls).await;
+        let checked = source::tls_connector(host, tls.clone()).check_stores().await;
         checked.map_err(|error| format!("The source's TLS settings are not usable: {error}."))?;
     }
     if let Some(sasl) = &config.security.sasl {

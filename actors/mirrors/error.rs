@@ -82,10 +82,7 @@ from_lower_layers!(
 pub(super) fn expect<R: TryFrom<Response, Error = protocol::Error>>(
     response: Result<Response, impl Into<Error>>,
 ) -> Result<R, Error> {
-    match response {
-        Ok(response) => Ok(R::try_from(response)?),
-        Err(error) => Err(error.into()),
-    }
+    Ok(R::try_from(response.map_err(Into::<Error>::into)?)?)
 }
 
 /// Combines the errors of single items into the result of their step.

@@ -398,7 +398,7 @@ impl MirrorState {
         let shared = Arc::clone(&self.shared);
         let host = Arc::clone(&self.host);
         self.spawn(async move {
-            let configs = source::topic_configs(client, topics, REQUEST_TIMEOUT).await;
+            let configs = source::topic_configs(client, topics, None, REQUEST_TIMEOUT).await;
             respond(reply, configs.map_err(|failure| source_error(&host, &shared, failure)));
         });
     }

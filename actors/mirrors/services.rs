@@ -314,15 +314,9 @@ async fn send_to_controller<T: Clone>(
 
 /// Groups items that are sorted by partition, and keeps their order.
 fn group_by_topic<T: Clone>(items: &[(TopicIdPartition, T)]) -> Vec<(Uuid, Vec<T>)> {
-    let mut topics: Vec<(Uuid, Vec<T>)> = Vec::new();
-    for (partition, item) in items {
-        let topic_id = partition.topic_id.0;
-        match topics.last_mut() {
-            Some((last_id, group)) if *last_id == topic_id => group.push(item.clone()),
-            Some(_) | None => topics.push((topic_id, vec![item.clone()])),
-        }
-    }
-    topics
+    let runs = items.chunk_by(|left, right| left.0.topic_id == right.0.topic_id);
+    let values = |run: &[(_, T)]| run.iter().map(|(_, item)| item.clone()).collect();
+    runs.map(|run| (run[0].0.topic_id.0, values(run))).collect()
 }
 
 /// The code of each partition. The controller keeps the order of the request.

@@ -31,9 +31,7 @@ use protocol::queries::{EARLIEST, LATEST};
 use storage::epochs::EpochStart;
 
 use self::scan::{MetadataScan, SourceLeader, SourceMirrors, metadata_request, mirrors_of_ours};
-pub use self::topic_settings::{
-    SourceSettings, TopicSettings, selected_topic_configs, topic_configs,
-};
+pub use self::topic_settings::{SourceSettings, TopicSettings, topic_configs};
 use crate::host::Host;
 use crate::host::faults::Party;
 use crate::limits::sizes;
@@ -143,14 +141,6 @@ fn secret_access(host: &Host) -> SecretAccess {
         paths: host.config.mirror.secrets_allowed_paths.clone(),
         aws_hosts: host.config.mirror.aws_allowed_hosts.clone(),
     }
-}
-
-/// Checks that this node can read the certificates and keys in a mirror's settings.
-///
-/// # Errors
-/// What is wrong with them.
-pub async fn check_stores(host: &Host, tls: &config::TlsConfig) -> std::io::Result<()> {
-    tls_connector(host, tls.clone()).check_stores().await
 }
 
 /// A connector that reads the stores in a mirror's settings as the mirror's connections do.
@@ -325,21 +315,7 @@ async fn query_mirrors(
         .map_err(CallError::Source)
 }
 
-/// The first batches of a partition's log that end above `from`; `None` if the log does not reach
-/// there.
-///
-/// # Errors
-/// As [`epoch_end`].
-pub async fn sample(
-    client: &Client,
-    partition: &SourcePartition,
-    leader: i32,
-    from: Offset,
-    timeout: Duration,
-) -> Result<Option<PartitionData>, CallError> {
-    read_sample(partition, client.call(leader, sample_request(partition, from), timeout).await?)
-}
-
+/// Requests the first batches of a partition's log that end above `from`.
 fn sample_request(partition: &SourcePartition, from: Offset) -> FetchRequest {
     FetchRequest {
         max_bytes: SAMPLE_BYTES,
@@ -357,6 +333,7 @@ fn sample_request(partition: &SourcePartition, from: Offset) -> FetchRequest {
     }
 }
 
+/// The batches in the response; `None` if the log does not reach the requested offset.
 fn read_sample(
     partition: &SourcePartition,
     response: Response,

@@ -174,7 +174,7 @@ impl Comparer<'_> {
             BTreeMap::new()
         } else {
             let client = self.context.client.clone();
-            source::topic_configs(client, absent, SOURCE_TIMEOUT).await.unwrap_or_default()
+            source::topic_configs(client, absent, None, SOURCE_TIMEOUT).await.unwrap_or_default()
         };
         let topics = missing.into_iter().map(|name| MissingTopic {
             name: name.to_string(),
@@ -246,7 +246,8 @@ impl Comparer<'_> {
             return Ok(differences);
         }
         let found =
-            source::topic_configs(self.context.client.clone(), names, SOURCE_TIMEOUT).await?;
+            source::topic_configs(self.context.client.clone(), names, None, SOURCE_TIMEOUT)
+                .await?;
         let errors = found.values().filter_map(|result| result.as_ref().err());
         join_errors(errors.map(|error| error.clone().into()).collect())?;
         let topics = found.iter().filter_map(|(name, result)| Some((name, result.as_ref().ok()?)));

@@ -195,13 +195,11 @@ fn answer_of(request: &Request, response: Response) -> Result<Producer, ErrorCod
         }
         _ => return Err(ErrorCode::UnknownServerError),
     };
-    check_code(code)?;
+    if code != 0 {
+        return Err(ErrorCode::from_code(code));
+    }
     let is_valid = id >= 0 && epoch >= 0;
     is_valid.then_some(Producer::new(id, epoch)).ok_or(ErrorCode::InvalidProducerIdMapping)
-}
-
-fn check_code(code: i16) -> Result<(), ErrorCode> {
-    if code == 0 { Ok(()) } else { Err(ErrorCode::from_code(code)) }
 }
 
 /// A broker that is shutting down may fail with UNKNOWN_SERVER_ERROR, which decides nothing.

@@ -193,8 +193,8 @@ impl SourceLog {
         Ok(Some(Sample { overlap, first_batch }))
     }
 
-    /// As [`source::sample`], with the permit for its memory. If many partitions need one at once,
-    /// they share a request, unless `log` shows that the batch is too large for that.
+    /// The first batches that end above `from`, with the permit for their memory. Many partitions
+    /// that need them at once share a request, unless `log` shows that the batch is too large.
     async fn sample(
         &self,
         log: &Arc<ReadView>,

@@ -376,17 +376,6 @@ impl MetadataScan {
         }
     }
 
-    /// The source's leader epoch of a partition; `NONE` if it is not known.
-    pub fn leader_epoch(
-        &self,
-        topic: &TopicName,
-        topic_id: TopicId,
-        partition: PartitionIndex,
-    ) -> LeaderEpoch {
-        let partition = SourcePartition::new(topic.clone(), topic_id, partition);
-        self.leader(&partition).map_or(LeaderEpoch::NONE, |leader| leader.epoch)
-    }
-
     /// The topics as a listing. Missing ones are refused as deleted.
     pub fn listing(&self) -> TopicListing {
         let mut listing = TopicListing::default();

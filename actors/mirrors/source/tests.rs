@@ -55,7 +55,7 @@ async fn topic_counts_as_missing_only_after_a_delayed_recheck() {
     }
     for (unknown, is_missing) in [(1, false), (2, true)] {
         let client = source(unknown).await;
-        let found = topic_configs(client, vec![topic.clone()], WAIT_TIMEOUT).await.unwrap();
+        let found = topic_configs(client, vec![topic.clone()], None, WAIT_TIMEOUT).await.unwrap();
         assert_eq!(found[&topic].is_err(), is_missing, "{found:?}");
     }
 }
@@ -82,7 +82,7 @@ async fn unrequested_and_repeated_topics_are_dropped() {
     let (client, topic) = (fake_source::start(other, handler).await, TopicName::from(TOPIC_NAME));
     let found = scan_for_start(client.clone(), Some(vec![topic.clone()]), WAIT_TIMEOUT).await;
     assert_eq!(Vec::from_iter(found.unwrap().topic_names()), [&topic]);
-    let found = topic_configs(client, vec![topic.clone()], WAIT_TIMEOUT).await.unwrap();
+    let found = topic_configs(client, vec![topic.clone()], None, WAIT_TIMEOUT).await.unwrap();
     assert_eq!(found.len(), 1);
     assert_eq!(found[&topic].as_ref().unwrap().effective["retention.ms"], "2");
 }

@@ -38,23 +38,12 @@ pub struct SourceSettings {
 /// For each topic, its settings or the error that the source returned for it.
 pub type TopicSettings = BTreeMap<TopicName, Result<SourceSettings, SourceError>>;
 
-/// Reads the settings of topics. The source does not reveal sensitive ones, so they are missing.
+/// Reads the settings of topics: those in `keys`, or all if `None`. The source does not reveal
+/// sensitive ones, so they are missing.
 ///
 /// # Errors
 /// The source did not respond.
 pub async fn topic_configs(
-    client: Client,
-    topics: Vec<TopicName>,
-    timeout: Duration,
-) -> Result<TopicSettings, CallError> {
-    selected_topic_configs(client, topics, None, timeout).await
-}
-
-/// Like [`topic_configs`], but reads only the settings in `keys`, if they are given.
-///
-/// # Errors
-/// The source did not respond.
-pub async fn selected_topic_configs(
     client: Client,
     topics: Vec<TopicName>,
     keys: Option<&[&str]>,

@@ -16,6 +16,7 @@ use crate::host::controller_client;
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::error::{Error, join_errors};
 use crate::mirrors::source::scan::MetadataScan;
+use crate::partition::mirror::services::SourcePartition;
 use crate::runtime::crash_point::is_skipped;
 
 /// Timeout for the controller.
@@ -26,7 +27,8 @@ pub(super) async fn sync(context: &MirrorContext, scan: &MetadataScan) -> Result
     let mut topics = Vec::new();
     for topic in image.active_topics(context.mirror()) {
         let near = topic.partitions.iter().filter_map(|(index, partition)| {
-            let source = scan.leader_epoch(&topic.name, topic.id, *index);
+            let copied = SourcePartition::new(topic.name.clone(), topic.id, *index);
+            let source = scan.leader(&copied).map_or(LeaderEpoch::NONE, |leader| leader.epoch);
             needs_bump(partition.leader_epoch, source).then(|| {
                 let LeaderEpoch(min_leader_epoch) = bump_target(source);
                 BumpPartition { partition_index: index.0, min_leader_epoch }

@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout_at};
 use super::SourceChecker;
 use crate::mirrors::error::Error;
 use crate::mirrors::settings::MIN_ISR;
-use crate::mirrors::source::{TopicSettings, selected_topic_configs};
+use crate::mirrors::source::{TopicSettings, topic_configs};
 
 /// What is known of a partition that is, or may be, below its minimum ISR.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,7 +40,7 @@ impl SourceChecker<'_> {
         });
         let names = suspects.iter().map(|(name, _)| name.clone()).collect();
         let left = self.until.saturating_duration_since(Instant::now());
-        let reading = selected_topic_configs(self.client.clone(), names, Some(&[MIN_ISR]), left);
+        let reading = topic_configs(self.client.clone(), names, Some(&[MIN_ISR]), left);
         let settings = match timeout_at(self.until, reading).await {
             Ok(settings) => settings.map_err(|error| Error::from(error).problem()),
             Err(_) => Err(Problem::MinIsrTimedOut),

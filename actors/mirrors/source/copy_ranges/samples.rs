@@ -49,7 +49,9 @@ pub(super) async fn add(
         }
         let mut reads = Vec::new();
         for (partition, range) in round.iter() {
-            reads.push(source::sample(client, partition, leader, Offset(range.start), time_left));
+            let request = source::sample_request(partition, Offset(range.start));
+            let call = client.call(leader, request, time_left);
+            reads.push(async move { source::read_sample(partition, call.await?) });
         }
         let responses = join_all(reads).await;
         for ((_, range), response) in round.iter_mut().zip(responses) {
