@@ -16,8 +16,8 @@ use raft::{MetadataImage, TopicImage};
 
 use super::context::{CALL_TIMEOUT, MirrorContext};
 use super::error::{Error, expect};
+use super::source;
 use super::source::scan::MetadataScan;
-use super::source::{self, SOURCE_TIMEOUT};
 use crate::host::leader_client;
 use crate::partition::mirror::services::SourcePartition;
 
@@ -123,7 +123,7 @@ pub(super) async fn query_ends(
 ) -> Watermarks {
     let listing = scan.listing();
     let mut watermarks = Watermarks::default();
-    let mut by_leader: BTreeMap<i32, Vec<SourcePartition>> = BTreeMap::new();
+    let mut partitions = Vec::new();
     for topic in topics {
         let (count, watermark) = match listing.topics.get(&topic.name) {
             Some(listed) => (listed.partitions, Watermark::Unknown),
@@ -131,23 +131,12 @@ pub(super) async fn query_ends(
         };
         for partition in (0..count).map(PartitionIndex) {
             watermarks.0.insert((topic.name.clone(), partition), watermark);
-            let partition = SourcePartition::new(topic.name.clone(), topic.id, partition);
-            if let Some(leader) = scan.leader(&partition).ok().and_then(|leader| leader.broker) {
-                by_leader.entry(leader).or_default().push(partition);
-            }
+            partitions.push(SourcePartition::new(topic.name.clone(), topic.id, partition));
         }
     }
-    let mut queries = Vec::new();
-    for (leader, led) in &by_leader {
-        queries.push(async move {
-            let led = Vec::from_iter(led);
-            // The ends stay unknown if the leader does not respond, which holds the round back.
-            source::log_ends(&context.client, &led, *leader, SOURCE_TIMEOUT).await.ok()
-        });
-    }
-    let responses = join_all(queries).await;
-    let ends: BTreeMap<_, _> = responses.into_iter().flatten().flatten().collect();
-    for partition in by_leader.into_values().flatten() {
+    // The ends stay unknown if the leader does not respond, which holds the round back.
+    let ends = source::log_ends_at_leaders(&context.client, scan, &partitions).await;
+    for partition in partitions {
         if let Some(end) = ends.get(&partition.id()).filter(|end| **end >= Offset::ZERO) {
             watermarks.0.insert((partition.topic, partition.partition), Watermark::At(*end));
         }

@@ -12,6 +12,7 @@ mod topic_settings;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use mirror::SourceError;
 use net::{
     Client, ClientOptions, Owner, ResponseLimits, SecretAccess, TcpConnector, TlsConnector,
@@ -399,18 +400,30 @@ pub async fn log_ends(
     timeout: Duration,
 ) -> Result<BTreeMap<TopicIdPartition, Offset>, CallError> {
     let response = list_offsets(client, partitions, leader, LATEST, timeout).await?;
-    let mut offsets: BTreeMap<(&str, i32), Offset> = BTreeMap::new();
-    for topic in &response.topics {
-        for row in topic.partitions.iter().filter(|row| row.error_code == 0) {
-            let place = (topic.name.as_str(), row.partition_index);
-            offsets.insert(place, Offset(row.offset));
-        }
-    }
+    let rows = response.results().filter(|(_, row)| row.error_code == 0);
+    let offsets: BTreeMap<(&str, i32), Offset> =
+        rows.map(|(topic, row)| ((topic, row.partition_index), Offset(row.offset))).collect();
     let end = |partition: &&SourcePartition| {
         let end = offsets.get(&(&*partition.topic, partition.partition.0))?;
         Some((partition.id(), *end))
     };
     Ok(partitions.iter().filter_map(end).collect())
+}
+
+/// Like [`log_ends`], at the leaders that `scan` names. Those that do not respond are left out.
+pub(super) async fn log_ends_at_leaders(
+    client: &Client,
+    scan: &MetadataScan,
+    partitions: &[SourcePartition],
+) -> BTreeMap<TopicIdPartition, Offset> {
+    let mut by_leader: BTreeMap<i32, Vec<&SourcePartition>> = BTreeMap::new();
+    for partition in partitions {
+        if let Some(leader) = scan.leader(partition).ok().and_then(|leader| leader.broker) {
+            by_leader.entry(leader).or_default().push(partition);
+        }
+    }
+    let queries = by_leader.iter().map(|(id, led)| log_ends(client, led, *id, SOURCE_TIMEOUT));
+    join_all(Vec::from_iter(queries)).await.into_iter().flatten().flatten().collect()
 }
 
 async fn list_offsets(
@@ -435,14 +448,12 @@ async fn list_partition(
     timeout: Duration,
 ) -> Result<ListOffsetsPartitionResponse, CallError> {
     let response = list_offsets(client, &[partition], leader, timestamp, timeout).await?;
-    let found = response
-        .topics
-        .into_iter()
-        .flat_map(|topic| topic.partitions)
-        .find(|found| found.partition_index == partition.partition.0)
+    let (_, found) = response
+        .results()
+        .find(|(_, found)| found.partition_index == partition.partition.0)
         .ok_or_else(|| CallError::other("ListOffsets left the partition out".to_owned()))?;
     check_partition("ListOffsets", partition, found.error_code)?;
-    Ok(found)
+    Ok(found.clone())
 }
 
 /// Checks a partition's error in its leader's response.

@@ -10,7 +10,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use mirror::problem::Problem;
 use net::Client;
 use parking_lot::Mutex;
@@ -230,20 +229,8 @@ async fn log_ends(
     let request = metadata_request(Some(&Vec::from_iter(names)));
     let scan = MetadataScan::new(expect(client.call(broker, request, SOURCE_TIMEOUT).await)?);
     let mut seen = BTreeSet::new();
-    let mut by_leader: BTreeMap<i32, Vec<&SourcePartition>> = BTreeMap::new();
-    for partition in partitions.iter().filter(|partition| seen.insert(partition.id())) {
-        if let Some(leader) = scan.leader(partition).ok().and_then(|leader| leader.broker) {
-            by_leader.entry(leader).or_default().push(partition);
-        }
-    }
-    let queries = by_leader
-        .iter()
-        .map(|(leader, partitions)| source::log_ends(client, partitions, *leader, SOURCE_TIMEOUT));
-    let results = join_all(Vec::from_iter(queries)).await;
-    let mut ends = BTreeMap::new();
-    for ends_of_leader in results.into_iter().filter_map(Result::ok) {
-        ends.extend(ends_of_leader);
-    }
+    let distinct = Vec::from_iter(partitions.iter().filter(|it| seen.insert(it.id())).cloned());
+    let ends = source::log_ends_at_leaders(client, &scan, &distinct).await;
     // With a log end missing, a group would seem to have been rewound.
     if ends.len() < seen.len() {
         return Err(Problem::ShareLogEndsMissing.into());

@@ -110,11 +110,9 @@ async fn query_leader(host: &Host, leader: NodeId, replicas: Vec<Arc<PartitionSh
     let request = ListOffsetsRequest::for_partitions(tails.keys().copied(), LATEST);
     let response = host.peers.link(leader, Plane::Data).call(request.into(), QUERY_TIMEOUT).await;
     let Ok(Response::ListOffsets(response)) = response else { return };
-    for topic in &response.topics {
-        for found in topic.partitions.iter().filter(|found| found.error_code == 0) {
-            if let Some(tail) = tails.get(&(topic.name.as_str(), found.partition_index)) {
-                tail.limit_to(Offset(found.offset));
-            }
+    for (topic, found) in response.results().filter(|(_, found)| found.error_code == 0) {
+        if let Some(tail) = tails.get(&(topic, found.partition_index)) {
+            tail.limit_to(Offset(found.offset));
         }
     }
 }
