@@ -25,9 +25,9 @@ use tokio::time::{Instant, sleep};
 use self::source_profile::SourceProfile;
 use super::check::source_check::SourceChecker;
 use super::check::watch;
+use super::context::MirrorContext;
 use super::shared::MirrorShared;
 use super::sync_status::UncopiedOffsets;
-use crate::coordinators::locate::mirror_coordinator;
 use crate::host::{Host, controller_client, leader_client};
 use crate::mirrors::check::coordinators::missing_coordinators;
 
@@ -52,13 +52,9 @@ struct Runner {
     after_ms: i64,
 }
 
-/// Runs until the mirror's connection or `after_ms` changes. `client` is the mirror's own.
-pub(super) async fn run(
-    host: Arc<Host>,
-    shared: Arc<MirrorShared>,
-    client: Client,
-    after_ms: i64,
-) {
+/// Runs until the mirror's connection or `after_ms` changes. The client is the mirror's own.
+pub(super) async fn run(context: MirrorContext, after_ms: i64) {
+    let MirrorContext { host, shared, client } = context;
     let runner = Runner { host, shared, after_ms };
     loop {
         runner.wait_until_suspended_is(false).await;
@@ -81,10 +77,6 @@ impl Runner {
         };
         self.host.wait_for_image(Duration::MAX, is_reached).await;
         *self.shared.failover.lock() = Monitor::default();
-    }
-
-    fn is_coordinator(&self) -> bool {
-        mirror_coordinator(&self.host.image(), &self.shared.name) == Some(self.host.node_id())
     }
 
     async fn count_silence(&self) {
@@ -119,7 +111,7 @@ impl Runner {
     /// Updates the evidence, and returns the trigger that holds now, apart from silence.
     async fn observe(&self, client: &Client, profile: &mut SourceProfile) -> Option<Trigger> {
         let Runner { host, shared, .. } = self;
-        if !self.is_coordinator() {
+        if !shared.is_coordinated_by(host) {
             return None;
         }
         let checker = SourceChecker {
@@ -150,7 +142,8 @@ impl Runner {
     async fn coordinate(&self) {
         loop {
             let brokers = unfenced(&self.host.image());
-            let pause = if self.is_coordinator() { self.poll().await } else { POLL_PAUSE };
+            let is_coordinator = self.shared.is_coordinated_by(&self.host);
+            let pause = if is_coordinator { self.poll().await } else { POLL_PAUSE };
             self.host.wait_for_image(pause, |image| unfenced(image) != brokers).await;
         }
     }

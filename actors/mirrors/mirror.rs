@@ -32,6 +32,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use self::fetching::Fetching;
 use self::scans::Scans;
 pub use self::scans::{EpochQuery, Query};
+use super::context::MirrorContext;
 use super::error::Error;
 use super::forwarding::forwarder;
 use super::mirror_fetcher::{FetcherId, FetcherReport};
@@ -338,6 +339,14 @@ impl MirrorState {
         self.tasks.spawn(task.boxed())
     }
 
+    fn context(&self) -> MirrorContext {
+        MirrorContext {
+            host: Arc::clone(&self.host),
+            shared: Arc::clone(&self.shared),
+            client: self.client.clone(),
+        }
+    }
+
     /// The mirror's own client while it is connected. Otherwise a new one, which finds out at
     /// once whether the source is down, instead of waiting until the next attempt is due.
     fn client_without_backoff(&self) -> Client {
@@ -379,9 +388,7 @@ impl MirrorState {
     }
 
     fn on_list_topics(&mut self, names: Option<Vec<TopicName>>, reply: Reply<TopicListing>) {
-        let client = self.client.clone();
-        let shared = Arc::clone(&self.shared);
-        let host = Arc::clone(&self.host);
+        let MirrorContext { host, shared, client } = self.context();
         self.spawn(async move {
             let scan = source::scan_for_start(client, names, REQUEST_TIMEOUT).await;
             let listing = scan.map_err(|failure| source_error(&host, &shared, failure));
@@ -394,9 +401,7 @@ impl MirrorState {
     }
 
     fn on_topic_configs(&mut self, topics: Vec<TopicName>, reply: Reply<TopicSettings>) {
-        let client = self.client.clone();
-        let shared = Arc::clone(&self.shared);
-        let host = Arc::clone(&self.host);
+        let MirrorContext { host, shared, client } = self.context();
         self.spawn(async move {
             let configs = source::topic_configs(client, topics, None, REQUEST_TIMEOUT).await;
             respond(reply, configs.map_err(|failure| source_error(&host, &shared, failure)));

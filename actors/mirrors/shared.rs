@@ -18,6 +18,7 @@ use super::shared_budget::SharedBudget;
 use super::source::scan::TopicListing;
 use super::source_offsets::SourceOffsets;
 use super::sync_status::SyncStatus;
+use crate::coordinators::locate::mirror_coordinator;
 use crate::host::Host;
 use crate::limits::memory::NodeMemory;
 use crate::limits::sizes::MIRROR_BYTES;
@@ -90,6 +91,15 @@ impl MirrorShared {
     /// How the mirror fetches on this node now.
     pub(crate) fn fetch_config(&self, host: &Host) -> MirrorFetchConfig {
         host.config.mirror_fetch(host.image().configs.mirror(&self.name).map(Arc::as_ref))
+    }
+
+    pub(super) fn is_coordinated_by(&self, host: &Host) -> bool {
+        mirror_coordinator(&host.image(), &self.name) == Some(host.node_id())
+    }
+
+    /// False while the source is known to be down or to refuse the login.
+    pub(super) fn is_source_usable(&self) -> bool {
+        self.unreachable_since().is_none() && self.refusal.load().is_none()
     }
 
     /// How much of the source's silence counts towards an automatic failover.

@@ -3,7 +3,6 @@
 //! [`mirror::availability`] decides what counts as an outage.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -20,8 +19,8 @@ use tokio::time::{Instant, sleep};
 
 use super::source_check::SourceChecker;
 use super::source_check::min_isr::Shortfall;
-use crate::coordinators::locate::mirror_coordinator;
 use crate::host::Host;
+use crate::mirrors::context::MirrorContext;
 use crate::mirrors::shared::MirrorShared;
 use crate::mirrors::source::scan::{MetadataScan, metadata_request};
 use crate::mirrors::source::{self, CallError};
@@ -55,7 +54,7 @@ struct Prober<'a> {
 }
 
 /// Runs on every broker, until the mirror gets another `client`.
-pub(in crate::mirrors) async fn run(host: Arc<Host>, shared: Arc<MirrorShared>, client: Client) {
+pub(in crate::mirrors) async fn run(MirrorContext { host, shared, client }: MirrorContext) {
     let prober = || Prober { host: &host, shared: &shared, client: client.with_own_connections() };
     tokio::join!(Box::pin(prober().watch_partitions()), Box::pin(prober().watch_controllers()));
 }
@@ -225,9 +224,8 @@ impl Prober<'_> {
 
     /// Only the coordinator of a running mirror queries the controllers.
     fn has_to_query(&self) -> bool {
-        let image = self.host.image();
-        mirror_coordinator(&image, &self.shared.name) == Some(self.host.node_id())
-            && image.active_topic_count(&self.shared.name) > 0
+        self.shared.is_coordinated_by(self.host)
+            && self.host.image().active_topic_count(&self.shared.name) > 0
             && self.shared.refusal.load().is_none()
     }
 

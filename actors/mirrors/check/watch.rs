@@ -22,7 +22,6 @@ use protocol::messages::{
 };
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::coordinators::locate::mirror_coordinator;
 use crate::host::{Host, controller_client, leader_client};
 use crate::mirrors::shared::MirrorShared;
 
@@ -80,13 +79,12 @@ pub(in crate::mirrors) async fn run(host: Arc<Host>, shared: Arc<MirrorShared>) 
             check_at = Instant::now();
         }
         pause = (pause * 2).min(interval);
-        let coordinator = mirror_coordinator(&watcher.host.image(), &watcher.shared.name);
-        if coordinator != Some(watcher.host.node_id()) {
+        if !watcher.shared.is_coordinated_by(&watcher.host) {
             continue;
         }
         let Some(protection) = watcher.observe().await else { continue };
         let is_standby = protection.topics > 0 && !protection.state.is_stopped();
-        let is_due = is_standby && watcher.is_source_usable() && Instant::now() >= check_at;
+        let is_due = is_standby && watcher.shared.is_source_usable() && Instant::now() >= check_at;
         if is_due
             && watcher.check().await.is_some_and(|readiness| readiness.source_error.is_none())
         {
@@ -109,10 +107,6 @@ pub async fn record(host: &Arc<Host>, status: RecordMirrorStatusRequest) {
 }
 
 impl Watcher {
-    fn is_source_usable(&self) -> bool {
-        self.shared.unreachable_since().is_none() && self.shared.refusal.load().is_none()
-    }
-
     /// Whether a backfill is running. The source is then expected to grow, and the backfill
     /// itself detects other writers.
     fn is_backfilling(&self) -> bool {
@@ -140,7 +134,10 @@ impl Watcher {
         let ends = std::mem::take(&mut self.source_ends);
         let earlier_backfill_updates = self.backfill_updates;
         self.backfill_updates = self.count_backfill_updates();
-        if protection.state.is_stopped() && self.is_source_usable() && !self.is_backfilling() {
+        if protection.state.is_stopped()
+            && self.shared.is_source_usable()
+            && !self.is_backfilling()
+        {
             self.source_ends = self.query_ends().await.unwrap_or_default();
         }
         let written = match self.count_backfill_updates() == earlier_backfill_updates {

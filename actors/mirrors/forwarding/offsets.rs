@@ -127,7 +127,7 @@ async fn context_of(
     let mirror = mirrors.get(name).filter(|_| !host.image().is_mirror_held(name))?;
     mirror.probe_soon();
     let shared = Arc::clone(mirror.shared());
-    if shared.unreachable_since().is_some() || shared.refusal.load().is_some() {
+    if !shared.is_source_usable() {
         return None;
     }
     Some(MirrorContext {

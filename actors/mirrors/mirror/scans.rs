@@ -13,6 +13,7 @@ use storage::ReadView;
 use tokio::time::Instant;
 
 use super::{MirrorMsg, MirrorState, REFRESH_MIN, REQUEST_TIMEOUT, Reply, source_error};
+use crate::mirrors::context::MirrorContext;
 use crate::mirrors::source::common_epoch::SourceLog;
 use crate::mirrors::source::scan::{MetadataScan, Missing, TopicFault};
 use crate::mirrors::source::{self, CallError};
@@ -396,11 +397,9 @@ impl MirrorState {
     fn query_epoch_end(&mut self, leader: i32, query: EpochQuery) {
         let EpochQuery { partition, epoch, log, reply } = query;
         let id = partition.id();
-        let client = self.client.clone();
-        let samples = Arc::clone(&self.host.mirror_permits.source_samples);
+        let MirrorContext { host, shared, client } = self.context();
+        let samples = Arc::clone(&host.mirror_permits.source_samples);
         let source = SourceLog { client, partition, leader, timeout: REQUEST_TIMEOUT, samples };
-        let shared = Arc::clone(&self.shared);
-        let host = Arc::clone(&self.host);
         let stop = host.image().topics.partition(id).and_then(|state| state.stop.last().cloned());
         let backfilled =
             stop.and_then(|stop| Some(stop.backfill.as_ref()?.backfilled.source_epoch));

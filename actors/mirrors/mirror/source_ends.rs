@@ -2,19 +2,16 @@
 //! find the leaders, then one to each of them. The results are stored with those from fetches.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use net::Client;
 use protocol::ids::{Offset, TopicName};
 use protocol::messages::MetadataResponse;
 use ractor::RpcReplyPort;
 use tokio::time::Instant;
 
 use super::{MirrorMsg, MirrorState};
-use crate::host::Host;
-use crate::mirrors::shared::MirrorShared;
+use crate::mirrors::context::MirrorContext;
 use crate::mirrors::source::scan::{MetadataScan, metadata_request};
 use crate::mirrors::source::{self, CallError, check_cluster};
 use crate::partition::mirror::services::SourcePartition;
@@ -37,10 +34,10 @@ impl MirrorState {
         partitions: Vec<UnfetchedPartition>,
         reply: RpcReplyPort<()>,
     ) {
-        let (client, myself) = (self.client.clone(), self.myself.clone());
-        let (host, shared) = (Arc::clone(&self.host), Arc::clone(&self.shared));
+        let (context, myself) = (self.context(), self.myself.clone());
         self.spawn(async move {
-            if let Err(error) = refresh(&client, &host, &shared, partitions).await {
+            if let Err(error) = refresh(&context, partitions).await {
+                let MirrorContext { host, shared, .. } = &context;
                 tracing::debug!(mirror = %shared.name, ?error, "some ends are not known");
                 shared.offsets.note_silence(host.clock.now());
                 // If the source is down, the next caller need not wait.
@@ -55,11 +52,10 @@ impl MirrorState {
 
 /// Queries all partitions and records their end offsets. Returns an error if one is missing.
 async fn refresh(
-    client: &Client,
-    host: &Host,
-    shared: &MirrorShared,
+    context: &MirrorContext,
     partitions: Vec<UnfetchedPartition>,
 ) -> Result<(), CallError> {
+    let MirrorContext { host, shared, client } = context;
     let until = Instant::now() + TIMEOUT;
     let names: BTreeSet<TopicName> =
         partitions.iter().map(|one| one.partition.topic.clone()).collect();

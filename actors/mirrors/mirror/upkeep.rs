@@ -15,7 +15,6 @@ use raft::{MetadataImage, TopicImage};
 use tokio::time::Instant;
 
 use super::{HiddenSettings, MirrorMsg, MirrorState, desired_states, hidden, new_client};
-use crate::coordinators::locate;
 use crate::host::Host;
 use crate::host::controller_client;
 use crate::mirrors::automatic_failover;
@@ -98,9 +97,7 @@ impl MirrorState {
             task.abort();
         }
         if let Some(after_ms) = self.host.image().failover_after_ms(&self.shared.name) {
-            let (host, shared) = (Arc::clone(&self.host), Arc::clone(&self.shared));
-            let task = automatic_failover::run(host, shared, self.client.clone(), after_ms);
-            self.failover = Some(self.spawn(task));
+            self.failover = Some(self.spawn(automatic_failover::run(self.context(), after_ms)));
         }
     }
 
@@ -110,8 +107,7 @@ impl MirrorState {
             task.abort();
         }
         *self.shared.availability.lock() = Availability::default();
-        let (host, shared) = (Arc::clone(&self.host), Arc::clone(&self.shared));
-        self.probes = Some(self.spawn(availability::run(host, shared, self.client.clone())));
+        self.probes = Some(self.spawn(availability::run(self.context())));
     }
 
     fn reconnect(&mut self) {
@@ -228,7 +224,7 @@ impl MirrorState {
     /// Starts the periodic sync if this broker coordinates the mirror. Other brokers query the
     /// source only about what they fetch.
     pub(super) fn refresh(&mut self) {
-        if !self.is_coordinator() {
+        if !self.shared.is_coordinated_by(&self.host) {
             self.shared.set_inventory(None);
             return self.shared.syncs.clear();
         }
@@ -236,7 +232,7 @@ impl MirrorState {
         if self.sync.as_ref().is_some_and(|sync| !sync.is_finished()) {
             return;
         }
-        self.sync = Some(self.spawn(sync::run(self.sync_context())));
+        self.sync = Some(self.spawn(sync::run(self.context())));
     }
 
     /// Schedules a copy of the groups' offsets, and cancels a periodic one that still runs.
@@ -246,10 +242,8 @@ impl MirrorState {
 
     pub(super) fn on_offset_copy_timeout(&mut self) {
         // A source that is down or refuses the login is probed at its own pace.
-        let is_usable =
-            self.shared.unreachable_since().is_none() && self.shared.refusal.load().is_none();
-        let copy = (is_usable && self.is_coordinator()).then(|| self.sync_context());
-        self.begin_offset_interval(copy);
+        let copies = self.shared.is_source_usable() && self.shared.is_coordinated_by(&self.host);
+        self.begin_offset_interval(copies.then(|| self.context()));
     }
 
     /// Makes the `copy`, if any, and waits until the next one is due. Does nothing if the periodic
@@ -283,10 +277,10 @@ impl MirrorState {
         purpose: CopyPurpose,
         reply: RpcReplyPort<Result<UncopiedOffsets, Error>>,
     ) {
-        if !self.is_coordinator() {
+        if !self.shared.is_coordinated_by(&self.host) {
             return respond(reply, Err(Problem::NotCoordinator.into()));
         }
-        let context = self.sync_context();
+        let context = self.context();
         self.spawn(async move {
             // Requests whose callers have given up must not pile up behind a slow source.
             drop(context.shared.offset_copies.acquire().await);
@@ -294,19 +288,6 @@ impl MirrorState {
                 respond(reply, sync::before_stop(&context, &purpose).await);
             }
         });
-    }
-
-    fn is_coordinator(&self) -> bool {
-        locate::mirror_coordinator(&self.host.image(), &self.shared.name)
-            == Some(self.host.node_id())
-    }
-
-    fn sync_context(&self) -> MirrorContext {
-        MirrorContext {
-            host: Arc::clone(&self.host),
-            shared: Arc::clone(&self.shared),
-            client: self.client.clone(),
-        }
     }
 }
 
