@@ -27,7 +27,6 @@ use super::check::source_check::SourceChecker;
 use super::check::watch;
 use super::context::MirrorContext;
 use super::shared::MirrorShared;
-use super::sync_status::UncopiedOffsets;
 use crate::host::{Host, controller_client, leader_client};
 use crate::mirrors::check::coordinators::missing_coordinators;
 
@@ -103,7 +102,7 @@ impl Runner {
             shared.failover.lock().on_observation(trigger, host.clock.now());
             // A failing source makes observations slow, and that must not delay the failover.
             let pause =
-                if profile.has_blocked_writes() { Duration::ZERO } else { began.elapsed() * 4 };
+                if profile.has_blocked_writes { Duration::ZERO } else { began.elapsed() * 4 };
             sleep(pause.clamp(OBSERVATION_PAUSE_MIN, OBSERVATION_PAUSE_MAX)).await;
         }
     }
@@ -114,13 +113,8 @@ impl Runner {
         if !shared.is_coordinated_by(host) {
             return None;
         }
-        let checker = SourceChecker {
-            host,
-            shared,
-            client: client.clone(),
-            until: Instant::now() + SOURCE_TIMEOUT,
-            uncopied: UncopiedOffsets::default(),
-        };
+        let until = Instant::now() + SOURCE_TIMEOUT;
+        let checker = SourceChecker { host, shared, client: client.clone(), until };
         let (members, ()) = join(checker.members(), profile.refresh(&checker)).await;
         let mut topics = watch::description(host, &shared.name).await?.topics;
         let image = host.image();
@@ -130,9 +124,9 @@ impl Runner {
         let rows = topics
             .iter()
             .flat_map(|topic| topic.partitions.iter().map(|row| (topic.topic_name.as_str(), row)));
-        let observation = Observation::new(rows, profile.is_replaced());
+        let observation = Observation::new(rows, profile.is_replaced);
         shared.failover.lock().evidence.observe(&observation, &members);
-        let limitation = observation.limitation(profile.tolerances());
+        let limitation = observation.limitation(&profile.tolerances);
         shared.failover.lock().limitation = limitation;
         profile.judge(&observation)
     }

@@ -195,8 +195,8 @@ async fn query_source(
     let not_running = || Error::NotRunning(host.node_id());
     let mirror = context.broker.mirrors.get(name).ok_or_else(not_running)?;
     let client = mirror.source_client(timeout(check)).await.ok_or_else(not_running)?;
-    let checker = SourceChecker { host, shared: mirror.shared(), client, until, uncopied };
-    let mut status = checker.run(check).await;
+    let checker = SourceChecker { host, shared: mirror.shared(), client, until };
+    let mut status = checker.run(check, &uncopied).await;
     if status.heard_ms < 0 && Instant::now() < until {
         let refusal = timeout_at(until, mirror.source_refuses_connections());
         status.refuses_connections = refusal.await.unwrap_or(false);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use mirror::automatic_failover::Trigger;
 use mirror::automatic_failover::observation::Observation;
 use mirror::automatic_failover::tolerance::{Settings, Tolerance, Tolerances, expected_replicas};
-use protocol::api::{Request, Response};
+use protocol::api::Request;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{TopicId, TopicName};
 use protocol::messages::describe_configs_response::DescribeConfigsResult;
@@ -33,36 +33,24 @@ const TOPICS_PER_REQUEST: usize = 2_000;
 /// What the mirror's coordinator remembers of the source.
 #[derive(Default)]
 pub(super) struct SourceProfile {
-    tolerances: Tolerances,
+    pub(super) tolerances: Tolerances,
     /// The source's `default.replication.factor`, if the mirror's user may read it.
     default_replicas: Option<i64>,
     /// The most brokers that the source has been seen to have.
     broker_count: usize,
     /// The id of `__consumer_offsets` while the source had its data.
     offsets_topic: Option<TopicId>,
-    is_replaced: bool,
+    /// Whether the source is another cluster than before, or has lost even its internal topics.
+    pub(super) is_replaced: bool,
     /// Whether the source only seems to be down, because the mirror cannot log in.
     lacks_login: bool,
     read_at: Option<Instant>,
     /// These two are from the last observation.
-    has_blocked_writes: bool,
+    pub(super) has_blocked_writes: bool,
     faulty_topics: BTreeSet<String>,
 }
 
 impl SourceProfile {
-    /// Whether the source is another cluster than before, or has lost even its internal topics.
-    pub(super) fn is_replaced(&self) -> bool {
-        self.is_replaced
-    }
-
-    pub(super) fn tolerances(&self) -> &Tolerances {
-        &self.tolerances
-    }
-
-    pub(super) fn has_blocked_writes(&self) -> bool {
-        self.has_blocked_writes
-    }
-
     /// The trigger that an observation shows. A failover needs at least two observations, and the
     /// source is read between them, in case a changed setting has blocked the writes.
     pub(super) fn judge(&mut self, observation: &Observation<'_>) -> Option<Trigger> {
@@ -92,7 +80,7 @@ impl SourceProfile {
         let mut names = Vec::from_iter(image.active_topics(mirror).map(|it| it.name.clone()));
         names.push(TopicName::from(raft::CONSUMER_OFFSETS));
         let metadata: MetadataResponse =
-            call(source, metadata_request(Some(&names)).into()).await?;
+            source.call_any(metadata_request(Some(&names)).into()).await?;
         check_metadata(&metadata)?;
         let replicas = replica_counts(source, &metadata);
         let is_intact = !replicas.is_empty() && !image.has_lost_data(mirror);
@@ -105,7 +93,8 @@ impl SourceProfile {
             default_replicas(source, &metadata).await.or(self.default_replicas);
         let names = Vec::from_iter(replicas.keys().copied());
         for names in names.chunks(TOPICS_PER_REQUEST) {
-            let response: DescribeConfigsResponse = call(source, settings_request(names)).await?;
+            let response: DescribeConfigsResponse =
+                source.call_any(settings_request(names)).await?;
             for result in &response.results {
                 if let Some(count) = replicas.get(result.resource_name.as_str()) {
                     self.update_tolerance(result, *count);
@@ -200,12 +189,4 @@ fn settings_request(topics: &[&str]) -> Request {
     let resources = topics.iter().map(|name| (raft::ResourceKind::Topic.code(), *name));
     let request = DescribeConfigsRequest::for_resources(resources, Some(&Settings::KEYS));
     DescribeConfigsRequest { include_synonyms: true, ..request }.into()
-}
-
-async fn call<R: TryFrom<Response, Error = protocol::Error>>(
-    source: &SourceChecker<'_>,
-    request: Request,
-) -> Result<R, Error> {
-    let left = source.until.saturating_duration_since(Instant::now());
-    expect(source.client.call_any(request, left).await)
 }

@@ -24,7 +24,6 @@ use crate::mirrors::context::MirrorContext;
 use crate::mirrors::shared::MirrorShared;
 use crate::mirrors::source::scan::{MetadataScan, metadata_request};
 use crate::mirrors::source::{self, CallError};
-use crate::mirrors::sync_status::UncopiedOffsets;
 use crate::partition::mirror::services::SourcePartition;
 
 /// Timeout for each request to the source.
@@ -158,13 +157,8 @@ impl Prober<'_> {
         let named = Vec::from_iter(
             topics.filter_map(|it| Some((TopicName::from(it.name.as_deref()?), it))),
         );
-        let checker = SourceChecker {
-            host: self.host,
-            shared: self.shared,
-            client: self.client.clone(),
-            until: Instant::now() + TIMEOUT,
-            uncopied: UncopiedOffsets::default(),
-        };
+        let (client, until) = (self.client.clone(), Instant::now() + TIMEOUT);
+        let checker = SourceChecker { host: self.host, shared: self.shared, client, until };
         checker.below_min_isr(&named, &mut Vec::new()).await
     }
 

@@ -60,15 +60,14 @@ pub struct SourceChecker<'a> {
     pub client: Client,
     /// Anything without a response by this deadline stays unknown.
     pub until: Instant,
-    /// What a copy of offsets for this check has left out, in all topics of the mirror.
-    pub uncopied: UncopiedOffsets,
 }
 
 impl SourceChecker<'_> {
-    /// Runs the check. Unknown offsets are -1, and the result's errors say why.
-    pub async fn run(&self, check: &SourceCheck) -> SourceStatus {
+    /// Runs the check. Unknown offsets are -1, and the result's errors say why. `uncopied` is what
+    /// a copy of offsets for this check has left out, in all topics of the mirror.
+    pub async fn run(&self, check: &SourceCheck, uncopied: &UncopiedOffsets) -> SourceStatus {
         let mut status = SourceStatus::default();
-        if let Err(error) = self.fill(check, &mut status).await {
+        if let Err(error) = self.fill(check, uncopied, &mut status).await {
             status.errors.push(error.problem().encode());
         }
         status.errors.sort_unstable();
@@ -76,7 +75,12 @@ impl SourceChecker<'_> {
         status
     }
 
-    async fn fill(&self, check: &SourceCheck, status: &mut SourceStatus) -> Result<(), Error> {
+    async fn fill(
+        &self,
+        check: &SourceCheck,
+        uncopied: &UncopiedOffsets,
+        status: &mut SourceStatus,
+    ) -> Result<(), Error> {
         let patterns = PatternSet::new(&check.patterns)?;
         let named: BTreeSet<&str> = check.topics.iter().map(String::as_str).collect();
         let image = self.host.image();
@@ -85,7 +89,7 @@ impl SourceChecker<'_> {
             .filter(|topic| named.contains(&*topic.name) || patterns.matches(&topic.name))
             .map(|topic| (topic.name.clone(), topic.id))
             .collect();
-        status.errors.extend(copy_errors(&self.uncopied, &topics).iter().map(Problem::encode));
+        status.errors.extend(copy_errors(uncopied, &topics).iter().map(Problem::encode));
         // Without the source, its last listing is all there is.
         if let Some(inventory) = self.shared.inventory.load_full() {
             status.unmirrored_topics = self.unmirrored(&inventory, &patterns);
@@ -128,9 +132,8 @@ impl SourceChecker<'_> {
         let names: Option<Vec<TopicName>> = topics.map(|topics| {
             topics.keys().cloned().chain([TopicName::from(raft::CONSUMER_OFFSETS)]).collect()
         });
-        let left = self.until.saturating_duration_since(Instant::now());
-        let response = self.client.call_any(metadata_request(names.as_deref()), left).await;
-        let metadata: MetadataResponse = expect(response)?;
+        let request = metadata_request(names.as_deref());
+        let metadata: MetadataResponse = self.call_any(request.into()).await?;
         temporary::check_metadata(&metadata)?;
         check_cluster(self.host, &self.shared.name, metadata.cluster_id.as_deref())?;
         Ok(metadata)
@@ -253,6 +256,14 @@ impl SourceChecker<'_> {
     ) -> Result<R, Error> {
         let left = self.until.saturating_duration_since(Instant::now());
         expect(self.client.call(broker, request, left).await)
+    }
+
+    pub(crate) async fn call_any<R: TryFrom<Response, Error = protocol::Error>>(
+        &self,
+        request: Request,
+    ) -> Result<R, Error> {
+        let left = self.until.saturating_duration_since(Instant::now());
+        expect(self.client.call_any(request, left).await)
     }
 }
 

@@ -74,23 +74,17 @@ impl SourceChecker<'_> {
         groups: &[OffsetFetchRequestGroup],
         groups_max: usize,
     ) -> Result<Vec<OffsetFetchResponseGroup>, Error> {
-        if groups_max == 1
-            && let [group] = groups
-        {
-            let request = OffsetFetchRequest {
-                require_stable: true,
-                ..OffsetFetchRequest::for_single_group(group.clone())
-            };
-            let response: OffsetFetchResponse = self.call(broker, request.into()).await?;
-            return Ok(vec![response.into_single_group(&group.group_id)]);
-        }
-        let request = OffsetFetchRequest {
-            groups: groups.to_vec(),
-            require_stable: true,
-            ..Default::default()
+        let single = groups.first().filter(|_| groups_max == 1);
+        let mut request = match single {
+            Some(group) => OffsetFetchRequest::for_single_group(group.clone()),
+            None => OffsetFetchRequest { groups: groups.to_vec(), ..Default::default() },
         };
+        request.require_stable = true;
         let response: OffsetFetchResponse = self.call(broker, request.into()).await?;
-        Ok(response.groups)
+        Ok(match single {
+            Some(group) => vec![response.into_single_group(&group.group_id)],
+            None => response.groups,
+        })
     }
 }
 
