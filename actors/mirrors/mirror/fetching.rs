@@ -48,17 +48,10 @@ struct FetchedPartition {
     partition: SourcePartition,
     /// The leader epoch here.
     leader_epoch: LeaderEpoch,
-    placement: Placement,
+    /// Its fetcher and the source's leader epoch; `None` while its leader there is not known.
+    placement: Option<(FetcherId, LeaderEpoch)>,
     /// Whether its last notification was that the source is unreachable.
     notified_unreachable: bool,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Placement {
-    /// Its leader on the source is not known.
-    Unassigned,
-    /// Fetched from that broker, under the source's leader epoch.
-    At(FetcherId, LeaderEpoch),
 }
 
 impl Fetching {
@@ -77,10 +70,7 @@ impl Fetching {
     }
 
     pub(super) fn fetcher_of(&self, id: TopicIdPartition) -> Option<FetcherId> {
-        match self.partitions.get(&id)?.placement {
-            Placement::At(fetcher, _) => Some(fetcher),
-            Placement::Unassigned => None,
-        }
+        self.partitions.get(&id)?.placement.map(|(fetcher, _)| fetcher)
     }
 
     /// The source's broker from which a partition is fetched, and its topic's id there.
@@ -120,7 +110,7 @@ impl MirrorState {
         if before.is_none() {
             self.shared.offsets.begin(id, self.host.clock.now());
         }
-        let placement = before.map_or(Placement::Unassigned, |fetched| fetched.placement);
+        let placement = before.and_then(|fetched| fetched.placement);
         let fetched =
             FetchedPartition { partition, leader_epoch, placement, notified_unreachable: false };
         self.fetching.partitions.insert(id, fetched);
@@ -214,10 +204,8 @@ impl MirrorState {
 
     /// Whether fetches report a partition's source end offset promptly. Throttled ones do not.
     fn reports_ends(&self, id: TopicIdPartition) -> bool {
-        self.fetching.partitions.get(&id).is_some_and(|fetched| match fetched.placement {
-            Placement::At(at, _) => !at.throttled,
-            Placement::Unassigned => true,
-        })
+        let fetched = self.fetching.partitions.get(&id);
+        fetched.is_some_and(|fetched| fetched.placement.is_none_or(|(at, _)| !at.throttled))
     }
 
     /// Reassigns all partitions according to the last scan.
@@ -248,7 +236,7 @@ impl MirrorState {
             Ok(leader) => leader,
             // A partition that has a fetcher stays with it.
             Err(TopicFault::Failed(error @ SourceError::Temporary { .. })) => {
-                if fetched.placement == Placement::Unassigned {
+                if fetched.placement.is_none() {
                     self.note_delay(id, &error);
                 }
                 return self.request_scan_in(super::TEMPORARY_ERROR_PAUSE);
@@ -262,14 +250,14 @@ impl MirrorState {
         fetched.partition.source_id = scan.source_id(&fetched.partition);
         match fetched.placement {
             // A fetcher has seen a newer leader than this scan.
-            Placement::At(at, epoch) if leader.epoch < epoch => {
+            Some((at, epoch)) if leader.epoch < epoch => {
                 if restart {
                     self.assign(id, SourceLeader { broker: Some(at.broker), epoch });
                 }
             }
-            Placement::At(at, epoch)
+            Some((at, epoch))
                 if !restart && leader.broker == Some(at.broker) && leader.epoch == epoch => {}
-            Placement::At(..) | Placement::Unassigned => self.assign(id, leader),
+            Some(_) | None => self.assign(id, leader),
         }
     }
 
@@ -289,14 +277,11 @@ impl MirrorState {
     /// Moves partitions to the right fetchers after the throttles have changed.
     pub(super) fn reassign_misplaced(&mut self) {
         let partitions = self.fetching.partitions.iter();
-        let misplaced = partitions.filter_map(|(id, fetched)| match fetched.placement {
-            Placement::At(at, epoch)
-                if at.throttled
-                    != is_throttled(&self.host, &self.shared.name, &fetched.partition) =>
-            {
-                Some((*id, SourceLeader { broker: Some(at.broker), epoch }))
-            }
-            Placement::At(..) | Placement::Unassigned => None,
+        let misplaced = partitions.filter_map(|(id, fetched)| {
+            let (at, epoch) = fetched.placement?;
+            let throttled = is_throttled(&self.host, &self.shared.name, &fetched.partition);
+            (at.throttled != throttled)
+                .then_some((*id, SourceLeader { broker: Some(at.broker), epoch }))
         });
         for (id, leader) in misplaced.collect::<Vec<_>>() {
             self.assign(id, leader);
@@ -313,20 +298,14 @@ impl MirrorState {
         let Some((fetcher, fetched)) = fetcher.zip(self.fetching.partitions.get_mut(&id)) else {
             return;
         };
-        let before =
-            std::mem::replace(&mut fetched.placement, Placement::At(fetcher, leader.epoch));
-        let leader_epoch = fetched.leader_epoch;
-        let moved_from = match before {
-            Placement::At(old, epoch) => {
-                if leader.epoch > epoch && leader.epoch > LeaderEpoch::NONE {
-                    self.notify(id, leader_epoch, FetchEvent::EpochSeen { epoch: leader.epoch });
-                }
-                (old != fetcher).then_some(old)
+        if let Some((old, epoch)) = fetched.placement.replace((fetcher, leader.epoch)) {
+            let leader_epoch = fetched.leader_epoch;
+            if leader.epoch > epoch && leader.epoch > LeaderEpoch::NONE {
+                self.notify(id, leader_epoch, FetchEvent::EpochSeen { epoch: leader.epoch });
             }
-            Placement::Unassigned => None,
-        };
-        if let Some(old) = moved_from.and_then(|old| self.fetching.fetchers.get(&old)) {
-            drop(old.release(id));
+            if let Some(old) = self.fetching.fetchers.get(&old).filter(|_| old != fetcher) {
+                drop(old.release(id));
+            }
         }
         self.hand_over(id);
     }
@@ -336,7 +315,7 @@ impl MirrorState {
         let Some(fetched) = self.fetching.partitions.get(&id) else {
             return;
         };
-        let Placement::At(at, source_epoch) = fetched.placement else {
+        let Some((at, source_epoch)) = fetched.placement else {
             return;
         };
         let assignment = Assignment {
@@ -354,11 +333,8 @@ impl MirrorState {
 
     /// Releases a partition from its fetcher until its leader is known.
     fn unassign(&mut self, id: TopicIdPartition) {
-        let Some(fetched) = self.fetching.partitions.get_mut(&id) else {
-            return;
-        };
-        let before = std::mem::replace(&mut fetched.placement, Placement::Unassigned);
-        if let Placement::At(at, _) = before
+        if let Some(fetched) = self.fetching.partitions.get_mut(&id)
+            && let Some((at, _)) = fetched.placement.take()
             && let Some(fetcher) = self.fetching.fetchers.get(&at)
         {
             drop(fetcher.release(id));
@@ -388,7 +364,7 @@ impl MirrorState {
     /// have a connection.
     pub(super) fn fail_unassigned(&mut self, error: &SourceError) {
         let partitions = self.fetching.partitions.iter();
-        let unassigned = partitions.filter(|(_, f)| f.placement == Placement::Unassigned);
+        let unassigned = partitions.filter(|(_, f)| f.placement.is_none());
         for id in unassigned.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.end_fetching(id, error.clone());
         }
@@ -406,7 +382,7 @@ impl MirrorState {
         self.fetching.fetchers.clear();
         self.fetching.down.clear();
         for fetched in self.fetching.partitions.values_mut() {
-            fetched.placement = Placement::Unassigned;
+            fetched.placement = None;
         }
     }
 
