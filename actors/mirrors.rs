@@ -143,7 +143,7 @@ impl Supervisor for MirrorsState {
         // The image may have changed while it was starting.
         handle.send(MirrorMsg::ImageChanged);
         // Its fetchers are gone.
-        let restarted = || MirrorInput::MirrorRestarted;
+        let restarted = |_| MirrorInput::MirrorRestarted;
         mirror::notify_partitions(&self.host, &self.partitions, &name, restarted);
     }
 

@@ -19,9 +19,9 @@ use std::time::Duration;
 
 use config::Secret;
 use futures_util::FutureExt;
+use mirror::SourceError;
 use mirror::forwarding::outcome::ForwardError;
 use mirror::problem::Problem;
-use mirror::{MirrorEvent, SourceError};
 use net::Client;
 use protocol::ids::{LeaderEpoch, TopicId, TopicIdPartition, TopicName};
 use ractor::{ActorCell, ActorRef, RpcReplyPort};
@@ -44,7 +44,6 @@ use super::sync_status::{CopyPurpose, UncopiedOffsets};
 use crate::host::Host;
 use crate::limits::throttled_rate::ThrottledRate;
 use crate::partition::Partitions;
-use crate::partition::mirror::MirrorInput;
 use crate::partition::mirror::services::{ForwardedBatch, SourcePartition};
 use crate::runtime::mailbox::respond;
 use crate::supervision::RestartPolicy;
@@ -406,18 +405,6 @@ impl MirrorState {
             let configs = source::topic_configs(client, topics, None, REQUEST_TIMEOUT).await;
             respond(reply, configs.map_err(|failure| source_error(&host, &shared, failure)));
         });
-    }
-
-    /// Notifies a partition of an event that does not come from its fetcher.
-    fn notify(
-        &self,
-        id: TopicIdPartition,
-        leader_epoch: LeaderEpoch,
-        event: impl Into<MirrorEvent>,
-    ) {
-        if let Some(partition) = self.partitions.get(&id) {
-            partition.mirror(MirrorInput::Event { leader_epoch, event: event.into() });
-        }
     }
 }
 

@@ -33,7 +33,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::MirrorFetchConfig;
-use mirror::{MirrorEvent, SourceError, SourceEvent};
+use mirror::{SourceError, SourceEvent};
 use net::Client;
 use protocol::batch::BatchHeader;
 use protocol::error_code::ErrorCode;
@@ -51,7 +51,6 @@ use super::source::scan::SourceLeader;
 use crate::error::Error;
 use crate::host::Host;
 use crate::limits::throttled_rate::ThrottledRate;
-use crate::partition::mirror::MirrorInput;
 use crate::partition::mirror::services::SourcePartition;
 use crate::partition::{FollowerPosition, Partitions};
 use crate::replicas::fetch_session::FetchSession;
@@ -554,18 +553,6 @@ impl MirrorFetcherState {
     fn report(&self, report: FetcherReport) {
         if self.mirror.send_message(report).is_err() {
             tracing::trace!("the mirror is gone, and this fetcher with it");
-        }
-    }
-
-    /// Notifies a partition of an event.
-    fn notify(
-        &self,
-        id: TopicIdPartition,
-        leader_epoch: LeaderEpoch,
-        event: impl Into<MirrorEvent>,
-    ) {
-        if let Some(partition) = self.running.get(&id) {
-            partition.mirror(MirrorInput::Event { leader_epoch, event: event.into() });
         }
     }
 }

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
 use bytes::Bytes;
+use mirror::MirrorEvent;
 use parking_lot::RwLock;
 use protocol::batch::BatchHeader;
 use protocol::ids::{
@@ -38,6 +39,15 @@ const WHAT: &str = "the partition";
 
 /// The partitions that run on a node.
 pub type Partitions = Running<TopicIdPartition, PartitionHandle>;
+
+impl Partitions {
+    /// Passes an event of one leader epoch to a partition's mirror state machine, if it runs here.
+    pub fn notify(&self, id: TopicIdPartition, epoch: LeaderEpoch, event: impl Into<MirrorEvent>) {
+        if let Some(partition) = self.get(&id) {
+            partition.mirror(MirrorInput::Event { leader_epoch: epoch, event: event.into() });
+        }
+    }
+}
 
 /// The state that a partition's actor shares with fetches, and that survives a restart.
 #[derive(Debug)]

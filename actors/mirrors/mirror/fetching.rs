@@ -299,9 +299,9 @@ impl MirrorState {
             return;
         };
         if let Some((old, epoch)) = fetched.placement.replace((fetcher, leader.epoch)) {
-            let leader_epoch = fetched.leader_epoch;
             if leader.epoch > epoch && leader.epoch > LeaderEpoch::NONE {
-                self.notify(id, leader_epoch, FetchEvent::EpochSeen { epoch: leader.epoch });
+                let seen = FetchEvent::EpochSeen { epoch: leader.epoch };
+                self.partitions.notify(id, fetched.leader_epoch, seen);
             }
             if let Some(old) = self.fetching.fetchers.get(&old).filter(|_| old != fetcher) {
                 drop(old.release(id));
@@ -356,7 +356,7 @@ impl MirrorState {
         self.unassign(id);
         self.shared.offsets.end(id);
         if let Some(fetched) = self.fetching.partitions.remove(&id) {
-            self.notify(id, fetched.leader_epoch, SourceEvent::Failed(error));
+            self.partitions.notify(id, fetched.leader_epoch, SourceEvent::Failed(error));
         }
     }
 
@@ -461,23 +461,19 @@ impl MirrorState {
     }
 
     fn notify_unreachable(&mut self, id: TopicIdPartition, since: TimestampMs) {
-        let Some(fetched) = self.fetching.partitions.get_mut(&id) else {
-            return;
-        };
-        if std::mem::replace(&mut fetched.notified_unreachable, true) {
-            return;
+        if let Some(fetched) = self.fetching.partitions.get_mut(&id)
+            && !std::mem::replace(&mut fetched.notified_unreachable, true)
+        {
+            let event = SourceEvent::Failed(SourceError::Unreachable { since });
+            self.partitions.notify(id, fetched.leader_epoch, event);
         }
-        let leader_epoch = fetched.leader_epoch;
-        self.notify(id, leader_epoch, SourceEvent::Failed(SourceError::Unreachable { since }));
     }
 
     fn notify_reached(&mut self, id: TopicIdPartition) {
-        let Some(fetched) = self.fetching.partitions.get_mut(&id) else {
-            return;
-        };
-        if std::mem::replace(&mut fetched.notified_unreachable, false) {
-            let leader_epoch = fetched.leader_epoch;
-            self.notify(id, leader_epoch, SourceEvent::Reached);
+        if let Some(fetched) = self.fetching.partitions.get_mut(&id)
+            && std::mem::replace(&mut fetched.notified_unreachable, false)
+        {
+            self.partitions.notify(id, fetched.leader_epoch, SourceEvent::Reached);
         }
     }
 

@@ -9,9 +9,9 @@ use mirror::availability::Availability;
 use mirror::problem::Problem;
 use mirror::{SourceError, SourceEvent};
 use protocol::api::Response;
+use protocol::ids::LeaderEpoch;
 use protocol::messages::RecordSourceClusterIdRequest;
 use ractor::RpcReplyPort;
-use raft::{MetadataImage, TopicImage};
 use tokio::time::Instant;
 
 use super::{HiddenSettings, MirrorMsg, MirrorState, desired_states, hidden, new_client};
@@ -124,7 +124,7 @@ impl MirrorState {
                 self.shared.set_refusal(None);
                 self.request_scan();
                 // Partitions that failed permanently may work with the new settings.
-                notify_partitions(&self.host, &self.partitions, &self.shared.name, || {
+                notify_partitions(&self.host, &self.partitions, &self.shared.name, |_| {
                     MirrorInput::RetryNow
                 });
             }
@@ -160,12 +160,9 @@ impl MirrorState {
 
     /// Notifies all partitions led here, fetched or not, that the source responds.
     pub(super) fn announce_reached(&self) {
-        let (image, me) = (self.host.image(), self.host.node_id());
-        for topic in topics_with_staging(&image, &self.shared.name) {
-            for (id, registration) in topic.led_by(me) {
-                self.notify(id, registration.leader_epoch, SourceEvent::Reached);
-            }
-        }
+        notify_partitions(&self.host, &self.partitions, &self.shared.name, |leader_epoch| {
+            MirrorInput::Event { leader_epoch, event: SourceEvent::Reached.into() }
+        });
     }
 
     /// Checks the source's cluster id, and has the controller record it at first contact.
@@ -297,26 +294,19 @@ fn changed_names<'a>(before: &'a HiddenSettings, after: &'a HiddenSettings) -> B
     names.filter(|name| before.get(*name) != after.get(*name)).collect()
 }
 
-fn topics_with_staging<'a>(
-    image: &'a MetadataImage,
-    mirror: &'a str,
-) -> impl Iterator<Item = &'a Arc<TopicImage>> {
-    let staging = image.topics.staging_topics().filter(move |topic| topic.is_active_in(mirror));
-    image.mirror_topics(mirror).chain(staging)
-}
-
-/// Sends an input to all partitions of a mirror that are led here.
+/// Sends each partition of a mirror that is led here the input for its leader epoch.
 pub(in crate::mirrors) fn notify_partitions(
     host: &Host,
     partitions: &Partitions,
     mirror: &str,
-    input: fn() -> MirrorInput,
+    input: fn(LeaderEpoch) -> MirrorInput,
 ) {
     let (image, me) = (host.image(), host.node_id());
-    for topic in topics_with_staging(&image, mirror) {
-        for (id, _) in topic.led_by(me) {
+    let staging = image.topics.staging_topics().filter(|topic| topic.is_active_in(mirror));
+    for topic in image.mirror_topics(mirror).chain(staging) {
+        for (id, registration) in topic.led_by(me) {
             if let Some(partition) = partitions.get(&id) {
-                partition.mirror(input());
+                partition.mirror(input(registration.leader_epoch));
             }
         }
     }

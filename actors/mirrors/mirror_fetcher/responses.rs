@@ -177,7 +177,7 @@ impl MirrorFetcherState {
     pub(super) fn end(&mut self, id: TopicIdPartition, event: impl Into<MirrorEvent>) {
         self.park(id);
         if let Some(assigned) = self.partitions.get(&id) {
-            self.notify(id, assigned.leader_epoch, event);
+            self.running.notify(id, assigned.leader_epoch, event);
         }
     }
 
@@ -213,7 +213,7 @@ impl MirrorFetcherState {
         {
             assigned.source_epoch = epoch;
             assigned.history = HistoryCheck::Due;
-            self.notify(id, leader_epoch, FetchEvent::EpochSeen { epoch });
+            self.running.notify(id, leader_epoch, FetchEvent::EpochSeen { epoch });
             return self.restart_partition(id);
         }
         // A broker that names itself in the epoch it refused is outdated.
@@ -371,13 +371,13 @@ impl MirrorFetcherState {
         let news = epoch > assigned.reported_epoch;
         assigned.reported_epoch = assigned.reported_epoch.max(epoch);
         if first {
-            self.notify(id, leader_epoch, FetchEvent::Succeeded);
+            self.running.notify(id, leader_epoch, FetchEvent::Succeeded);
             if let Some(partition) = self.running.get(&id) {
                 partition.mirror(MirrorInput::SourceEnd(high_watermark));
             }
         }
         if news {
-            self.notify(id, leader_epoch, FetchEvent::EpochSeen { epoch });
+            self.running.notify(id, leader_epoch, FetchEvent::EpochSeen { epoch });
         }
     }
 

@@ -17,6 +17,7 @@ use uuid::Uuid;
 
 use super::*;
 use crate::mirrors::fake_source::{self, BROKER};
+use crate::partition::mirror::MirrorInput;
 use crate::partition::{PartitionHandle, PartitionMsg, PartitionShared};
 use crate::supervision::registry::Registry;
 use crate::test_nodes::{TestNodes, WAIT_TIMEOUT, record, stored};
