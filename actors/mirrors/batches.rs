@@ -2,7 +2,7 @@
 //! next fetch begins, and why fetching has to stop. Pure; the log checks the CRCs.
 
 use bytes::Bytes;
-use mirror::epochs;
+use mirror::{FetchEvent, MirrorEvent, SourceError, SourceEvent, epochs};
 use protocol::batch::{self, BatchHeader};
 use protocol::ids::{LeaderEpoch, Offset};
 
@@ -17,18 +17,7 @@ pub struct Inspection {
     /// The highest epoch among the batches; `NONE` if there are none.
     pub epoch: LeaderEpoch,
     /// Why the remaining batches are not appended, if there are any.
-    pub halt: Option<Halt>,
-}
-
-/// Why a partition's fetching has to stop.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Halt {
-    /// A batch's epoch is above our leader epoch.
-    EpochTooHigh(LeaderEpoch),
-    /// A batch of format v0 or v1.
-    OldFormat,
-    /// Bytes that are not a batch.
-    Corrupt(String),
+    pub halt: Option<MirrorEvent>,
 }
 
 /// Inspects the records that a fetch at `from` returned. `own` is our leader epoch.
@@ -59,7 +48,7 @@ pub fn inspect(records: &Bytes, from: Offset, own: LeaderEpoch) -> Inspection {
             continue;
         }
         if !epochs::may_append(own, header.leader_epoch) {
-            halt = Some(Halt::EpochTooHigh(header.leader_epoch));
+            halt = Some(FetchEvent::EpochTooHigh { epoch: header.leader_epoch }.into());
             break;
         }
         epoch = epoch.max(header.leader_epoch);
@@ -69,18 +58,19 @@ pub fn inspect(records: &Bytes, from: Offset, own: LeaderEpoch) -> Inspection {
     Inspection { append: records.slice(begin..at), next, epoch, halt }
 }
 
-fn halt_of(error: &batch::Error) -> Option<Halt> {
-    match error {
-        batch::Error::Torn { .. } => None,
-        batch::Error::OldMagic { .. } => Some(Halt::OldFormat),
+fn halt_of(error: &batch::Error) -> Option<MirrorEvent> {
+    let failure = match error {
+        batch::Error::Torn { .. } => return None,
+        batch::Error::OldMagic { .. } => SourceError::OldFormat,
         batch::Error::TooSmall { .. }
         | batch::Error::UnknownMagic { .. }
         | batch::Error::WrongChecksum { .. }
         | batch::Error::WrongOffsets { .. }
         | batch::Error::UnknownCompression { .. }
         | batch::Error::Compression { .. }
-        | batch::Error::Record { .. } => Some(Halt::Corrupt(error.to_string())),
-    }
+        | batch::Error::Record { .. } => SourceError::Other { reason: error.to_string() },
+    };
+    Some(SourceEvent::Failed(failure).into())
 }
 
 #[cfg(test)]
@@ -149,7 +139,8 @@ mod tests {
         let seen = inspect(&join(&parts), Offset(0), OWN);
         assert_eq!(seen.append, parts[0]);
         assert_eq!(seen.next, Some((Offset(5), OWN)));
-        assert_eq!(seen.halt, Some(Halt::EpochTooHigh(LeaderEpoch(10))));
+        let too_high = FetchEvent::EpochTooHigh { epoch: LeaderEpoch(10) };
+        assert_eq!(seen.halt, Some(MirrorEvent::Fetch(too_high)));
     }
 
     #[test]
@@ -157,8 +148,12 @@ mod tests {
         let mut old = BytesMut::from(&batch(5, 1, 1)[..]);
         old[16] = 1;
         let seen = inspect(&join(&[batch(0, 5, 1), old.freeze()]), Offset(0), OWN);
-        assert_eq!((seen.append.len(), seen.halt), (101, Some(Halt::OldFormat)));
+        let old_format = MirrorEvent::Source(SourceEvent::Failed(SourceError::OldFormat));
+        assert_eq!((seen.append.len(), seen.halt), (101, Some(old_format)));
         let garbage = Bytes::from(vec![0xff_u8; 200]);
-        assert!(matches!(inspect(&garbage, Offset(0), OWN).halt, Some(Halt::Corrupt(_))));
+        assert!(matches!(
+            inspect(&garbage, Offset(0), OWN).halt,
+            Some(MirrorEvent::Source(SourceEvent::Failed(SourceError::Other { .. })))
+        ));
     }
 }

@@ -18,7 +18,7 @@ use storage::epochs::EpochStart;
 use super::history_check::HistoryCheck;
 use super::{FetcherReport, MirrorFetcherMsg, MirrorFetcherState, SourceResponse};
 use crate::error::{ActorRefusal, Error};
-use crate::mirrors::batches::{self, Halt};
+use crate::mirrors::batches;
 use crate::mirrors::source::scan::SourceLeader;
 use crate::mirrors::source::{self, CallError};
 use crate::partition::mirror::MirrorInput;
@@ -53,7 +53,7 @@ pub(super) struct Outstanding {
     high_watermark: Offset,
     /// The highest epoch among the batches.
     epoch: LeaderEpoch,
-    halt: Option<Halt>,
+    halt: Option<MirrorEvent>,
     _task: AbortOnDrop,
 }
 
@@ -382,14 +382,9 @@ impl MirrorFetcherState {
     }
 
     /// Reports why the rest of a response was not appended.
-    fn halt(&mut self, id: TopicIdPartition, halt: Option<Halt>) {
-        match halt {
-            None => {}
-            Some(Halt::EpochTooHigh(epoch)) => self.end(id, FetchEvent::EpochTooHigh { epoch }),
-            Some(Halt::OldFormat) => self.end(id, SourceEvent::Failed(SourceError::OldFormat)),
-            Some(Halt::Corrupt(reason)) => {
-                self.end(id, SourceEvent::Failed(SourceError::Other { reason }));
-            }
+    fn halt(&mut self, id: TopicIdPartition, halt: Option<MirrorEvent>) {
+        if let Some(event) = halt {
+            self.end(id, event);
         }
     }
 
