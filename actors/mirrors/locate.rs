@@ -145,8 +145,7 @@ pub(super) async fn query_ends(
 }
 
 fn ids(topic: &Arc<TopicImage>) -> Vec<TopicIdPartition> {
-    let partitions = topic.partitions.keys();
-    partitions.map(|index| TopicIdPartition { topic_id: topic.id, partition: *index }).collect()
+    topic.partitions_by_id().map(|(id, _)| id).collect()
 }
 
 /// Has the partitions' leaders locate the offsets in their logs.

@@ -473,10 +473,8 @@ async fn complete(
     for mirror in mirrors {
         let mut unreported = Vec::new();
         for topic in image.mirror_topics(mirror) {
-            for (index, partition) in topic.partitions.iter().filter(|(_, it)| includes(it.leader))
-            {
-                let key = (mirror.clone(), topic.name.to_string(), *index);
-                let at = TopicIdPartition { topic_id: topic.id, partition: *index };
+            for (at, partition) in topic.partitions_by_id().filter(|(_, it)| includes(it.leader)) {
+                let key = (mirror.clone(), topic.name.to_string(), at.partition);
                 let row = reported.get(&key).cloned();
                 if row.as_ref().is_none_or(|row| !knows_its_row(row)) {
                     unreported.push((key.clone(), at, topic.mirror_role(partition)));

@@ -130,21 +130,14 @@ fn note_results(
         for (id, found) in offsets {
             let is_sent = sent.get(group).is_some_and(|sent| sent.contains_key(id));
             if due.get(group).is_some_and(|due| is_sent || !due.contains_key(id)) {
-                let is_refused = is_in_use && due[group].contains_key(id);
-                match known[group]
-                    .get(id)
-                    .filter(|at_destination| is_refused && **at_destination > found.offset)
-                {
-                    Some(at_destination) => {
-                        changes.defer(*id, group, found.offset, *at_destination)
-                    }
+                let is_due = due[group].contains_key(id);
+                let higher_here = known[group].get(id).filter(|here| **here > found.offset);
+                match higher_here.filter(|_| is_in_use && is_due) {
+                    Some(here) => changes.defer(*id, group, found.offset, *here),
                     None => changes.end_deferral(*id, group),
                 }
                 changes.note(*id, group, found.offset, now);
-                let is_ahead = known[group]
-                    .get(id)
-                    .is_some_and(|at_destination| *at_destination > found.offset);
-                if is_ahead && !due[group].contains_key(id) {
+                if higher_here.is_some() && !is_due {
                     committed.ahead.entry(id.topic_id).or_default().insert(group.clone());
                 }
             } else {

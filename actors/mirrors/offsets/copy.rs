@@ -139,8 +139,7 @@ fn begin(
     let mut first_copies = FirstCopies::new();
     let syncs = &context.shared.syncs;
     for topic in image.followed_topics(context.mirror()) {
-        for (index, partition) in &topic.partitions {
-            let id = TopicIdPartition { topic_id: topic.id, partition: *index };
+        for (id, partition) in topic.partitions_by_id() {
             let was_writable = topic.adopted_after_start() || partition.stop.last().is_some();
             let is_first = was_writable && !partition.history.has_copied_offsets;
             let stopped_at = partition.history.stopped_at;

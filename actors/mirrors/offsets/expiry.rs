@@ -163,7 +163,7 @@ async fn load_copies(
     if queries.is_empty() || topics.is_empty() {
         return Ok(Copies::new());
     }
-    let mut copies = stored::load_stored(context, &queries, errors).await.origins.into_groups();
+    let mut copies = stored::load_stored(context, &queries, errors).await.origins.0;
     let topic_ids: BTreeSet<_> = topics.values().collect();
     copies.retain(|_, origins| {
         origins.retain(|id, origin| origin.is_copy() && topic_ids.contains(&id.topic_id));

@@ -8,21 +8,9 @@ use raft::MetadataImage;
 
 /// The origins of this cluster's committed offsets, by group and partition.
 #[derive(Default)]
-pub(super) struct Origins(BTreeMap<String, BTreeMap<TopicIdPartition, OffsetOrigin>>);
+pub(super) struct Origins(pub(super) BTreeMap<String, BTreeMap<TopicIdPartition, OffsetOrigin>>);
 
 impl Origins {
-    /// Returns a group's entries for the caller to fill in.
-    pub(super) fn of_group(
-        &mut self,
-        group: &str,
-    ) -> &mut BTreeMap<TopicIdPartition, OffsetOrigin> {
-        self.0.entry(group.to_owned()).or_default()
-    }
-
-    pub(super) fn into_groups(self) -> BTreeMap<String, BTreeMap<TopicIdPartition, OffsetOrigin>> {
-        self.0
-    }
-
     pub(super) fn get(&self, group: &str, id: TopicIdPartition) -> Option<OffsetOrigin> {
         self.0.get(group)?.get(&id).copied()
     }

@@ -204,8 +204,7 @@ impl Round {
         watermarks.0.extend(absent.into_iter().map(|partition| (partition, Watermark::Unknown)));
 
         let partitions = with_offsets.iter().chain(&with_output).flat_map(|topic| {
-            topic.partitions.iter().map(|(index, partition)| {
-                let id = TopicIdPartition { topic_id: topic.id, partition: *index };
+            topic.partitions_by_id().map(|(id, partition)| {
                 let partition = image_before_read.topics.partition(id).unwrap_or(partition);
                 (id, partition.history.last_truncation())
             })

@@ -209,7 +209,7 @@ async fn known_offsets(
                 errors.push(refusal(&group.group_id, code));
                 continue;
             }
-            let origins = known.origins.of_group(&group.group_id);
+            let origins = known.origins.0.entry(group.group_id.clone()).or_default();
             let versions = known.versions.entry(group.group_id.clone()).or_default();
             let offsets = known.offsets.entry(group.group_id).or_default();
             for topic in &group.topics {

@@ -76,14 +76,8 @@ pub(super) async fn start(
                 num_partitions: listed.partitions,
             }),
             Some(Err(error)) => {
-                let topic = name.clone();
-                errors.push(
-                    Problem::TopicSettingsRefused {
-                        topic: topic.to_string(),
-                        cause: error.problem().into(),
-                    }
-                    .into(),
-                );
+                let (topic, cause) = (name.to_string(), error.problem().into());
+                errors.push(Problem::TopicSettingsRefused { topic, cause }.into());
             }
             None => errors.push(Problem::TopicSettingsMissing { topic: name.to_string() }.into()),
         }
