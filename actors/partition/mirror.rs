@@ -62,51 +62,16 @@ pub enum MirrorInput {
         leader_epoch: LeaderEpoch,
         event: MirrorEvent,
     },
-    /// The outcome of an effect of one leadership.
+    /// From a task or a timer of one leadership.
     Outcome {
         /// The number of the leadership.
         generation: u64,
-        event: MirrorEvent,
-    },
-    /// The outcome of an effect, to be processed once the whole log is committed.
-    OutcomeOnceCommitted {
-        /// The number of the leadership.
-        generation: u64,
-        event: MirrorEvent,
-    },
-    /// A timer fired.
-    Timer {
-        /// The leadership.
-        generation: u64,
-        /// The timer's number; replaced timers are ignored.
-        timer: u64,
+        outcome: Outcome,
     },
     /// The source's high watermark in a fetcher's first response.
     SourceEnd(Offset),
     /// A follower fetched, or the high watermark may have moved.
     ReplicationProgressed,
-    /// The log refused the source's log start.
-    LogStartRefused {
-        /// The leadership.
-        generation: u64,
-        /// The source's log start.
-        wanted: Offset,
-        /// The high watermark, which was below it.
-        high_watermark: Offset,
-    },
-    /// A delayed deletion may be due.
-    DeletionTimeout {
-        /// The leadership.
-        generation: u64,
-    },
-    /// A stop has checked the coordinators of forwarded transactions.
-    CoordinatorsChecked {
-        /// The leadership.
-        generation: u64,
-        leader_epoch: LeaderEpoch,
-        /// One that has not finished, as its partition of `__transaction_state`.
-        awaited: Option<PartitionIndex>,
-    },
     /// The coordinator has committed a forwarded transaction whose marker was not copied.
     CommitForwarded(Producer),
     /// The mirror's actor was restarted and fetches nothing yet.
@@ -119,6 +84,32 @@ pub enum MirrorInput {
     WriteFailed(ProducerId),
     /// Request for a report on the partition.
     Describe(RpcReplyPort<MirrorReport>),
+}
+
+/// The result of something that a leadership has started. Later leaderships ignore it.
+#[derive(Debug)]
+pub enum Outcome {
+    /// The result of an effect.
+    Event(MirrorEvent),
+    /// The result of an effect, to be processed once the whole log is committed.
+    OnceCommitted(MirrorEvent),
+    /// The timer with this number fired; replaced timers are ignored.
+    Timer(u64),
+    /// The log refused the source's log start.
+    LogStartRefused {
+        /// The source's log start.
+        wanted: Offset,
+        /// The high watermark, which was below it.
+        high_watermark: Offset,
+    },
+    /// A delayed deletion may be due.
+    DeletionTimeout,
+    /// A stop has checked the coordinators of forwarded transactions.
+    CoordinatorsChecked {
+        leader_epoch: LeaderEpoch,
+        /// One that has not finished, as its partition of `__transaction_state`.
+        awaited: Option<PartitionIndex>,
+    },
 }
 
 /// A change of the log that removes records.
@@ -430,34 +421,12 @@ impl MirrorRunner {
                     self.feed(partition, event);
                 }
             }
-            // These belong to an earlier leadership.
-            MirrorInput::Outcome { generation, .. }
-            | MirrorInput::OutcomeOnceCommitted { generation, .. }
-            | MirrorInput::Timer { generation, .. }
-            | MirrorInput::LogStartRefused { generation, .. }
-            | MirrorInput::DeletionTimeout { generation }
-            | MirrorInput::CoordinatorsChecked { generation, .. }
-                if generation != self.generation => {}
-            MirrorInput::Outcome { event, .. } => self.feed(partition, event),
-            MirrorInput::OutcomeOnceCommitted { event, .. } => {
-                self.awaited.committed = Some(event);
-                self.check_awaited(partition);
-            }
-            MirrorInput::Timer { timer, .. } => {
-                if timer == self.timer {
-                    self.feed(partition, MirrorEvent::TimerFired);
+            MirrorInput::Outcome { generation, outcome } => {
+                if generation == self.generation {
+                    self.on_outcome(partition, outcome);
                 }
             }
             MirrorInput::ReplicationProgressed => self.check_awaited(partition),
-            MirrorInput::LogStartRefused { wanted, high_watermark, .. } => {
-                self.on_log_start_refused(wanted, high_watermark);
-            }
-            MirrorInput::DeletionTimeout { .. } => self.on_deletion_timeout(),
-            MirrorInput::CoordinatorsChecked { leader_epoch, awaited, .. } => {
-                if leader_epoch == self.leader_epoch {
-                    self.on_coordinators_checked(partition, awaited);
-                }
-            }
             MirrorInput::CommitForwarded(producer) => self.append_commit(partition, producer),
             MirrorInput::MirrorRestarted => {
                 if self.machine.state() == MirroringState::Mirroring
@@ -483,6 +452,30 @@ impl MirrorRunner {
                 partition.producer_order.forget_refusals(producer_id)
             }
             MirrorInput::Describe(reply) => respond(reply, self.report(partition)),
+        }
+    }
+
+    fn on_outcome(&mut self, partition: &mut PartitionState, outcome: Outcome) {
+        match outcome {
+            Outcome::Event(event) => self.feed(partition, event),
+            Outcome::OnceCommitted(event) => {
+                self.awaited.committed = Some(event);
+                self.check_awaited(partition);
+            }
+            Outcome::Timer(timer) => {
+                if timer == self.timer {
+                    self.feed(partition, MirrorEvent::TimerFired);
+                }
+            }
+            Outcome::LogStartRefused { wanted, high_watermark } => {
+                self.on_log_start_refused(wanted, high_watermark);
+            }
+            Outcome::DeletionTimeout => self.on_deletion_timeout(),
+            Outcome::CoordinatorsChecked { leader_epoch, awaited } => {
+                if leader_epoch == self.leader_epoch {
+                    self.on_coordinators_checked(partition, awaited);
+                }
+            }
         }
     }
 

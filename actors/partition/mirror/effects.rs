@@ -11,7 +11,7 @@ use protocol::ids::{Offset, TimestampMs};
 use raft::ResourceKind;
 use storage::Follows;
 
-use super::{LogChange, MirrorInput, MirrorRunner, own_log};
+use super::{LogChange, MirrorInput, MirrorRunner, Outcome, own_log};
 use crate::partition::leader::send;
 use crate::partition::{PartitionMsg, PartitionState};
 use crate::runtime::crash_point::crash_point_of;
@@ -158,11 +158,15 @@ impl MirrorRunner {
 
     fn set_timer(&mut self, at: TimestampMs) {
         self.timer += 1;
-        let (generation, timer) = (self.generation, self.timer);
-        let wait = at.0.saturating_sub(self.host.clock.now().0);
-        let wait = Duration::from_millis(u64::try_from(wait).unwrap_or(0));
-        let timeout = PartitionMsg::Mirror(MirrorInput::Timer { generation, timer });
-        send_after(&self.partition, wait, timeout);
+        let wait_ms = at.0.saturating_sub(self.host.clock.now().0);
+        self.send_after_ms(wait_ms, Outcome::Timer(self.timer));
+    }
+
+    /// Sends this leadership an outcome at a later time.
+    pub(super) fn send_after_ms(&self, wait_ms: i64, outcome: Outcome) {
+        let wait = Duration::from_millis(u64::try_from(wait_ms).unwrap_or(0));
+        let input = MirrorInput::Outcome { generation: self.generation, outcome };
+        send_after(&self.partition, wait, PartitionMsg::Mirror(input));
     }
 
     /// Queues an input for after the current message.
@@ -176,22 +180,22 @@ impl MirrorRunner {
 
     /// The function that a task calls with the result of an effect.
     pub(super) fn reporter<E: Into<MirrorEvent>>(&self) -> impl Fn(E) + Send + 'static + use<E> {
-        let partition = self.partition.clone();
-        let generation = self.generation;
-        move |event: E| {
-            let input = MirrorInput::Outcome { generation, event: event.into() };
-            send(&partition, PartitionMsg::Mirror(input));
-        }
+        let send = self.sender();
+        move |event: E| send(Outcome::Event(event.into()))
     }
 
     /// Like [`MirrorRunner::reporter`], for a result that holds only once the whole log is
     /// committed.
     pub(super) fn reporter_once_committed(&self) -> impl Fn(MirrorEvent) + Send + 'static + use<> {
-        let partition = self.partition.clone();
-        let generation = self.generation;
-        move |event| {
-            let input = MirrorInput::OutcomeOnceCommitted { generation, event };
-            send(&partition, PartitionMsg::Mirror(input));
+        let send = self.sender();
+        move |event| send(Outcome::OnceCommitted(event))
+    }
+
+    /// The function that a task calls to send this leadership an outcome.
+    pub(super) fn sender(&self) -> impl Fn(Outcome) + Send + 'static + use<> {
+        let (partition, generation) = (self.partition.clone(), self.generation);
+        move |outcome| {
+            send(&partition, PartitionMsg::Mirror(MirrorInput::Outcome { generation, outcome }));
         }
     }
 }

@@ -4,7 +4,6 @@
 //! start from their fetches.
 
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use mirror::deletion::DelayedStarts;
 use mirror::{DesiredState, MirroringState};
@@ -12,10 +11,7 @@ use protocol::ids::{Offset, TimestampMs};
 use protocol::messages::describe_mirror_details_response::DelayedDeletion;
 use raft::ResourceKind;
 
-use super::{LogChange, MirrorInput, MirrorRunner};
-use crate::partition::PartitionMsg;
-use crate::partition::leader::send;
-use crate::runtime::mailbox::send_after;
+use super::{LogChange, MirrorRunner, Outcome};
 
 /// The longest that a waiting deletion goes unchecked: the delay may have been changed.
 const CHECK_INTERVAL_MS: i64 = 10_000;
@@ -31,7 +27,7 @@ pub(super) struct SourceStart {
     logged: Option<Offset>,
     /// Whether the source has reported it since copying last resumed.
     is_confirmed: bool,
-    /// Whether a [`MirrorInput::DeletionTimeout`] is on its way.
+    /// Whether an [`Outcome::DeletionTimeout`] is on its way.
     has_timer: bool,
 }
 
@@ -130,13 +126,7 @@ impl MirrorRunner {
         let is_waiting = source.delayed.newest().is_some();
         self.shared.delays_deletion.store(is_waiting, Ordering::Relaxed);
         if is_waiting && !std::mem::replace(&mut source.has_timer, true) {
-            let wait = u64::try_from(self.next_check().0 - now.0).unwrap_or(0);
-            let timeout = MirrorInput::DeletionTimeout { generation: self.generation };
-            send_after(
-                &self.partition,
-                Duration::from_millis(wait),
-                PartitionMsg::Mirror(timeout),
-            );
+            self.send_after_ms(self.next_check().0 - now.0, Outcome::DeletionTimeout);
         }
     }
 
@@ -159,15 +149,13 @@ impl MirrorRunner {
         let Ok(log_dir) = self.host.log_dir() else {
             return;
         };
-        let (partition, generation) = (self.partition.clone(), self.generation);
+        let send = self.sender();
         let (id, topic) = (self.shared.id(), self.shared.topic.clone());
         let raised = move |result: Result<Offset, storage::Error>| match result {
             Ok(start) => tracing::debug!(partition = %id, %topic, %start, "the log start rose"),
             // The log was truncated meanwhile.
             Err(storage::Error::OffsetOutOfRange { end, .. }) => {
-                let refused =
-                    MirrorInput::LogStartRefused { generation, wanted, high_watermark: end };
-                send(&partition, PartitionMsg::Mirror(refused));
+                send(Outcome::LogStartRefused { wanted, high_watermark: end });
             }
             Err(error) => {
                 tracing::warn!(

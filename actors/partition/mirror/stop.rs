@@ -21,11 +21,10 @@ use raft::ResourceKind;
 use storage::{Origin, ReadView};
 use tokio::time::Instant;
 
-use super::{MirrorInput, MirrorRunner, own_log};
+use super::{MirrorRunner, Outcome, own_log};
 use crate::error::Error;
 use crate::limits::admission::AppendPermit;
-use crate::partition::leader::send;
-use crate::partition::{Acks, AppendRequest, AppendResult, PartitionMsg, PartitionState};
+use crate::partition::{Acks, AppendRequest, AppendResult, PartitionState};
 use crate::runtime::crash_point::crash_point_of;
 use crate::runtime::retries::Retries;
 use crate::runtime::runtimes::run_blocking;
@@ -55,8 +54,8 @@ impl MirrorRunner {
             return self.append_aborts(partition);
         }
         let at = TopicPartition::new(self.shared.topic.clone(), self.shared.partition.0);
-        let (services, myself) = (Arc::clone(&self.services), self.partition.clone());
-        let (generation, leader_epoch) = (self.generation, self.leader_epoch);
+        let (services, send) = (Arc::clone(&self.services), self.sender());
+        let leader_epoch = self.leader_epoch;
         self.host.runtimes.spawn_data(async move {
             let mut retries = Retries::doubling_ms(5, 100);
             let end = Instant::now() + COORDINATORS_TIMEOUT;
@@ -66,8 +65,7 @@ impl MirrorRunner {
                     break awaited;
                 }
             };
-            let checked = MirrorInput::CoordinatorsChecked { generation, leader_epoch, awaited };
-            send(&myself, PartitionMsg::Mirror(checked));
+            send(Outcome::CoordinatorsChecked { leader_epoch, awaited });
         });
     }
 
