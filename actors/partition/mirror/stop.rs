@@ -119,6 +119,11 @@ impl MirrorRunner {
             .map(|marker| append_control(partition, end_transaction_marker(marker)))
             .collect();
         crash_point_of("mirror-stop-aborts-appended", &self.shared.topic);
+        self.report_after(appends, StopEvent::AbortsAppended);
+    }
+
+    /// Reports `event` once the appends are committed, or else the first failure.
+    fn report_after(&self, appends: Vec<PendingAppend>, event: StopEvent) {
         let (report, done) = (self.reporter(), self.reporter_once_committed());
         self.host.runtimes.spawn_data(async move {
             for append in appends {
@@ -126,7 +131,7 @@ impl MirrorRunner {
                     return report(MirrorEvent::StepFailed { reason: Problem::other(error) });
                 }
             }
-            done(StopEvent::AbortsAppended.into());
+            done(event.into());
         });
     }
 
@@ -141,12 +146,9 @@ impl MirrorRunner {
         }
         self.host.runtimes.spawn_data(async move {
             let searched = run_blocking(move || newest_reset(&view, from)).await;
-            match searched {
-                Ok(Ok(epoch)) => done(StopEvent::ResetSearched { epoch }.into()),
-                Ok(Err(error)) => {
-                    report(MirrorEvent::StepFailed { reason: Problem::other(error) })
-                }
-                Err(error) => report(MirrorEvent::StepFailed { reason: Problem::other(error) }),
+            match searched.map_err(Problem::other).and_then(|it| it.map_err(Problem::other)) {
+                Ok(epoch) => done(StopEvent::ResetSearched { epoch }.into()),
+                Err(reason) => report(MirrorEvent::StepFailed { reason }),
             }
         });
     }
@@ -161,13 +163,7 @@ impl MirrorRunner {
         let batch = mirror_pid_reset(source, self.host.clock.wall_time());
         let append = append_control(partition, batch);
         crash_point_of("mirror-stop-reset-appended", &self.shared.topic);
-        let (report, done) = (self.reporter(), self.reporter_once_committed());
-        self.host.runtimes.spawn_data(async move {
-            match committed(append).await {
-                Ok(()) => done(StopEvent::ResetAppended.into()),
-                Err(error) => report(MirrorEvent::StepFailed { reason: Problem::other(error) }),
-            }
-        });
+        self.report_after(vec![append], StopEvent::ResetAppended);
     }
 }
 
