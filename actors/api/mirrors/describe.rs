@@ -28,8 +28,7 @@ use raft::{MetadataImage, MirrorRole};
 use tokio::sync::oneshot;
 
 use self::rows::{frozen_phase, row_of, stored_row};
-use super::topic_notes::TopicNotes;
-use super::{certificates, source_ends, write_gaps};
+use super::{certificates, source_ends, topic_notes, write_gaps};
 use crate::coordinators::unfinished::check_everywhere;
 use crate::coordinators::{locate, mirror_states};
 use crate::host::Host;
@@ -64,7 +63,8 @@ type Overviews = BTreeMap<String, Overview>;
 struct Overview {
     problems: Vec<Bytes>,
     syncs: Vec<MirrorSync>,
-    topics: TopicNotes,
+    /// The topics that have notes, without their partitions, in order of their names.
+    topics: Vec<DescribedMirrorTopic>,
 }
 
 impl Overview {
@@ -176,7 +176,7 @@ fn overviews_here<'a>(
             last_error: status.error.as_ref().map(Problem::encode),
             errors: status.errors,
         });
-        let topics = TopicNotes::here(&broker.host, image, handle.shared());
+        let topics = topic_notes::here(&broker.host, image, handle.shared());
         let problems = handle.problems(image).iter().map(Problem::encode).collect();
         let overview = Overview { problems, syncs: syncs.collect(), topics };
         (!overview.is_empty()).then(|| (mirror.clone(), overview))
@@ -266,7 +266,13 @@ async fn report(
             .or_else(|| throttle(&broker.host, mirror, &copied))
             .map(|problem| problem.encode());
     }
-    Some(with_obstacle(described, state, mirror.and_then(|mirror| mirror.obstacle(at))))
+    // Say why the leader at the source cannot be reached, unless the partition waits for an
+    // operator or copies nothing on purpose.
+    let obstacle = mirror.and_then(|mirror| mirror.obstacle(at));
+    if let Some(obstacle) = obstacle.filter(|_| should_copy(state) && described.attempt >= 0) {
+        described.reason = Some(obstacle.encode());
+    }
+    Some(described)
 }
 
 /// The lag to show for a partition in its state.
@@ -315,18 +321,6 @@ fn last_copied(role: &MirrorRole, report: &MirrorReport) -> Option<Offset> {
             Some(row.last_mirrored_offset)
         }
     }
-}
-
-/// Says why a partition's leader at the source cannot be reached, unless the partition waits for
-/// an operator or copies nothing on purpose.
-fn with_obstacle(
-    row: DescribedMirrorPartition,
-    state: MirroringState,
-    obstacle: Option<Problem>,
-) -> DescribedMirrorPartition {
-    let obstacle = obstacle.filter(|_| should_copy(state) && row.attempt >= 0);
-    let reason = obstacle.map(|obstacle| obstacle.encode()).or(row.reason);
-    DescribedMirrorPartition { reason, ..row }
 }
 
 fn lack_of_space(image: &MetadataImage, at: TopicIdPartition) -> Option<Problem> {
@@ -530,18 +524,17 @@ fn knows_its_row(row: &DescribedMirrorPartition) -> bool {
 
 fn flat(response: DescribeMirrorDetailsResponse) -> (Rows, Overviews) {
     let (mut rows, mut overviews) = (Rows::new(), Overviews::new());
-    for mirror in response.mirrors {
-        let topics = TopicNotes::of(&mirror.topics);
-        let overview = Overview { problems: mirror.problems, syncs: mirror.syncs, topics };
-        if !overview.is_empty() {
-            overviews.insert(mirror.mirror_name.clone(), overview);
-        }
-        for topic in mirror.topics {
-            for row in topic.partitions {
+    for DescribedMirror { mirror_name, problems, syncs, mut topics, .. } in response.mirrors {
+        for topic in &mut topics {
+            for row in std::mem::take(&mut topic.partitions) {
                 let partition = PartitionIndex(row.partition_index);
-                let key = (mirror.mirror_name.clone(), topic.topic_name.clone(), partition);
-                rows.insert(key, row);
+                rows.insert((mirror_name.clone(), topic.topic_name.clone(), partition), row);
             }
+        }
+        topics.retain(topic_notes::has_notes);
+        let overview = Overview { problems, syncs, topics };
+        if !overview.is_empty() {
+            overviews.insert(mirror_name, overview);
         }
     }
     (rows, overviews)
@@ -556,7 +549,7 @@ fn nested(mirrors: &[String], rows: Rows, mut overviews: Overviews) -> Vec<Descr
                 mirror_name: name.clone(),
                 problems,
                 syncs,
-                topics: topics.into_topics(),
+                topics,
                 ..DescribedMirror::default()
             };
             (name, mirror)

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use chrono::{DateTime, SecondsFormat};
 use mirror::problem::{Item, List, Problem};
 use protocol::ids::TimestampMs;
@@ -19,81 +18,64 @@ use crate::mirrors::sync_status::TopicStatus;
 /// The recorded time of a fetch can be this old without any interruption.
 const FETCH_AGE_MAX_MS: i64 = 5_000;
 
-/// Topics without their partitions, by name. Those with nothing to report are left out.
-#[derive(Debug, Clone, Default, PartialEq)]
-pub(super) struct TopicNotes(BTreeMap<String, DescribedMirrorTopic>);
-
-impl TopicNotes {
-    /// What this node knows. Only a mirror's coordinator knows about settings and offsets.
-    pub(super) fn here(host: &Host, image: &MetadataImage, mirror: &MirrorShared) -> TopicNotes {
-        let settings = host.settings();
-        // Most topics have the same settings.
-        let mut values: BTreeMap<&ExplicitSettings, ExplicitSettings> = BTreeMap::new();
-        let mut notes = TopicNotes::default();
-        for topic in image.mirror_topics(&mirror.name) {
-            let status = mirror.syncs.topic(topic.id);
-            let mut problems = group_problems(&status);
-            problems.extend(missing_after_election(image, mirror, topic));
-            match status.uncopied_settings {
-                Some(Ok(theirs)) => {
-                    let explicit = image.configs.topic_settings(&topic.name);
-                    let ours = values
-                        .entry(explicit)
-                        .or_insert_with(|| effective(explicit, settings.broker()));
-                    let is_copy = topic.is_read_only() && image.suspends_retention(topic.id);
-                    let found = List::complete(differences(ours, &theirs, is_copy)).non_empty();
-                    problems.extend(found.map(|settings| Problem::SettingsNotCopied { settings }));
-                }
-                Some(Err(error)) => {
-                    problems.push(Problem::SettingsCopyFailed { cause: error.into() });
-                }
-                None => {}
+/// What this node knows: topics without their partitions, in order of their names. Only a mirror's
+/// coordinator knows about settings and offsets.
+pub(super) fn here(
+    host: &Host,
+    image: &MetadataImage,
+    mirror: &MirrorShared,
+) -> Vec<DescribedMirrorTopic> {
+    let settings = host.settings();
+    // Most topics have the same settings.
+    let mut values: BTreeMap<&ExplicitSettings, ExplicitSettings> = BTreeMap::new();
+    let mut notes = Vec::new();
+    for topic in image.mirror_topics(&mirror.name) {
+        let status = mirror.syncs.topic(topic.id);
+        let mut problems = group_problems(&status);
+        problems.extend(missing_after_election(image, mirror, topic));
+        match status.uncopied_settings {
+            Some(Ok(theirs)) => {
+                let explicit = image.configs.topic_settings(&topic.name);
+                let ours = values
+                    .entry(explicit)
+                    .or_insert_with(|| effective(explicit, settings.broker()));
+                let is_copy = topic.is_read_only() && image.suspends_retention(topic.id);
+                let found = List::complete(differences(ours, &theirs, is_copy)).non_empty();
+                problems.extend(found.map(|settings| Problem::SettingsNotCopied { settings }));
             }
-            if status.is_write_denied && image.forwards_writes(topic.id) {
-                problems.push(Problem::WritingDenied);
+            Some(Err(error)) => {
+                problems.push(Problem::SettingsCopyFailed { cause: error.into() });
             }
-            problems.extend(delayed(host, image, mirror, topic, &status.delayed_settings));
-            let config = settings.topic(&topic.name);
-            if topic.partitions.values().any(|partition| partition.history.may_lack_tombstones) {
-                problems.push(Problem::MayLackTombstones);
-            } else if config.cleanup_policy.compact
-                && interruption_ms(topic, host.clock.wall_time())
-                    > config.delete_retention_ms.max(FETCH_AGE_MAX_MS)
-            {
-                problems.push(Problem::TombstonesExpiring);
-            }
-            let problems = problems.iter().map(Problem::encode).collect();
-            notes.add(&topic.name, status.offsets_copied_at.map_or(-1, |at| at.0), problems);
+            None => {}
         }
-        notes
-    }
-
-    /// The notes in another broker's response.
-    pub(super) fn of(topics: &[DescribedMirrorTopic]) -> TopicNotes {
-        let mut notes = TopicNotes::default();
-        for topic in topics {
-            notes.add(&topic.topic_name, topic.offsets_copied_ms, topic.problems.clone());
+        if status.is_write_denied && image.forwards_writes(topic.id) {
+            problems.push(Problem::WritingDenied);
         }
-        notes
-    }
-
-    fn add(&mut self, topic: &str, offsets_copied_ms: i64, problems: Vec<Bytes>) {
-        if offsets_copied_ms != -1 || !problems.is_empty() {
-            let (topic_name, partitions) = (topic.to_owned(), Vec::new());
-            let note =
-                DescribedMirrorTopic { topic_name, partitions, offsets_copied_ms, problems };
-            self.0.insert(topic.to_owned(), note);
+        problems.extend(delayed(host, image, mirror, topic, &status.delayed_settings));
+        let config = settings.topic(&topic.name);
+        if topic.partitions.values().any(|partition| partition.history.may_lack_tombstones) {
+            problems.push(Problem::MayLackTombstones);
+        } else if config.cleanup_policy.compact
+            && interruption_ms(topic, host.clock.wall_time())
+                > config.delete_retention_ms.max(FETCH_AGE_MAX_MS)
+        {
+            problems.push(Problem::TombstonesExpiring);
         }
+        notes.push(DescribedMirrorTopic {
+            topic_name: topic.name.to_string(),
+            partitions: Vec::new(),
+            offsets_copied_ms: status.offsets_copied_at.map_or(-1, |at| at.0),
+            problems: problems.iter().map(Problem::encode).collect(),
+        });
     }
+    notes.retain(has_notes);
+    notes.sort_by(|left, right| left.topic_name.cmp(&right.topic_name));
+    notes
+}
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    /// The topics in order of their names.
-    pub(super) fn into_topics(self) -> Vec<DescribedMirrorTopic> {
-        self.0.into_values().collect()
-    }
+/// Whether there is anything to report about a topic as a whole.
+pub(super) fn has_notes(topic: &DescribedMirrorTopic) -> bool {
+    topic.offsets_copied_ms != -1 || !topic.problems.is_empty()
 }
 
 /// What the last copy of offsets has found out about the topic's groups.

@@ -26,17 +26,15 @@ pub(super) fn stored_row(
         // A leader that does not know its state yet fetches nothing.
         fetching_ended: true,
     });
-    match stored {
-        Some(Ok(stored)) => row_of(id.partition, role, stored.state, Some(stored), lag),
-        Some(Err(code)) => {
-            let mut row = row_of(id.partition, role, MirroringState::Unknown, None, lag);
-            if row.state == MirroringState::Unknown.name() {
-                row.reason = Some(Problem::StateUnreadable { code: *code }.encode());
-            }
-            row
-        }
-        None => row_of(id.partition, role, MirroringState::Unknown, None, lag),
+    let known = stored.and_then(|stored| stored.as_ref().ok());
+    let state = known.map_or(MirroringState::Unknown, |known| known.state);
+    let mut row = row_of(id.partition, role, state, known, lag);
+    if let Some(Err(code)) = stored
+        && row.state == MirroringState::Unknown.name()
+    {
+        row.reason = Some(Problem::StateUnreadable { code: *code }.encode());
     }
+    row
 }
 
 /// Builds one partition's row. The controller's record of a stop overrides the coordinator's
