@@ -1,8 +1,6 @@
 //! PauseMirrorTopics and ResumeMirrorTopics. The broker that gets the request checks the actual
 //! states; the controller changes the desired ones.
 
-use std::collections::BTreeMap;
-
 use mirror::MirroringState;
 use protocol::error_code::MirrorErrorCode;
 use protocol::messages::pause_mirror_topics_response::MirrorTopicResult;
@@ -22,30 +20,22 @@ pub async fn pause(
 ) -> PauseMirrorTopicsResponse {
     let mirror_name = request.mirror_name.clone();
     let names = request.topics.iter().map(|topic| topic.topic_name.as_str());
-    let refused =
+    let unfit =
         states::unfit(context, &mirror_name, names, MirrorDesired::Active, accepts_pause).await;
-    let refused: BTreeMap<String, MirrorTopicResult> = refused
-        .into_iter()
-        .map(|(name, (partition, state))| {
-            let message = format!(
-                "Partition {partition} of topic '{name}' is {state}: wait until every partition \
-                 is MIRRORING, or stop mirroring the topic."
-            );
-            let result = MirrorTopicResult {
-                name: name.clone(),
-                error_code: MirrorErrorCode::InvalidMirrorStates.code(),
-                error_message: Some(message),
-            };
-            (name, result)
-        })
-        .collect();
-    request.topics.retain(|topic| !refused.contains_key(&topic.topic_name));
+    request.topics.retain(|topic| !unfit.contains_key(&topic.topic_name));
     let decided: PauseMirrorTopicsResponse = admin::forward(context, request).await;
     let mut response = PauseMirrorTopicsResponse { mirror_name, ..decided };
     let done = response.topics.iter().filter(|topic| topic.error_code == 0);
     let paused: Vec<&str> = done.map(|topic| topic.name.as_str()).collect();
     wait_for_desired(context, &paused, MirrorDesired::Paused).await;
-    response.topics.extend(refused.into_values());
+    for (name, (partition, state)) in unfit {
+        let message = format!(
+            "Partition {partition} of topic '{name}' is {state}: wait until every partition is \
+             MIRRORING, or stop mirroring the topic."
+        );
+        let error_code = MirrorErrorCode::InvalidMirrorStates.code();
+        response.topics.push(MirrorTopicResult { name, error_code, error_message: Some(message) });
+    }
     response
 }
 

@@ -68,10 +68,7 @@ pub fn here(
     let (broker, me) = (&context.broker, context.broker.host.node_id());
     let image = broker.host.image();
     let names: BTreeSet<&str> = request.topics.iter().map(String::as_str).collect();
-    for name in names {
-        let Some(found) = image.topics.by_name_with_staging(name) else {
-            continue;
-        };
+    for found in names.into_iter().filter_map(|name| image.topics.by_name_with_staging(name)) {
         for (at, _) in found.led_by(me) {
             if let Some(partition) = broker.partitions.get(&at) {
                 if request.discard {

@@ -45,22 +45,14 @@ enum Error {
     Relay(#[from] crate::error::Error),
     #[error(transparent)]
     Protocol(#[from] protocol::Error),
-    #[error("{}", self.problem())]
-    NotRunning(NodeId),
-    #[error("{}", self.problem())]
-    NoCoordinator,
-    #[error("{}", self.problem())]
-    CopyFailed(crate::mirrors::error::Error),
+    #[error(transparent)]
+    Failed(#[from] Problem),
 }
 
 impl Error {
     fn problem(&self) -> Problem {
         match self {
-            Error::NotRunning(node) => Problem::NotRunningOn { broker: node.0 },
-            Error::NoCoordinator => Problem::OffsetCopyLacksCoordinator,
-            Error::CopyFailed(error) => {
-                Problem::OffsetCopyFailed { cause: error.problem().into() }
-            }
+            Error::Failed(problem) => problem.clone(),
             Error::WrongListener(_)
             | Error::Denied(_)
             | Error::Pattern(_)
@@ -75,12 +67,9 @@ impl Error {
             Error::WrongListener(_) | Error::Denied(_) => {
                 MirrorErrorCode::MirrorAuthorizationFailed.code()
             }
-            Error::Pattern(_)
-            | Error::Relay(_)
-            | Error::Protocol(_)
-            | Error::NotRunning(_)
-            | Error::NoCoordinator
-            | Error::CopyFailed(_) => ErrorCode::UnknownServerError.code(),
+            Error::Pattern(_) | Error::Relay(_) | Error::Protocol(_) | Error::Failed(_) => {
+                ErrorCode::UnknownServerError.code()
+            }
         }
     }
 }
@@ -150,14 +139,15 @@ async fn try_copy(
         let response = relay(host, node, name, relayed.into(), timeout(check)).await?;
         return Ok(CopyMirrorOffsetsResponse::try_from(response)?);
     }
-    let not_running = || Error::NotRunning(host.node_id());
+    let not_running = || Problem::NotRunningOn { broker: host.node_id().0 };
     let mirror = context.broker.mirrors.get(name.as_str()).ok_or_else(not_running)?;
     if coordinator != Some(host.node_id()) {
-        return Err(Error::NoCoordinator);
+        return Err(Problem::OffsetCopyLacksCoordinator.into());
     }
     let purpose = copy_purpose(&request)?;
     let copied = mirror.copy_offsets(purpose, timeout(check)).await;
-    let uncopied = copied.map_err(Error::CopyFailed)?;
+    let uncopied =
+        copied.map_err(|it| Problem::OffsetCopyFailed { cause: it.problem().into() })?;
     let source = query_source(context, name, check, until, uncopied).await?;
     Ok(CopyMirrorOffsetsResponse { source, ..Default::default() })
 }
@@ -192,7 +182,7 @@ async fn query_source(
     uncopied: UncopiedOffsets,
 ) -> Result<SourceStatus, Error> {
     let host = &context.broker.host;
-    let not_running = || Error::NotRunning(host.node_id());
+    let not_running = || Problem::NotRunningOn { broker: host.node_id().0 };
     let mirror = context.broker.mirrors.get(name).ok_or_else(not_running)?;
     let client = mirror.source_client(timeout(check)).await.ok_or_else(not_running)?;
     let checker = SourceChecker { host, shared: mirror.shared(), client, until };

@@ -29,7 +29,7 @@ use protocol::messages::{
 use raft::{MetadataImage, MirrorDesired};
 use tokio::time::Instant;
 
-use self::position::{Sizes, StartRanges};
+use self::position::StartRanges;
 use self::settings::StartSettings;
 use super::{admin, retry, states};
 use crate::error::Error;
@@ -151,7 +151,7 @@ async fn try_start(
     let discard = request.discard_local_records && !request.keep_local_records;
     let Prepared { mut request, settings, refused } = prepare(context, request).await?;
     let ranges =
-        Box::pin(StartRanges::find(context, &request, &settings.compacted, Sizes::Skip)).await?;
+        Box::pin(StartRanges::find(context, &request, &settings.compacted, false)).await?;
     request.copy_starts = ranges.copy_starts();
     let requested = request.topics.iter().map(|topic| &topic.topic_name);
     let mut to_retry = retry::already_active(context, &mirror, requested);
@@ -180,9 +180,9 @@ async fn try_preview(
     preview: &PreviewMirrorStartRequest,
 ) -> Result<Vec<StartPreview>, StartError> {
     let Prepared { mut request, settings, refused } = prepare(context, preview.to_start()).await?;
-    let sizes = if preview.estimate_sizes { Sizes::Estimate } else { Sizes::Skip };
+    let with_sizes = preview.estimate_sizes;
     let ranges =
-        Box::pin(StartRanges::find(context, &request, &settings.compacted, sizes)).await?;
+        Box::pin(StartRanges::find(context, &request, &settings.compacted, with_sizes)).await?;
     request.copy_starts = ranges.copy_starts();
     let mut results = submit(context, request, settings, Purpose::Preview).await?;
     ranges.add_notes(&mut results);

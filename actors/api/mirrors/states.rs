@@ -24,21 +24,15 @@ pub(super) async fn unfit(
     accepts: fn(MirroringState) -> bool,
 ) -> BTreeMap<String, (PartitionIndex, MirroringState)> {
     let image = context.broker.host.image();
-    let candidates: BTreeMap<TopicId, &str> = names
+    let candidates: BTreeMap<TopicId, _> = names
         .filter_map(|name| {
             let topic = image.topics.by_name(name)?;
             let held = topic.mirror.as_ref()?;
-            (*held.mirror == *mirror && held.desired == desired).then_some((topic.id, name))
+            (*held.mirror == *mirror && held.desired == desired).then_some((topic.id, topic))
         })
         .collect();
-    let partitions: Vec<TopicIdPartition> = candidates
-        .keys()
-        .filter_map(|id| image.topics.by_id(*id))
-        .flat_map(|topic| {
-            let id = |partition| TopicIdPartition { topic_id: topic.id, partition };
-            topic.partitions.keys().map(move |partition| id(*partition))
-        })
-        .collect();
+    let partitions = candidates.values().flat_map(|topic| topic.partitions_by_id());
+    let partitions: Vec<TopicIdPartition> = partitions.map(|(at, _)| at).collect();
     if partitions.is_empty() {
         return BTreeMap::new();
     }
@@ -48,7 +42,7 @@ pub(super) async fn unfit(
     let unfit = states.filter(|(_, state)| !accepts(*state));
     unfit
         .filter_map(|(at, state)| {
-            Some(((*candidates.get(&at.topic_id)?).to_owned(), (at.partition, state)))
+            Some((candidates.get(&at.topic_id)?.name.to_string(), (at.partition, state)))
         })
         .collect()
 }

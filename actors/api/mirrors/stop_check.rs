@@ -139,11 +139,9 @@ async fn here(broker: &Broker, scan: ScanMirrorLogsRequest) -> StopRemovals {
         for partition in led {
             let result = match (partition, oldest) {
                 (None, _) => Err(Problem::CountLeaderNotReady),
-                (Some(partition), None) => {
-                    partition.count(until, &mut removals).map_err(Problem::other)
-                }
+                (Some(partition), None) => partition.count(until, &mut removals),
                 (Some(partition), Some(oldest)) => {
-                    partition.search(&sought, oldest, until, &mut removals).map_err(Problem::other)
+                    partition.search(&sought, oldest, until, &mut removals)
                 }
             };
             removals.errors.extend(result.err().as_ref().map(Problem::encode));
@@ -187,9 +185,9 @@ async fn led_partition(
 type Sought<'a> = BTreeMap<ProducerId, Vec<&'a SoughtTransaction>>;
 
 impl LedPartition {
-    fn count(self, until: Instant, removals: &mut StopRemovals) -> Result<(), String> {
+    fn count(self, until: Instant, removals: &mut StopRemovals) -> Result<(), Problem> {
         let removal =
-            self.log.stop_removal(self.start, self.end, until).map_err(|it| it.to_string())?;
+            self.log.stop_removal(self.start, self.end, until).map_err(Problem::other)?;
         let aborted = removal.aborted.into_iter().map(|(producer, (epoch, records))| {
             let (first, last) = records.times.unwrap_or((TimestampMs::NONE, TimestampMs::NONE));
             AbortedMirrorTransaction {
@@ -217,7 +215,7 @@ impl LedPartition {
         oldest: i64,
         until: Instant,
         removals: &mut StopRemovals,
-    ) -> Result<(), String> {
+    ) -> Result<(), Problem> {
         let name = format!("{}-{}", self.topic, self.index);
         let mut torn: BTreeMap<ProducerId, (Certainty, BTreeSet<&String>)> = BTreeMap::new();
         let bounds = (TimestampMs(oldest.saturating_sub(SEARCH_MARGIN_MS).max(0)), self.end);
@@ -246,9 +244,9 @@ impl LedPartition {
                 aborted_in: found.1.into_iter().cloned().collect(),
             }
         }));
-        match searched.transpose().map_err(|error| error.to_string())? {
+        match searched.transpose().map_err(Problem::other)? {
             Some(true) => Ok(()),
-            Some(false) | None => Err("the search for commits took too long".to_owned()),
+            Some(false) | None => Err(Problem::other("the search for commits took too long")),
         }
     }
 }

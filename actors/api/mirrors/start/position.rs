@@ -20,20 +20,14 @@ use crate::mirrors::source::copy_ranges::{
 };
 use crate::request::context::RequestContext;
 
-/// Whether the source is also queried for the size and the format of the records to copy.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Sizes {
-    Skip,
-    Estimate,
-}
-
 /// The offset ranges that a mirror will copy for the topics in a start request.
 #[derive(Debug)]
 pub(super) struct StartRanges {
     ranges: CopyRanges,
     /// For each topic to which the start position does not apply, the reason.
     notes: BTreeMap<String, Problem>,
-    sizes: Sizes,
+    /// Whether the source was also queried for the size and the format of the records to copy.
+    with_sizes: bool,
 }
 
 impl StartRanges {
@@ -46,13 +40,12 @@ impl StartRanges {
         context: &RequestContext,
         request: &StartMirroringRequest,
         compacted: &BTreeSet<String>,
-        sizes: Sizes,
+        with_sizes: bool,
     ) -> Result<StartRanges, StartError> {
         let host = &context.broker.host;
         let image = host.image();
         let position = start_position(&image, request)?;
         let starts_late = position != StartPosition::Earliest;
-        let with_sizes = sizes == Sizes::Estimate;
         let mut notes = BTreeMap::new();
         let mut late_topics = Vec::new();
         let mut whole_topics = Vec::new();
@@ -74,7 +67,7 @@ impl StartRanges {
             }
         }
         if late_topics.is_empty() && whole_topics.is_empty() {
-            return Ok(StartRanges { ranges: CopyRanges::default(), notes, sizes });
+            return Ok(StartRanges { ranges: CopyRanges::default(), notes, with_sizes });
         }
         let mirror = handle(context, &request.mirror_name).await?;
         let client = mirror.source_client(SOURCE_TIMEOUT).await;
@@ -84,7 +77,7 @@ impl StartRanges {
         // Topics that are copied whole can start even if their sizes are unknown.
         let query = RangeQuery { position: StartPosition::Earliest, ..query };
         ranges.extend(query.run(&whole_topics).await.unwrap_or_default());
-        Ok(StartRanges { ranges, notes, sizes })
+        Ok(StartRanges { ranges, notes, with_sizes })
     }
 
     /// The offsets for the controller to record.
@@ -92,12 +85,12 @@ impl StartRanges {
         copy_starts(&self.ranges)
     }
 
-    /// Adds notes to the results of the topics that start. With [`Sizes::Estimate`], a topic whose
+    /// Adds notes to the results of the topics that start. If sizes were queried, a topic whose
     /// first records have an old format gets an error instead.
     pub(super) fn add_notes(&self, results: &mut [MirrorTopicResult]) {
         for result in results.iter_mut().filter(|result| result.error_code == 0) {
             let ranges = self.ranges.get(&result.name).map(Vec::as_slice).unwrap_or_default();
-            if self.sizes == Sizes::Estimate
+            if self.with_sizes
                 && let Some(message) = old_format(ranges)
             {
                 result.error_code = ErrorCode::UnsupportedForMessageFormat.code();
@@ -116,7 +109,7 @@ impl StartRanges {
         } else if ranges.iter().any(|range| range.start > range.log_start) {
             notes.push(Problem::OlderRecordsSkipped);
         }
-        if self.sizes == Sizes::Estimate {
+        if self.with_sizes {
             if ranges.iter().any(CopyRange::is_tiered) {
                 notes.push(Problem::TieredSizeEstimated);
             }
