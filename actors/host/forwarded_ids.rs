@@ -56,9 +56,7 @@ impl ForwardedIds {
             let settings = image.configs.settings(ResourceKind::Mirror, &mirror);
             // The controller has validated the patterns.
             let ids = PatternSet::new(&config::transactional_ids(settings)).unwrap_or_default();
-            let config = image.mirror_config(&mirror).ok()?;
-            let groups =
-                TopicPatterns::new(&config.groups_include, &config.groups_exclude).ok()?;
+            let groups = image.group_patterns(&mirror)?;
             let is_running = image.is_mirror_running(&mirror);
             Some(Arc::new(Scope { mirror, ids, groups, is_running }))
         });

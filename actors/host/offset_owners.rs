@@ -116,9 +116,7 @@ impl OffsetOwners {
         });
         let owners = Arc::new(Owners::from_iter(forwarding.filter_map(|mirror| {
             // The controller has validated the settings.
-            let config = image.mirror_config(&mirror).ok()?;
-            let groups =
-                TopicPatterns::new(&config.groups_include, &config.groups_exclude).ok()?;
+            let groups = image.group_patterns(&mirror)?;
             let has_truncated_swap = image.has_truncated_swap(&mirror);
             Some((mirror, Owner { groups, has_truncated_swap }))
         })));

@@ -1,7 +1,6 @@
 //! Finds what a mirror should copy but does not: partitions added at the source, and new topics
 //! that match its patterns. It compares a listing with the image and sends no requests.
 
-use config::MirrorConfig;
 use mirror::patterns::TopicPatterns;
 use mirror::problem::{Item, List, Problem};
 use protocol::ids::TopicName;
@@ -38,11 +37,8 @@ impl ReservedNames {
     pub fn new(image: &MetadataImage) -> ReservedNames {
         let forwarding = image.mirror_names().filter(|name| image.is_forwarding(name));
         let with_patterns = forwarding.filter_map(|mirror| {
-            let config = image.mirror_config(&mirror).ok()?;
-            Some((
-                mirror,
-                TopicPatterns::new(&config.topics_include, &config.topics_exclude).ok()?,
-            ))
+            let patterns = image.topic_patterns(&mirror)?;
+            Some((mirror, patterns))
         });
         ReservedNames(with_patterns.collect())
     }
@@ -64,10 +60,11 @@ pub fn problems(source: &TopicListing, image: &MetadataImage, mirror: &str) -> V
         let new = new_topics(source, image, mirror, &patterns);
         let names = new.into_iter().map(|(name, _)| name.to_string());
         problems.extend(some_of(names).map(|topics| Problem::NewTopics { topics }));
+        let (ordinary, mirrored) = taken(source, image, mirror, &patterns);
+        problems
+            .extend(some_of(mirrored).map(|topics| Problem::NewTopicsInOtherMirrors { topics }));
+        problems.extend(some_of(ordinary).map(|topics| Problem::NewTopicNamesTaken { topics }));
     }
-    let (ordinary, mirrored) = taken(source, image, mirror, &config);
-    problems.extend(some_of(mirrored).map(|topics| Problem::NewTopicsInOtherMirrors { topics }));
-    problems.extend(some_of(ordinary).map(|topics| Problem::NewTopicNamesTaken { topics }));
     let lacking = image.followed_topics(mirror).filter_map(|topic| {
         let total = source.topics.get(&topic.name)?.partitions;
         let mirrored = topic.partition_count();
@@ -87,15 +84,13 @@ fn taken(
     source: &TopicListing,
     image: &MetadataImage,
     mirror: &str,
-    config: &MirrorConfig,
+    patterns: &TopicPatterns,
 ) -> (Vec<String>, Vec<Item>) {
-    let patterns = TopicPatterns::new(&config.topics_include, &config.topics_exclude).ok();
     let (mut ordinary, mut mirrored) = (Vec::new(), Vec::new());
     for (name, listed) in &source.topics {
         let Some(destination) = image.topics.by_name(name) else { continue };
-        let is_meant = patterns.as_ref().is_some_and(|patterns| patterns.matches(name));
         // With the same id, the source's is a copy of the one here.
-        if !is_meant || listed.internal || destination.id == listed.topic_id {
+        if !patterns.matches(name) || listed.internal || destination.id == listed.topic_id {
             continue;
         }
         match &destination.mirror {

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use config::schema::{Key, split_list};
 use config::{BOOTSTRAP_PORT, CHECK_EXCLUDE, MIRROR_WRITES, QUOTAS_INCLUDE, TRANSACTIONAL_IDS};
-use mirror::patterns::{PatternSet, TopicPatterns};
+use mirror::patterns::PatternSet;
 use mirror::positions::Translation;
 use protocol::api::Request;
 use protocol::messages::create_mirror_request::CreatableMirrorConfig;
@@ -168,9 +168,7 @@ fn check_named_groups(
     if access.allows_on_cluster(Operation::Alter) {
         return Ok(());
     }
-    let config = access.image().mirror_config(&request.mirror_name).ok();
-    let copied =
-        config.and_then(|it| TopicPatterns::new(&it.groups_include, &it.groups_exclude).ok());
+    let copied = access.image().group_patterns(&request.mirror_name);
     let is_copied = |group: &str| copied.as_ref().is_some_and(|copied| copied.matches(group));
     let partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
     for translation in partitions.filter_map(|it| Translation::decode(&it.translation)) {

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 
-use mirror::patterns::TopicPatterns;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{TopicId, TopicIdPartition};
 use raft::{MetadataImage, MirrorName};
@@ -63,11 +62,6 @@ fn forwarded_topics<'a>(
             by_mirror.entry(mirror.clone()).or_default().insert(name, topic.id);
         }
     }
-    by_mirror.retain(|mirror, _| {
-        image.mirror_config(mirror).is_ok_and(|config| {
-            TopicPatterns::new(&config.groups_include, &config.groups_exclude)
-                .is_ok_and(|groups| groups.matches(group))
-        })
-    });
+    by_mirror.retain(|mirror, _| image.group_patterns(mirror).is_some_and(|it| it.matches(group)));
     by_mirror
 }

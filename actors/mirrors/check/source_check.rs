@@ -10,7 +10,7 @@ mod pending_offsets;
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
-use mirror::patterns::{PatternSet, TopicPatterns};
+use mirror::patterns::PatternSet;
 use mirror::problem::{Item, List, Problem};
 use net::Client;
 use protocol::api::{Request, Response};
@@ -142,9 +142,7 @@ impl SourceChecker<'_> {
     /// The source's topics that match the patterns and are not in the mirror.
     fn unmirrored(&self, listing: &TopicListing, patterns: &PatternSet) -> Vec<UnmirroredTopic> {
         let (image, mirror) = (self.host.image(), &self.shared.name);
-        let discovery = image.mirror_config(mirror).ok().and_then(|config| {
-            TopicPatterns::new(&config.topics_include, &config.topics_exclude).ok()
-        });
+        let discovery = image.topic_patterns(mirror);
         let new = discovery
             .iter()
             .flat_map(|patterns| unmirrored::new_topics(listing, &image, mirror, patterns));

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use config::schema::{Valid, split_list};
-use mirror::patterns::{PatternSet, ends_discovery};
+use mirror::patterns::{PatternSet, TopicPatterns, ends_discovery};
 use protocol::reader::STRING_BYTES_MAX;
 
 use crate::metadata::acl::{ACL_INCLUDE, AclRules};
@@ -57,6 +57,20 @@ pub(crate) fn check_setting(name: &str, value: &str) -> Result<(), Error> {
 }
 
 impl MetadataImage {
+    /// The topics that a mirror discovers; `None` if it does not exist or has invalid settings.
+    #[must_use]
+    pub fn topic_patterns(&self, mirror: &str) -> Option<TopicPatterns> {
+        let config = self.mirror_config(mirror).ok()?;
+        TopicPatterns::new(&config.topics_include, &config.topics_exclude).ok()
+    }
+
+    /// The same for the groups whose offsets it copies.
+    #[must_use]
+    pub fn group_patterns(&self, mirror: &str) -> Option<TopicPatterns> {
+        let config = self.mirror_config(mirror).ok()?;
+        TopicPatterns::new(&config.groups_include, &config.groups_exclude).ok()
+    }
+
     /// The records for a Stop of these patterns, which then discover no more topics.
     pub(super) fn stop_patterns(
         &self,
