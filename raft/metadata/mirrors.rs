@@ -88,8 +88,7 @@ impl MetadataImage {
         &self,
         request: &DeleteMirrorRequest,
     ) -> Result<Decision<DeleteMirrorResponse>, Error> {
-        self.check_mirroring_enabled()?;
-        let mirror = self.existing_mirror(&request.mirror_name)?;
+        let mirror = self.enabled_mirror(&request.mirror_name)?;
         let remaining = self.mirror_topics(&mirror).find(|topic| topic.is_read_only());
         if let Some(topic) = remaining {
             let state = topic.mirror.as_ref().map_or("ACTIVE", |member| member.state_name());
@@ -173,6 +172,12 @@ impl MetadataImage {
     ) -> Result<config::MirrorConfig, Error> {
         self.existing_mirror(mirror)?;
         mirror_config(&self.with_patterns(mirror, include, exclude))
+    }
+
+    /// The mirror that an operator's request names, provided that mirroring is enabled.
+    fn enabled_mirror(&self, mirror: &str) -> Result<MirrorName, Error> {
+        self.check_mirroring_enabled()?;
+        self.existing_mirror(mirror)
     }
 
     fn existing_mirror(&self, mirror: &str) -> Result<MirrorName, Error> {

@@ -42,8 +42,7 @@ impl MetadataImage {
         &self,
         request: &AttachMirrorTopicsRequest,
     ) -> Result<Decision<AttachMirrorTopicsResponse>, Error> {
-        self.check_mirroring_enabled()?;
-        let mirror = self.existing_mirror(&request.mirror_name)?;
+        let mirror = self.enabled_mirror(&request.mirror_name)?;
         let mut records = Vec::new();
         let mut response = AttachMirrorTopicsResponse::default();
         let mut seen = BTreeSet::new();

@@ -105,8 +105,7 @@ impl MetadataImage {
         &self,
         request: &UpdateBackfillRequest,
     ) -> Result<Decision<UpdateBackfillResponse>, Error> {
-        self.check_mirroring_enabled()?;
-        let mirror = &self.existing_mirror(&request.mirror_name)?;
+        let mirror = &self.enabled_mirror(&request.mirror_name)?;
         let mut seen = BTreeSet::new();
         for topic in &request.topics {
             for update in &topic.partitions {

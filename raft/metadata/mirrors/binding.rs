@@ -26,8 +26,7 @@ impl MetadataImage {
         &self,
         request: &BindMirrorSourceRequest,
     ) -> Result<Decision<BindMirrorSourceResponse>, Error> {
-        self.check_mirroring_enabled()?;
-        let mirror = self.existing_mirror(&request.mirror_name)?;
+        let mirror = self.enabled_mirror(&request.mirror_name)?;
         self.check_other_cluster(&request.cluster_id)?;
         self.mirror_config_after_binding(request)?;
         let before = self.configs.settings(ResourceKind::Mirror, &mirror);

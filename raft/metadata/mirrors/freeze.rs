@@ -94,8 +94,7 @@ impl MetadataImage {
         &self,
         request: &FreezeMirrorTopicsRequest,
     ) -> Result<Decision<FreezeMirrorTopicsResponse>, Error> {
-        self.check_mirroring_enabled()?;
-        let mirror = self.existing_mirror(&request.mirror_name)?;
+        let mirror = self.enabled_mirror(&request.mirror_name)?;
         let mut records = Vec::from_iter(self.release_ended_hold(&mirror));
         let has_failed_over =
             !self.is_mirror_running(&mirror) && self.protected_topics(&mirror).next().is_some();

@@ -61,8 +61,7 @@ impl MetadataImage {
         seed: u64,
         now: TimestampMs,
     ) -> Result<Decision<StageMirrorTopicsResponse>, Error> {
-        self.check_mirroring_enabled()?;
-        let mirror = self.existing_mirror(&request.mirror_name)?;
+        let mirror = self.enabled_mirror(&request.mirror_name)?;
         let mut response = StageMirrorTopicsResponse::default();
         let action = StagingAction::from_code(request.action);
         let records = match action.ok_or(Error::MalformedStaging)? {

@@ -102,8 +102,7 @@ impl MetadataImage {
         args: StartArgs<'_>,
     ) -> Result<Decision<StartMirroringResponse>, Error> {
         assert!(args.topic_ids.len() >= request.topics.len(), "an id for each topic");
-        self.check_mirroring_enabled()?;
-        let mirror = self.existing_mirror(&request.mirror_name)?;
+        let mirror = self.enabled_mirror(&request.mirror_name)?;
         request.running_topics.iter().try_for_each(|name| self.check_not_stopped(name))?;
         patterns::check_length(&request.include_patterns)?;
         patterns::check_length(&request.exclude_patterns)?;

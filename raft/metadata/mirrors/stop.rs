@@ -50,8 +50,7 @@ impl MetadataImage {
         &self,
         request: &StopMirroringRequest,
     ) -> Result<Decision<StopMirroringResponse>, Error> {
-        self.check_mirroring_enabled()?;
-        let mirror = self.existing_mirror(&request.mirror_name)?;
+        let mirror = self.enabled_mirror(&request.mirror_name)?;
         patterns::check_length(&request.patterns)?;
         let patterns = patterns::compile(&request.patterns)?;
         let named = request.topics.iter().map(|t| (t.topic_name.clone(), TopicId(t.topic_id)));
@@ -112,8 +111,7 @@ impl MetadataImage {
         &self,
         request: &PauseMirrorTopicsRequest,
     ) -> Result<Decision<PauseMirrorTopicsResponse>, Error> {
-        self.check_mirroring_enabled()?;
-        let mirror = self.existing_mirror(&request.mirror_name)?;
+        let mirror = self.enabled_mirror(&request.mirror_name)?;
         let named = request.topics.iter().map(|t| (t.topic_name.clone(), TopicId(t.topic_id)));
         let (mut records, outcomes) =
             self.change_topics(&mirror, named, |topic, member| match member.desired {
@@ -137,8 +135,7 @@ impl MetadataImage {
         &self,
         request: &ResumeMirrorTopicsRequest,
     ) -> Result<Decision<ResumeMirrorTopicsResponse>, Error> {
-        self.check_mirroring_enabled()?;
-        let mirror = self.existing_mirror(&request.mirror_name)?;
+        let mirror = self.enabled_mirror(&request.mirror_name)?;
         let named = request.topics.iter().map(|t| (t.topic_name.clone(), TopicId(t.topic_id)));
         let (mut records, outcomes) =
             self.change_topics(&mirror, named, |topic, member| match member.desired {

@@ -59,8 +59,7 @@ impl MetadataImage {
         request: &SwapMirrorTopicsRequest,
         now: TimestampMs,
     ) -> Result<Decision<SwapMirrorTopicsResponse>, Error> {
-        self.check_mirroring_enabled()?;
-        let mirror = self.existing_mirror(&request.mirror_name)?;
+        let mirror = self.enabled_mirror(&request.mirror_name)?;
         let mut records = Vec::new();
         if !self.has_swapped(request) {
             for (topic, requested) in
