@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator::{GroupMachine, partition_for};
-use mirror::keys::{coordinator_of_mirror, coordinator_of_partition};
+use mirror::keys::{coordinator_of, coordinator_of_partition};
 use mirror::stored::StoredState;
 use protocol::api::{Request, Response};
 use protocol::error_code::ErrorCode;
@@ -76,7 +76,7 @@ pub fn mirror_partition(
 /// no single partition.
 pub(crate) fn mirror_coordinator(image: &MetadataImage, mirror: &str) -> Option<NodeId> {
     let count = partition_count(image, ShardKind::MirrorState)?;
-    let partition = coordinator_of_mirror(mirror, count);
+    let partition = coordinator_of(mirror, count);
     leader(image, ShardId { kind: ShardKind::MirrorState, partition })
 }
 

@@ -141,7 +141,7 @@ impl ShardMachine for MirrorStateMachine {
     const KIND: ShardKind = ShardKind::MirrorState;
 
     fn start(_host: &Arc<Host>) -> MirrorStateMachine {
-        MirrorStateMachine::new()
+        MirrorStateMachine::default()
     }
 
     fn remove_stale(&self, host: &Host, stale: &Stale) -> Option<MirrorStateCommand> {

@@ -99,12 +99,6 @@ pub struct MirrorStateMachine {
 }
 
 impl MirrorStateMachine {
-    /// An empty machine.
-    #[must_use]
-    pub fn new() -> MirrorStateMachine {
-        MirrorStateMachine::default()
-    }
-
     /// How many partitions have a row.
     #[must_use]
     pub fn len(&self) -> usize {

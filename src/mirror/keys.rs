@@ -31,13 +31,7 @@ pub fn coordinator_of_partition(
     coordinator_of(&partition_key(mirror, topic_id, partition), count)
 }
 
-/// The coordinator of a mirror's periodic sync, among `count` partitions of `__mirror_state`.
-#[must_use]
-pub fn coordinator_of_mirror(mirror: &str, count: i32) -> PartitionIndex {
-    coordinator_of(mirror, count)
-}
-
-/// The partition that holds a key, such as a group's id, among `count` of an internal topic.
+/// The partition for a key, such as a group's or a mirror's name, among `count` of a topic.
 ///
 /// # Panics
 /// `count` is not positive.
@@ -76,10 +70,10 @@ mod tests {
         let partition =
             |index| coordinator_of_partition("my-mirror", id, PartitionIndex(index), 50);
         assert_eq!([partition(0), partition(1)], [22, 23].map(PartitionIndex));
-        assert_eq!(coordinator_of_mirror("my-mirror", 50), PartitionIndex(12));
-        assert_eq!(coordinator_of_mirror("standby", 50), PartitionIndex(13));
+        assert_eq!(coordinator_of("my-mirror", 50), PartitionIndex(12));
+        assert_eq!(coordinator_of("standby", 50), PartitionIndex(13));
         // The hash is i32::MIN, which has no absolute value.
-        assert_eq!(coordinator_of_mirror("polygenelubricants", 50), PartitionIndex(0));
+        assert_eq!(coordinator_of("polygenelubricants", 50), PartitionIndex(0));
     }
 
     #[test]

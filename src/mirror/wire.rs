@@ -7,7 +7,7 @@ use protocol::messages::describe_mirror_details_response::{
 use protocol::messages::poll_source_silence_request::FailoverEvidence;
 
 use crate::automatic_failover::{Evidence, State, Status, Trigger};
-use crate::problem::Problem;
+use crate::problem::{Field, Problem};
 use crate::protection::{Cause, Protection, Verdict};
 use crate::recovery_point::{DirectWriter, Forwarding};
 use crate::verdict::Readiness;

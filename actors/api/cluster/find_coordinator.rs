@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use mirror::keys::{coordinator_of_mirror, parse_partition_key};
+use mirror::keys::{coordinator_of, parse_partition_key};
 use protocol::error_code::ErrorCode;
 use protocol::ids::{LeaderEpoch, PartitionIndex, TopicIdPartition};
 use protocol::items::{GROUP_KEY_TYPE, TRANSACTION_KEY_TYPE};
@@ -152,7 +152,7 @@ fn mirror_partition(image: &MetadataImage, key: &str) -> Result<Option<Partition
     MirrorName::validate(key)
         .map_err(|why| invalid(format!("neither a mirror nor mirror:topicId:partition: {why}")))?;
     let count = locate::partition_count(image, ShardKind::MirrorState);
-    Ok(count.map(|count| coordinator_of_mirror(key, count)))
+    Ok(count.map(|count| coordinator_of(key, count)))
 }
 
 fn refused(key: &str, error: &Error) -> Coordinator {

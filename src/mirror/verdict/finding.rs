@@ -170,18 +170,6 @@ impl Finding {
         format!("{}{affected}.{}", problem.trim_end_matches('.'), advice.unwrap_or_default())
     }
 
-    /// The problem's object, with the finding's own keys added.
-    pub(crate) fn to_json(&self) -> Value {
-        let mut json = self.problem.to_json();
-        json["subject"] = json!(self.subject);
-        json["severity"] = json!(self.severity);
-        json["items"] = self.items.iter().map(Item::to_json).collect();
-        json["count"] = json!(self.count);
-        json["remedy"] = json!(self.remedy);
-        json["remedyArgument"] = json!(self.remedy_argument);
-        json
-    }
-
     /// An unknown severity counts as a blocker, and an unknown remedy as none.
     fn from_json(json: &Value) -> Option<Finding> {
         // Other keys of a newer version might have names that the caller must not see.
@@ -223,8 +211,16 @@ impl<'de> Deserialize<'de> for Finding {
 }
 
 impl Field for Finding {
+    /// The problem's object, with the finding's own keys added.
     fn to_json(&self) -> Value {
-        Finding::to_json(self)
+        let mut json = self.problem.to_json();
+        json["subject"] = json!(self.subject);
+        json["severity"] = json!(self.severity);
+        json["items"] = self.items.iter().map(Item::to_json).collect();
+        json["count"] = json!(self.count);
+        json["remedy"] = json!(self.remedy);
+        json["remedyArgument"] = json!(self.remedy_argument);
+        json
     }
 
     fn from_json(json: &Value) -> Option<Self> {

@@ -121,7 +121,7 @@ impl World {
     }
 
     fn reload(&mut self) {
-        self.machine = MirrorStateMachine::new();
+        self.machine = MirrorStateMachine::default();
         for record in &self.log {
             self.machine.replay(&record.key, record.value.as_ref()).unwrap();
         }
@@ -372,7 +372,7 @@ fn records_in_the_format_of_kip_revision_205_are_read() {
 
 #[test]
 fn unreadable_record_is_reported() {
-    let mut machine = MirrorStateMachine::new();
+    let mut machine = MirrorStateMachine::default();
     let error = machine.replay(&Bytes::from_static(b"\x00\x09x"), None).unwrap_err();
     assert_eq!(error, UnreadableRecord::UnknownType { record_type: 9 });
     let short = machine.replay(&Bytes::from_static(b"\x00\x02\x00\x09m"), None).unwrap_err();
