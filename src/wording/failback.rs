@@ -1,6 +1,6 @@
 //! What `standby failback` says: its plan, its results, and why it does not go on.
 
-mod duration;
+pub mod duration;
 pub mod errors;
 pub mod losses;
 pub mod plan;

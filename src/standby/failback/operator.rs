@@ -6,7 +6,7 @@ use client::admin::Admin;
 use operations::export::sink::{Sink, SinkError};
 use operations::outcome::Outcome;
 use operations::wait::{WaitOptions, WaitStatus};
-use protocol::ids::{TimestampMs, TopicPartition};
+use protocol::ids::TimestampMs;
 
 use super::blocker::Blocker;
 use super::error::Failure;
@@ -34,9 +34,6 @@ pub trait Operator {
         async { false }
     }
 
-    /// Decides what to do if applications write faster than their records are copied.
-    fn on_growing_backlog(&self, backlog: GrowingBacklog) -> impl Future<Output = BacklogChoice>;
-
     /// Opens the place for records that only `cluster` has.
     fn open_sink(&self, cluster: backfill::Cluster) -> Result<Box<dyn Sink>, SinkError>;
 
@@ -59,24 +56,6 @@ pub enum Question<'a> {
     Discard(&'a Discards),
 }
 
-/// Clients write at least as fast as their records are backfilled.
-#[derive(Clone, Debug)]
-pub struct GrowingBacklog {
-    /// If the clients left now, the rest would take at least this long.
-    pub last_pass: Duration,
-    /// The partitions that would be backfilled faster if their offsets could shift.
-    pub slowed_by_fillers: Vec<TopicPartition>,
-}
-
-/// What the operator wants to do about a [`GrowingBacklog`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum BacklogChoice {
-    /// Write no more fillers in the partitions that they slow down.
-    ShiftOffsets,
-    /// Go on as before. The run catches up once the clients write less, or are stopped.
-    KeepOffsets,
-}
-
 /// Something that the operator may want to see.
 pub enum Event<'a> {
     /// The run has read the state of the standby. This is the first event.
@@ -95,6 +74,13 @@ pub enum Event<'a> {
     /// The records that only the source has are saved, this many of them by this run.
     Exported {
         records: u64,
+    },
+    /// Applications write at least as fast as their records are copied. The run goes on.
+    BacklogGrowing {
+        /// If the applications stopped now, the rest would take at least this long.
+        last_pass: Duration,
+        /// The topics that would be copied faster if their offsets could shift.
+        slowed_by_fillers: &'a [String],
     },
     /// The source has the records and the groups' offsets.
     GroupsMoved(&'a Report),

@@ -2,7 +2,6 @@
 //! which decides everything, and prints how the run has ended.
 
 mod arguments;
-mod backlog;
 mod changes;
 mod conversation;
 mod halt;

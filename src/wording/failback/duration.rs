@@ -1,10 +1,12 @@
-//! What the plan says about the time that the copy takes.
+//! What a failback says about the time that the copy takes.
 
 use std::time::Duration;
 
 use client::text::plural;
 use standby::failback::Plan;
 use standby::failback::options::Options;
+
+use crate::text::some_of;
 
 /// A copy that takes less time than this is not worth a warning.
 const NOTICEABLE: Duration = Duration::from_secs(10);
@@ -33,6 +35,34 @@ pub fn line(plan: &Plan, options: &Options) -> Option<String> {
         line.push_str(&format!(" To make it quicker, {}.", ways.join(", or ")));
     }
     Some(line)
+}
+
+/// What the operator can do if applications write faster than their records are copied.
+pub fn backlog_lines(last_pass: Duration, slowed: &[String], options: &Options) -> Vec<String> {
+    let rest = match last_pass.as_secs() {
+        seconds @ ..120 => plural(seconds, "second"),
+        seconds => plural(seconds / 60, "minute"),
+    };
+    let mut lines = vec![format!(
+        "Kafka is not catching up: your applications write faster than their records are copied. \
+         Copying continues, and Kafka catches up once they stop or slow down.\n\
+         - You can stop the applications early. They will be down for {rest} or more, while the \
+         remaining records are copied.\n\
+         - If this machine is far from Kafka, run the command near Kafka instead. It continues \
+         where this run has stopped."
+    )];
+    let limit = |rate| format!("- --rate limits the copy to {rate} MB per second.");
+    lines.extend(options.rate_mb.map(limit));
+    if !slowed.is_empty() {
+        lines.push(format!(
+            "- Or press Ctrl-C, and run the command again with --shift-offsets. Records then get \
+             other offsets on Kafka, which is much faster for these topics: {}. The offsets of \
+             groups are translated for you, but applications that store offsets themselves, such \
+             as Kafka Streams and Flink, will need repair.",
+            some_of(slowed)
+        ));
+    }
+    lines
 }
 
 fn quicker_ways(plan: &Plan, options: &Options) -> Vec<String> {

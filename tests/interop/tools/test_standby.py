@@ -449,8 +449,7 @@ def test_failback_lists_the_users_acls_and_quotas_that_have_changed(tmp_path):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("options", [[], ["--yes"]], ids=["answered", "yes"])
-def test_growing_backlog_shifts_offsets_only_after_an_answer(options, tmp_path):
+def test_growing_backlog_keeps_the_offsets_and_suggests_shifting_them(tmp_path):
     with DistantKafka(0, relay=HoldingRelay) as kafka, harness.Heliograph(1) as standby:
         operator = Operator(kafka, standby, tmp_path, "shop")
         operator.create()
@@ -473,12 +472,13 @@ def test_growing_backlog_shifts_offsets_only_after_an_answer(options, tmp_path):
         new_transactions = iter([30, *[0] * 10, 3])
         # The dry run and the real run each test the permission to write markers first.
         kafka.relay.run_before(WRITE_TXN_MARKERS, 3, slow_down_filler)
-        output = operator.answer("y\ny", "failback", "--from", kafka.far, *options)
+        output = operator.run("failback", "--from", kafka.far, "--yes")
         assert output.index("not catching up") < output.index("Stop your applications")
+        assert "--shift-offsets" in output[output.index("not catching up"):]
         offsets = [record.offset for record in read(kafka, operator.orders, 1)]
         assert len(offsets) == 10 + 39
         has_filler = offsets[-1] - offsets[-2] == 2
-        assert has_filler == ("--yes" in options)
+        assert has_filler
 
 
 @pytest.mark.long

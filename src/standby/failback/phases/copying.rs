@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use client::admin::RETRY_PAUSE;
+use client::admin::offsets::topic_names;
 use tokio::time::Instant;
 
 use super::Phase;
@@ -14,8 +15,8 @@ use crate::backfill::groups::positions;
 use crate::backfill::groups::search::{PendingOffsets, find_groups};
 use crate::backfill::padding::delete_returned_padding;
 use crate::backfill::topics::partition::Partition;
-use crate::backfill::{self, Activity, Backfill, Error, Shift, staging, topics};
-use crate::failback::operator::{BacklogChoice, GrowingBacklog, Operator};
+use crate::backfill::{self, Activity, Backfill, Error, staging, topics};
+use crate::failback::operator::{Event, Operator};
 use crate::failback::run::{Run, RunResult};
 
 /// Clients are asked to leave once a pass over the partitions takes less time than this.
@@ -63,15 +64,15 @@ impl Copying {
         Ok(Draining { swap: self.swap })
     }
 
-    /// Repeats passes until little is left, and asks the operator whenever the backlog grows.
-    /// The drain's timeout limits how long it may grow after the first answer.
+    /// Repeats passes until little is left, and warns the operator whenever the backlog grows.
+    /// The drain's timeout limits how long it may grow after the first warning.
     async fn catch_up<O: Operator>(
         &mut self,
         run: &Run<'_, O>,
         backfill: &mut Backfill<'_>,
     ) -> backfill::Result<()> {
         let mut previous_pass = Duration::MAX;
-        let mut first_answer: Option<Instant> = None;
+        let mut first_warning: Option<Instant> = None;
         let mut is_idle = false;
         loop {
             let fillers_before = Vec::from_iter(
@@ -89,7 +90,7 @@ impl Copying {
             if last_pass < SHORT_PASS || (was_idle && is_idle) {
                 return Ok(());
             }
-            if let Some(since) = first_answer
+            if let Some(since) = first_warning
                 && has_backfilled
                 && last_pass >= previous_pass
                 && since.elapsed() > run.options.drain.timeout
@@ -104,17 +105,10 @@ impl Copying {
             if last_pass < STEADY_PASS && growth < last_pass / 10 {
                 return Ok(());
             }
-            let slowed = slowed_by_fillers(&mut backfill.partitions, &fillers_before);
-            let slowed_by_fillers = slowed.iter().map(|partition| partition.id.clone()).collect();
-            let backlog = GrowingBacklog { last_pass, slowed_by_fillers };
-            let choice = run.operator.on_growing_backlog(backlog).await;
-            first_answer.get_or_insert_with(Instant::now);
-            if choice == BacklogChoice::ShiftOffsets {
-                for partition in slowed {
-                    partition.checkpoint.shift.get_or_insert(Shift::Requested);
-                }
-            }
-            // The next pass includes what was written while the operator decided.
+            let slowed_by_fillers = &slowed_by_fillers(&backfill.partitions, &fillers_before);
+            run.show(Event::BacklogGrowing { last_pass, slowed_by_fillers });
+            first_warning.get_or_insert_with(Instant::now);
+            // The operator may act on the warning, so only later passes are compared.
             previous_pass = Duration::MAX;
         }
     }
@@ -141,16 +135,12 @@ impl Copying {
     }
 }
 
-/// The partitions that have got many fillers in the last pass. Those with less than a tenth of the
-/// busiest one's do not hold up a pass, so they can keep their offsets.
-fn slowed_by_fillers<'p>(
-    partitions: &'p mut [Partition],
-    fillers_before: &[i64],
-) -> Vec<&'p mut Partition> {
+/// The topics with partitions that have got many fillers in the last pass. Those with less than a
+/// tenth of the busiest one's do not hold up a pass, so they can keep their offsets.
+fn slowed_by_fillers(partitions: &[Partition], fillers_before: &[i64]) -> Vec<String> {
     let pairs = partitions.iter().zip(fillers_before);
-    let counts =
-        Vec::from_iter(pairs.map(|(partition, before)| partition.totals.fillers - before));
+    let counts = Vec::from_iter(pairs.map(|(it, before)| it.totals.fillers - before));
     let threshold = counts.iter().map(|count| count / 10).fold(FILLERS_MIN, i64::max);
-    let slowed = partitions.iter_mut().zip(counts).filter(|(_, count)| *count >= threshold);
-    slowed.map(|(partition, _)| partition).collect()
+    let slowed = partitions.iter().zip(counts).filter(|(_, count)| *count >= threshold);
+    topic_names(slowed.map(|(partition, _)| &partition.id))
 }

@@ -19,18 +19,18 @@ use standby::codes::FailbackFailure;
 use standby::failback::blocker::Blocker;
 use standby::failback::conflicts::Conflict;
 use standby::failback::error::Error;
-use standby::failback::operator::{BacklogChoice, Event, GrowingBacklog, Operator, Question};
+use standby::failback::operator::{Event, Operator, Question};
 use standby::failback::options::{Goal, Options};
 use standby::failback::phases::Phase;
 use standby::failback::scope::{Route, Scope};
 use standby::failback::{Ending, Plan};
+use wording::failback::duration::backlog_lines;
 use wording::failback::errors::blocker_text;
 use wording::failback::{UNUSED, export_advice, losses, start_applications};
 use wording::notes::Mode;
 use wording::text::some_of;
 use wording::timestamp::utc;
 
-use super::backlog::BacklogDialog;
 use super::halt::EndedRun;
 use super::report::Notes;
 use super::{CommonArguments, PhaseLine, changes, json, progress, tables};
@@ -62,7 +62,6 @@ pub struct Conversation<'a> {
     time: String,
     /// The complete files with records that only the standby has.
     discard_files: RefCell<Vec<String>>,
-    backlog: BacklogDialog<'a>,
     notes: Notes<'a>,
     progress: RefCell<progress::View>,
     phase: Cell<Phase>,
@@ -104,13 +103,6 @@ impl Operator for Conversation<'_> {
         self.dialog.is_interactive() && self.dialog.confirm(&text).await.is_ok()
     }
 
-    async fn on_growing_backlog(&self, backlog: GrowingBacklog) -> BacklogChoice {
-        if let Some(rate) = self.options.rate_mb {
-            self.dialog.say(&format!("--rate limits the copy to {rate} MB per second."));
-        }
-        self.backlog.ask(backlog).await
-    }
-
     fn open_sink(&self, cluster: Cluster) -> Result<Box<dyn Sink>, SinkError> {
         match cluster {
             Cluster::Source => ExportFile::create_or_confirm(&self.export_path),
@@ -141,6 +133,9 @@ impl Operator for Conversation<'_> {
             Event::AddressChanged(address) => self.show_address(address),
             Event::BackfillProgress(event) => self.progress.borrow_mut().show(event, self.dialog),
             Event::Exported { records } => self.show_export(records),
+            Event::BacklogGrowing { last_pass, slowed_by_fillers } => {
+                self.dialog.say_all(backlog_lines(last_pass, slowed_by_fillers, self.options));
+            }
             Event::GroupsMoved(report) => self.show_backfill(report),
             Event::BackfillFailed(report) => json::set_result(self.dialog, report),
             Event::TopicsRemain([]) => {}
@@ -199,7 +194,6 @@ impl<'a> Conversation<'a> {
             ),
             time,
             discard_files: RefCell::default(),
-            backlog: BacklogDialog::new(dialog),
             progress: RefCell::new(progress::View::new()),
             phase: Cell::new(Phase::Planning),
             route: Cell::new(Route::Direct),

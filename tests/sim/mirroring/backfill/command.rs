@@ -12,7 +12,7 @@ use protocol::ids::TimestampMs;
 use protocol::record::Record;
 use standby::backfill::{self, Cluster, Group, PartitionReport};
 use standby::failback::error::{Error, Failure};
-use standby::failback::operator::{BacklogChoice, Event, GrowingBacklog, Operator, Question};
+use standby::failback::operator::{Event, Operator, Question};
 use standby::failback::options::{Drain, Goal, Options};
 use standby::failback::phases::Phase;
 use standby::failback::{self, Ending};
@@ -30,14 +30,15 @@ pub struct Command {
     pub options: Options,
     /// The values in all complete export files.
     pub exported: Rc<RefCell<BTreeSet<u64>>>,
-    pub backlog_choice: BacklogChoice,
-    /// How often the runs have asked for that choice.
-    pub backlog_questions: Cell<u32>,
+    /// How often the runs have warned of a growing backlog.
+    pub backlog_warnings: Cell<u32>,
+    /// Whether the operator interrupts a run at such a warning.
+    pub ends_at_backlog_warning: bool,
     /// The phase of the current run.
     pub phase: Cell<Phase>,
     is_dry_run: Cell<bool>,
     ends_before_swap: bool,
-    swap_begins: Notify,
+    interruption: Notify,
     report: RefCell<Report>,
     now: TimestampMs,
 }
@@ -79,12 +80,12 @@ impl Command {
             tool: Tool::new(pair),
             options,
             exported: Rc::default(),
-            backlog_choice: BacklogChoice::KeepOffsets,
-            backlog_questions: Cell::new(0),
+            backlog_warnings: Cell::new(0),
+            ends_at_backlog_warning: false,
             phase: Cell::new(Phase::Planning),
             is_dry_run: Cell::new(false),
             ends_before_swap: false,
-            swap_begins: Notify::new(),
+            interruption: Notify::new(),
             report: RefCell::default(),
             now: pair.standby.brokers()[0].host.clock.wall_time(),
         }
@@ -101,7 +102,7 @@ impl Command {
         let standby = self.tool.standby();
         tokio::select! {
             biased;
-            () = self.swap_begins.notified(), if self.ends_before_swap => {}
+            () = self.interruption.notified() => {}
             ending = Box::pin(failback::run(&standby, &self.options, self)) => {
                 assert_eq!(ending?, Ending::Reached(self.options.goal));
                 assert!(!self.ends_before_swap, "the run has ended without a swap");
@@ -163,11 +164,6 @@ impl Operator for Command {
         if self.is_dry_run.get() { Err(Declined) } else { Ok(()) }
     }
 
-    async fn on_growing_backlog(&self, _: GrowingBacklog) -> BacklogChoice {
-        self.backlog_questions.update(|count| count + 1);
-        self.backlog_choice
-    }
-
     fn open_sink(&self, _: Cluster) -> Result<Box<dyn Sink>, SinkError> {
         Ok(Box::new(ExportFile { values: Vec::new(), saved: Rc::clone(&self.exported) }))
     }
@@ -179,8 +175,13 @@ impl Operator for Command {
     fn show(&self, event: Event<'_>) {
         if let Event::Entered(phase) = event {
             self.phase.set(phase);
-            if phase == Phase::Swapping {
-                self.swap_begins.notify_waiters();
+            if phase == Phase::Swapping && self.ends_before_swap {
+                self.interruption.notify_waiters();
+            }
+        } else if let Event::BacklogGrowing { .. } = event {
+            self.backlog_warnings.update(|count| count + 1);
+            if self.ends_at_backlog_warning {
+                self.interruption.notify_waiters();
             }
         } else if let Event::Previewed(report)
         | Event::GroupsMoved(report)

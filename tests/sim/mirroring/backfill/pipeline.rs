@@ -7,7 +7,6 @@ use protocol::batch::BatchBuilder;
 use protocol::ids::{ProducerEpoch, ProducerId, Sequence, TopicPartition};
 use protocol::messages::update_backfill_request::BackfillUpdate;
 use standby::backfill::{Error, Shift};
-use standby::failback::operator::BacklogChoice;
 use standby::failback::phases::Phase;
 use tokio::join;
 use tokio::time::sleep;
@@ -93,18 +92,12 @@ fn batch_that_overtook_a_refused_one_fails_the_backfill() {
     });
 }
 
-/// An application commits faster than the source takes fillers. It runs until the drain begins, or
-/// until the operator has twice chosen to keep the offsets.
-async fn outrun_the_backfill(pair: &mut Pair, choice: BacklogChoice) {
-    let mut story = Box::pin(after_transactions(pair)).await;
-    story.command.tool.faults.delay_markers(Duration::from_millis(600));
-    let questions_expected = if choice == BacklogChoice::KeepOffsets { 2 } else { 1 };
-    story.command.backlog_choice = choice;
-    // This also limits how long the backlog may grow between the two questions.
-    story.command.options.drain.timeout = Duration::from_secs(3_600);
-    let questions = &story.command.backlog_questions;
+/// Runs the command once while an application commits transactions. The application works until
+/// the drain begins, or until all runs together have given `warnings_max` warnings.
+async fn run_beside_application(story: &mut Story<'_>, warnings_max: u32) -> Report {
+    let warnings = &story.command.backlog_warnings;
     let working = async {
-        while story.command.phase.get() < Phase::Draining && questions.get() < 2 {
+        while story.command.phase.get() < Phase::Draining && warnings.get() < warnings_max {
             story.on_standby.begin_transaction(&story.pair.standby).await.unwrap();
             story.on_standby.end_transaction(&story.pair.standby).await;
             sleep(Duration::from_millis(250)).await;
@@ -113,25 +106,40 @@ async fn outrun_the_backfill(pair: &mut Pair, choice: BacklogChoice) {
     // A failure must end the test at once, or the application would work for ever.
     let running = async { story.command.run().await.unwrap() };
     let (report, ()) = join!(Box::pin(running), Box::pin(working));
-    assert_eq!(questions.get(), questions_expected);
-    let shift = (choice == BacklogChoice::ShiftOffsets).then_some(Shift::Requested);
-    assert_eq!(report.partitions[0].shift, shift);
-    story.command.options.shifts_offsets = shift.is_some();
+    report
+}
+
+/// An application commits faster than the source takes fillers. The operator either runs the
+/// command again with `--shift-offsets` after the first warning, or stops the application after
+/// the second.
+async fn outrun_the_backfill(pair: &mut Pair, shifts_offsets: bool) {
+    let mut story = Box::pin(after_transactions(pair)).await;
+    story.command.tool.faults.delay_markers(Duration::from_millis(600));
+    // This also limits how long the backlog may grow between the two warnings.
+    story.command.options.drain.timeout = Duration::from_secs(3_600);
+    if shifts_offsets {
+        story.command.ends_at_backlog_warning = true;
+        Box::pin(run_beside_application(&mut story, 1)).await;
+        assert_eq!(story.command.phase.get(), Phase::Copying, "the first run ends in the copy");
+        story.command.ends_at_backlog_warning = false;
+        story.command.options.shifts_offsets = true;
+    }
+    let report = Box::pin(run_beside_application(&mut story, 2)).await;
+    assert_eq!(story.command.backlog_warnings.get(), if shifts_offsets { 1 } else { 2 });
+    assert_eq!(report.partitions[0].shift, shifts_offsets.then_some(Shift::Requested));
     Box::pin(story.check(&report)).await;
 }
 
 #[test]
 #[ignore = "slow: seconds of processor time"]
 fn growing_backlog_delays_the_drain_until_offsets_shift() {
-    let choice = BacklogChoice::ShiftOffsets;
-    pair::run_with_kafka(1, async |pair| Box::pin(outrun_the_backfill(pair, choice)).await);
+    pair::run_with_kafka(1, async |pair| Box::pin(outrun_the_backfill(pair, true)).await);
 }
 
 #[test]
 #[ignore = "long: the backlog grows for simulated minutes"]
 fn growing_backlog_keeps_equal_offsets_if_applications_stop_early() {
-    let choice = BacklogChoice::KeepOffsets;
-    pair::run_with_kafka(1, async |pair| Box::pin(outrun_the_backfill(pair, choice)).await);
+    pair::run_with_kafka(1, async |pair| Box::pin(outrun_the_backfill(pair, false)).await);
 }
 
 fn run_with_faults(seed: u64) {
