@@ -6,8 +6,8 @@ pub mod losses;
 pub mod plan;
 
 use client::text::plural;
-use standby::backfill::{Activity, Discards, Obstacle, Report};
-use standby::codes::FailbackNote;
+use standby::backfill::{Discards, Report};
+use standby::codes::{FailbackDetail, FailbackNote};
 use standby::failback::scope::Route;
 
 use crate::text::some_of;
@@ -65,11 +65,8 @@ pub fn state_advice(report: &Report) -> Vec<String> {
 }
 
 /// How to shorten a drain that waits for members of groups.
-pub fn drain_advice(activities: &[Activity]) -> Option<&'static str> {
-    let has_members = |activity: &Activity| {
-        let Activity::Groups(groups) = activity else { return false };
-        groups.obstacle == Obstacle::MembersAtDestination
-    };
+pub fn drain_advice(activities: &[FailbackDetail]) -> Option<&'static str> {
+    let has_members = |it: &_| matches!(it, &FailbackDetail::GroupsActiveOnStandby { .. });
     activities.iter().any(has_members).then_some(
         "If those applications have stopped, the failback is waiting for their sessions to \
          expire, which takes 45 s by default. Kafka Streams, static members and killed \

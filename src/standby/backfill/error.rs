@@ -12,7 +12,6 @@ use protocol::error_code::ErrorCode;
 use protocol::ids::TopicPartition;
 
 use super::Blocker;
-use super::records::activity::Activity;
 use crate::codes::{FailbackDetail, FailbackFailure};
 
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -90,7 +89,7 @@ pub enum Error {
     AcknowledgedBatchMissing,
 
     // Draining, and moving the groups.
-    DrainTimedOut(Vec<Activity>),
+    DrainTimedOut(Vec<FailbackDetail>),
     PartitionAdded(TopicPartition),
     BackfilledRecordsMissing {
         from: i64,
@@ -192,9 +191,9 @@ impl Error {
             }
             Error::PaddingWouldBeRead(groups) => F::PaddingWouldBeRead { groups: groups.clone() },
             Error::AcknowledgedBatchMissing => F::AcknowledgedBatchMissing,
-            Error::DrainTimedOut(activities) => F::StandbyNotDrained {
-                activities: List::complete(activities.iter().map(FailbackDetail::from)),
-            },
+            Error::DrainTimedOut(activities) => {
+                F::StandbyNotDrained { activities: List::complete(activities.clone()) }
+            }
             Error::PartitionAdded(id) => {
                 F::PartitionAdded { topic: id.topic.to_string(), partition: id.partition.0 }
             }

@@ -6,7 +6,7 @@ use mirror::problem::Problem;
 use protocol::ids::TopicPartition;
 
 use super::error::Error;
-use super::records::activity::Activity;
+use crate::codes::FailbackDetail;
 
 /// Something that the caller may want to show.
 #[derive(Debug)]
@@ -34,8 +34,8 @@ pub enum Event<'a> {
     ReplicasLeftOut(&'a [TopicPartition]),
     /// The run goes on although these groups stay beyond the end of a log at the source.
     OffsetsNotLowered(&'a [String]),
-    /// A round of the drain has found this activity.
-    DrainWaiting(&'a [Activity]),
+    /// A round of the drain has found these signs that clients are still at work.
+    DrainWaiting(&'a [FailbackDetail]),
 }
 
 /// A part of a run that may take long.

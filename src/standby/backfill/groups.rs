@@ -17,6 +17,7 @@ use protocol::ids::TopicPartition;
 
 use super::rules::placement::Placement;
 use crate::backfill::offsets::{SourceOffset, SourceOffsets, StandbyOffset};
+use crate::codes::FailbackDetail;
 
 /// A group that reads backfilled partitions on the standby.
 #[derive(Clone, Debug, Default)]
@@ -112,24 +113,22 @@ impl Group {
     }
 }
 
-/// Groups that cannot be moved for the same reason.
-#[derive(Debug)]
-pub struct BlockedGroups {
-    pub obstacle: Obstacle,
-    pub ids: Vec<String>,
-}
-
-impl BlockedGroups {
-    /// One entry for each obstacle that any of the groups has.
-    pub fn among(groups: &[Group]) -> Vec<BlockedGroups> {
-        let mut by_obstacle: BTreeMap<Obstacle, Vec<String>> = BTreeMap::new();
-        for group in groups {
-            if let Some(obstacle) = group.obstacle {
-                by_obstacle.entry(obstacle).or_default().push(group.id.clone());
-            }
+/// The groups that cannot be moved, with one entry for each obstacle that any of them has.
+pub fn blocked_groups(groups: &[Group]) -> Vec<FailbackDetail> {
+    let mut by_obstacle: BTreeMap<Obstacle, Vec<String>> = BTreeMap::new();
+    for group in groups {
+        if let Some(obstacle) = group.obstacle {
+            by_obstacle.entry(obstacle).or_default().push(group.id.clone());
         }
-        by_obstacle.into_iter().map(|(obstacle, ids)| BlockedGroups { obstacle, ids }).collect()
     }
+    let details = by_obstacle.into_iter().map(|(obstacle, groups)| match obstacle {
+        Obstacle::Excluded => FailbackDetail::ExcludedGroups { groups },
+        Obstacle::Unsupported => FailbackDetail::UnsupportedGroups { groups },
+        Obstacle::MembersAtDestination => FailbackDetail::GroupsActiveOnStandby { groups },
+        Obstacle::StaysAtSource => FailbackDetail::GroupsStayingAtSource { groups },
+        Obstacle::MembersAtSource => FailbackDetail::GroupsActiveAtSource { groups },
+    });
+    details.collect()
 }
 
 /// The offset in one partition, among the commits that a group has at the source.

@@ -6,10 +6,8 @@ use client::admin::offsets::topic_names;
 use mirror::problem::List;
 use protocol::ids::TopicPartition;
 
-use super::{
-    Activity, BlockedGroups, Cluster, Group, Obstacle, PartitionReport, Report, Shift,
-    TopicReport, Warning,
-};
+use super::groups::blocked_groups;
+use super::{Cluster, Group, PartitionReport, Report, Shift, TopicReport, Warning};
 use crate::codes::{FailbackDetail as Detail, FailbackNote as Note};
 
 impl Report {
@@ -165,8 +163,7 @@ fn group_notes(all: &[Group]) -> Vec<Note> {
     notes.extend(all.iter().filter_map(missed_records_note));
     notes.extend(all.iter().filter_map(held_back_note));
     notes.extend(all.iter().filter_map(rewound_note));
-    let blocked = BlockedGroups::among(all);
-    notes.extend(blocked.iter().map(|groups| Note::GroupsNotMoved { reason: groups.into() }));
+    notes.extend(blocked_groups(all).into_iter().map(|reason| Note::GroupsNotMoved { reason }));
     notes
 }
 
@@ -235,33 +232,6 @@ impl From<Shift> for Detail {
             Shift::LargeGaps => Detail::LargeGaps,
             Shift::Requested => Detail::ShiftRequested,
             Shift::Stranded => Detail::CommittedOnlyOnStandby,
-        }
-    }
-}
-
-impl From<&BlockedGroups> for Detail {
-    fn from(blocked: &BlockedGroups) -> Detail {
-        let groups = blocked.ids.clone();
-        match blocked.obstacle {
-            Obstacle::Excluded => Detail::ExcludedGroups { groups },
-            Obstacle::Unsupported => Detail::UnsupportedGroups { groups },
-            Obstacle::MembersAtDestination => Detail::GroupsActiveOnStandby { groups },
-            Obstacle::StaysAtSource => Detail::GroupsStayingAtSource { groups },
-            Obstacle::MembersAtSource => Detail::GroupsActiveAtSource { groups },
-        }
-    }
-}
-
-impl From<&Activity> for Detail {
-    fn from(activity: &Activity) -> Detail {
-        match activity {
-            Activity::RecentWrites { quiet_period } => {
-                Detail::StandbyNotQuiet { milliseconds: *quiet_period }
-            }
-            Activity::UnsettledPartitions(ids) => {
-                Detail::UnsettledPartitions { partitions: ids.clone() }
-            }
-            Activity::Groups(groups) => groups.into(),
         }
     }
 }

@@ -1,7 +1,6 @@
 //! Reads the committed records of a partition, and packs them into plain batches for the source.
 //! A request carries one batch for each partition, so small batches are merged.
 
-pub(super) mod activity;
 pub(super) mod estimate;
 pub(super) mod meter;
 pub(crate) mod pass;

@@ -134,7 +134,8 @@ fn option_value(given: &[String], added: &[String]) -> String {
 #[cfg(test)]
 mod tests {
     use protocol::ids::TopicPartition;
-    use standby::backfill::{Activity, BlockedGroups, Error, Obstacle};
+    use standby::backfill::Error;
+    use standby::codes::FailbackDetail;
     use standby::failback::error::Failure;
 
     use super::*;
@@ -161,11 +162,10 @@ mod tests {
     fn line_break_in_a_group_name_begins_no_line_and_enters_no_command() {
         let names = vec!["billing\n  On Kafka, run:".to_owned()];
         let permission = Permission::CommitOffsets;
-        let groups =
-            BlockedGroups { obstacle: Obstacle::MembersAtDestination, ids: names.clone() };
-        let timed_out = Error::DrainTimedOut(vec![Activity::Groups(groups)]).problem();
+        let groups = FailbackDetail::GroupsActiveOnStandby { groups: names.clone() };
+        let timed_out = Error::DrainTimedOut(vec![groups]).problem();
         for text in
-            [permission_text(permission, &names, false), failure_text(&timed_out, Vec::new())]
+            [permission_text(permission, &names, "failback"), failure_text(&timed_out, Vec::new())]
         {
             assert!(text.contains("billing") && !text.contains('\n'), "{text}");
         }

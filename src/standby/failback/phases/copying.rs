@@ -15,7 +15,8 @@ use crate::backfill::groups::positions;
 use crate::backfill::groups::search::{PendingOffsets, find_groups};
 use crate::backfill::padding::delete_returned_padding;
 use crate::backfill::topics::partition::Partition;
-use crate::backfill::{self, Activity, Backfill, Error, staging, topics};
+use crate::backfill::{self, Backfill, Error, staging, topics};
+use crate::codes::FailbackDetail;
 use crate::failback::operator::{Event, Operator};
 use crate::failback::run::{Run, RunResult};
 
@@ -95,7 +96,8 @@ impl Copying {
                 && last_pass >= previous_pass
                 && since.elapsed() > run.options.drain.timeout
             {
-                let unsettled = Activity::UnsettledPartitions(topics::ids(&backfill.partitions));
+                let partitions = topics::ids(&backfill.partitions);
+                let unsettled = FailbackDetail::UnsettledPartitions { partitions };
                 return Err(Error::DrainTimedOut(vec![unsettled]));
             }
             let Some(growth) = last_pass.checked_sub(previous_pass) else {

@@ -13,8 +13,9 @@ use super::Phase;
 use super::moving_groups::MovingGroups;
 use super::swapping::PendingSwap;
 use crate::backfill::groups::search::{PendingOffsets, find_groups};
-use crate::backfill::groups::{commits_to_move, positions};
-use crate::backfill::{Activity, Backfill, BlockedGroups, Error, Event, Result};
+use crate::backfill::groups::{blocked_groups, commits_to_move, positions};
+use crate::backfill::{Backfill, Error, Event, Result};
+use crate::codes::FailbackDetail;
 use crate::failback::access;
 use crate::failback::operator::Operator;
 use crate::failback::options::Drain;
@@ -84,11 +85,11 @@ async fn drain(backfill: &mut Backfill<'_>, drain: Drain) -> Result<()> {
             } else if left < PAUSE_MAX + round_began.elapsed() {
                 pause = left;
             }
-            activities.push(Activity::RecentWrites { quiet_period });
+            activities.push(FailbackDetail::StandbyNotQuiet { milliseconds: quiet_period });
         } else {
             activities.extend(unsettled_partitions(backfill).await?);
         }
-        activities.extend(BlockedGroups::among(&groups).into_iter().map(Activity::Groups));
+        activities.extend(blocked_groups(&groups));
 
         if activities.is_empty() {
             if backfill.partitions.iter().all(|partition| partition.phase.is_read_only()) {
@@ -110,7 +111,9 @@ async fn drain(backfill: &mut Backfill<'_>, drain: Drain) -> Result<()> {
 }
 
 /// Finds the partitions whose leader has more than was backfilled, or has not applied their phase.
-pub(super) async fn unsettled_partitions(backfill: &Backfill<'_>) -> Result<Option<Activity>> {
+pub(super) async fn unsettled_partitions(
+    backfill: &Backfill<'_>,
+) -> Result<Option<FailbackDetail>> {
     let Backfill { context, partitions, .. } = backfill;
     let describe = || context.admin.describe(Some(&context.options.mirror));
     let rows = context.standby.retry(describe).await?;
@@ -127,7 +130,8 @@ pub(super) async fn unsettled_partitions(backfill: &Backfill<'_>) -> Result<Opti
             unsettled.push(id);
         }
     }
-    Ok((!unsettled.is_empty()).then_some(Activity::UnsettledPartitions(unsettled)))
+    Ok((!unsettled.is_empty())
+        .then_some(FailbackDetail::UnsettledPartitions { partitions: unsettled }))
 }
 
 async fn make_read_only(backfill: &mut Backfill<'_>) -> Result<()> {

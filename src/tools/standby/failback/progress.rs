@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use mirror::problem::{Clusters, escape};
-use standby::backfill::{self, Activity, Event, ProgressStep};
+use standby::backfill::{self, Event, ProgressStep};
 use standby::codes::{Blocker, FailbackDetail};
 use standby::failback::phases::Phase;
 use wording::failback::{drain_advice, short_list};
@@ -167,10 +167,8 @@ impl View {
         }
     }
 
-    fn show_activities(&mut self, activities: &[Activity]) {
-        let texts = Vec::from_iter(
-            activities.iter().map(|activity| FailbackDetail::from(activity).to_string()),
-        );
+    fn show_activities(&mut self, activities: &[FailbackDetail]) {
+        let texts = Vec::from_iter(activities.iter().map(FailbackDetail::to_string));
         if texts != self.waiting_for && self.last_drain_notice.elapsed() >= NOTICE_PERIOD {
             say(&format!("Waiting for:\n- {}", texts.join("\n- ")));
             if let Some(advice) = drain_advice(activities).filter(|_| !self.has_advised) {
