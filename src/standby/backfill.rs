@@ -54,8 +54,8 @@ pub use self::checkpoint::{Shift, backfilled_offsets};
 pub use self::comparison::outcomes::Disagreement;
 use self::comparison::{Comparison, transactions};
 use self::context::Context;
+pub use self::error::Error;
 pub(crate) use self::error::Result;
-pub use self::error::{Error, SelectionError};
 use self::event::Events;
 pub use self::event::{Event, Progress, ProgressStep};
 pub use self::exports::{Exported, export_source_records, export_standby_records};
@@ -127,9 +127,7 @@ impl<'a> Backfill<'a> {
         }
         let all_rows = admin.describe(Some(&options.mirror)).await?;
         let rows = topics::selected(&options, all_rows.clone())?;
-        if !source.wait_for_brokers().await.map_err(Error::SourceUnreachable)? {
-            return Err(Error::SourceNotReady);
-        }
+        topics::wait_for_source(&source).await?;
         if !options.accepts_new_cluster {
             check_cluster(admin, &options.mirror, source.client()).await?;
         }

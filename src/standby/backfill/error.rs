@@ -3,7 +3,6 @@
 use std::fmt;
 use std::num::TryFromIntError;
 
-use mirror::problem::{List, Problem};
 use operations::export::sink::SinkError;
 use operations::outcome::OperationError;
 use operations::source::OtherCluster;
@@ -11,8 +10,7 @@ use operations::{export, source};
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicPartition;
 
-use super::Blocker;
-use crate::codes::{FailbackDetail, FailbackFailure};
+use crate::codes::{Blocker, FailbackFailure};
 
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -39,89 +37,35 @@ pub enum Error {
         cause: Box<Error>,
     },
     AtSource(Box<Error>),
-    NoLeader(TopicPartition),
     /// The operator has to act first.
     Refused(Vec<Blocker>),
-
-    // Opening the topics.
-    Selection(SelectionError),
-    SourceUnreachable(client::Error),
-    SourceNotReady,
+    Pattern(Box<OperationError>),
     OtherCluster(OtherCluster),
+
+    // Requests to the source, by their purpose.
+    SourceUnreachable(client::Error),
     SourceSettings(client::Error),
-    /// The other topics can be backfilled without this one.
-    UnusableTopic {
-        topic: String,
-        cause: Box<Error>,
-    },
+    WriteRecords(client::Error),
+    WriteFillers(client::Error),
+    DeletePadding(client::Error),
+    MoveGroup(client::Error),
 
-    // Storing the checkpoints.
-    MalformedCheckpoint {
-        partition: TopicPartition,
-        cause: serde_json::Error,
-    },
-    UnknownPhase(TopicPartition),
-    NoProducerIds,
-    TakeoverFailed,
+    // What several steps can find.
     Fenced,
-
-    // Comparing the logs.
-    NewHangingTransactions,
-    RecordsOutOfOrder,
     SourceLostRecords,
     StandbyLostRecords,
+    RecordsOutOfOrder,
+    AcknowledgedBatchMissing,
     ForeignWriter {
         records: u64,
     },
 
-    // Backfilling the records.
-    AddPartitions(client::Error),
-    RecordTooOld {
-        offset: i64,
-    },
-    RecordWithoutKey {
-        offset: i64,
-    },
-    WriteRecords(client::Error),
-    WriteFillers(client::Error),
-    DeletePadding(client::Error),
-    PaddingWouldBeRead(Vec<String>),
-    AcknowledgedBatchMissing,
-
-    // Draining, and moving the groups.
-    DrainTimedOut(Vec<FailbackDetail>),
-    PartitionAdded(TopicPartition),
-    BackfilledRecordsMissing {
-        from: i64,
-    },
-    MoveGroup(client::Error),
-    ClientCameBack,
-
-    // Staging and swapping.
-    StagingStalled {
-        partitions: Vec<TopicPartition>,
-        reason: Option<Box<Problem>>,
-    },
-    TooFewStagingReplicas(Vec<TopicPartition>),
-    StagingTransactionOpen(TopicPartition, i64),
-    StagingNotReady(Vec<TopicPartition>),
-    StagingDiffers(Vec<TopicPartition>),
-    SwapFailed,
-    SwapUnconfirmed(client::Error),
-}
-
-/// Why the options do not select topics that can be backfilled.
-#[derive(Debug)]
-pub enum SelectionError {
-    Pattern(Box<OperationError>),
-    NotInMirror { topic: String },
-    NoStoppedTopics,
-    NotStopped { partition: TopicPartition, state: String },
+    /// Any other failure. It is only shown, so it needs nothing but its code and fields.
+    Other(FailbackFailure),
 }
 
 impl Error {
     /// Its code and fields, from which its sentence is made.
-    #[expect(clippy::too_many_lines, reason = "a flat match over all variants")]
     pub fn problem(&self) -> FailbackFailure {
         use FailbackFailure as F;
         match self {
@@ -139,47 +83,19 @@ impl Error {
                 cause: cause.problem().into(),
             },
             Error::AtSource(cause) => F::FailedAtSource { cause: cause.problem().into() },
-            Error::NoLeader(id) => {
-                F::NoLeader { topic: id.topic.to_string(), partition: id.partition.0 }
-            }
             Error::Refused(blockers) => F::BackfillRefused { blockers: blockers.clone() },
-            Error::Selection(cause) => cause.problem(),
-            Error::SourceUnreachable(cause) => {
-                F::CannotReachSource { error: cause.refusal_code(), message: cause.to_string() }
-            }
-            Error::SourceNotReady => F::SourceNotReady,
+            Error::Pattern(_) => F::PatternSelectsNothing,
             Error::OtherCluster(other) => F::OtherCluster {
                 mirror: other.mirror.clone(),
                 found: other.found.clone(),
                 expected: other.expected.clone(),
             },
+            Error::SourceUnreachable(cause) => {
+                F::CannotReachSource { error: cause.refusal_code(), message: cause.to_string() }
+            }
             Error::SourceSettings(cause) => {
                 F::CannotReadSettings { error: cause.refusal_code(), message: cause.to_string() }
             }
-            Error::UnusableTopic { topic, cause } => {
-                F::FailedInTopic { topic: topic.clone(), cause: cause.problem().into() }
-            }
-            Error::MalformedCheckpoint { partition: id, cause } => F::MalformedCheckpoint {
-                topic: id.topic.to_string(),
-                partition: id.partition.0,
-                message: cause.to_string(),
-            },
-            Error::UnknownPhase(id) => {
-                F::UnknownPhase { topic: id.topic.to_string(), partition: id.partition.0 }
-            }
-            Error::NoProducerIds => F::NoProducerIds,
-            Error::TakeoverFailed => F::TakeoverFailed,
-            Error::Fenced => F::Fenced,
-            Error::NewHangingTransactions => F::NewHangingTransactions,
-            Error::RecordsOutOfOrder => F::RecordsOutOfOrder,
-            Error::SourceLostRecords => F::SourceLostRecords,
-            Error::StandbyLostRecords => F::StandbyLostRecords,
-            Error::ForeignWriter { records } => F::ForeignWriter { records: *records },
-            Error::AddPartitions(cause) => {
-                F::CannotAddPartitions { error: cause.refusal_code(), message: cause.to_string() }
-            }
-            Error::RecordTooOld { offset } => F::RecordTooOld { offset: *offset },
-            Error::RecordWithoutKey { offset } => F::RecordWithoutKey { offset: *offset },
             Error::WriteRecords(cause) => {
                 F::CannotWriteRecords { error: cause.refusal_code(), message: cause.to_string() }
             }
@@ -189,34 +105,16 @@ impl Error {
             Error::DeletePadding(cause) => {
                 F::CannotDeletePadding { error: cause.refusal_code(), message: cause.to_string() }
             }
-            Error::PaddingWouldBeRead(groups) => F::PaddingWouldBeRead { groups: groups.clone() },
-            Error::AcknowledgedBatchMissing => F::AcknowledgedBatchMissing,
-            Error::DrainTimedOut(activities) => {
-                F::StandbyNotDrained { activities: List::complete(activities.clone()) }
-            }
-            Error::PartitionAdded(id) => {
-                F::PartitionAdded { topic: id.topic.to_string(), partition: id.partition.0 }
-            }
-            Error::BackfilledRecordsMissing { from } => {
-                F::BackfilledRecordsMissing { offset: *from }
-            }
             Error::MoveGroup(cause) => {
                 F::CannotMoveGroup { error: cause.refusal_code(), message: cause.to_string() }
             }
-            Error::ClientCameBack => F::ClientCameBack,
-            Error::StagingStalled { partitions, reason } => {
-                F::StagingStalled { partitions: partitions.clone(), reason: reason.clone() }
-            }
-            Error::TooFewStagingReplicas(ids) => {
-                F::TooFewStagingReplicas { partitions: ids.clone() }
-            }
-            Error::StagingTransactionOpen(id, offset) => {
-                F::StagingTransactionOpen { partition: id.clone(), offset: *offset }
-            }
-            Error::StagingNotReady(ids) => F::StagingNotReady { partitions: ids.clone() },
-            Error::StagingDiffers(ids) => F::StagingDiffers { partitions: ids.clone() },
-            Error::SwapFailed => F::SwapFailed,
-            Error::SwapUnconfirmed(cause) => F::SwapUnconfirmed { message: cause.to_string() },
+            Error::Fenced => F::Fenced,
+            Error::SourceLostRecords => F::SourceLostRecords,
+            Error::StandbyLostRecords => F::StandbyLostRecords,
+            Error::RecordsOutOfOrder => F::RecordsOutOfOrder,
+            Error::AcknowledgedBatchMissing => F::AcknowledgedBatchMissing,
+            Error::ForeignWriter { records } => F::ForeignWriter { records: *records },
+            Error::Other(failure) => failure.clone(),
         }
     }
 
@@ -255,34 +153,15 @@ impl Error {
     }
 }
 
-impl SelectionError {
-    fn problem(&self) -> FailbackFailure {
-        match self {
-            SelectionError::Pattern(_) => FailbackFailure::PatternSelectsNothing,
-            SelectionError::NotInMirror { topic } => {
-                FailbackFailure::TopicOutsideMirror { topic: topic.clone() }
-            }
-            SelectionError::NoStoppedTopics => FailbackFailure::NoStoppedTopics,
-            SelectionError::NotStopped { partition: id, state } => {
-                FailbackFailure::PartitionNotStopped {
-                    topic: id.topic.to_string(),
-                    partition: id.partition.0,
-                    state: state.clone(),
-                }
-            }
-        }
-    }
-}
-
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.problem().fmt(f)
     }
 }
 
-impl From<SelectionError> for Error {
-    fn from(error: SelectionError) -> Error {
-        Error::Selection(error)
+impl From<FailbackFailure> for Error {
+    fn from(failure: FailbackFailure) -> Error {
+        Error::Other(failure)
     }
 }
 

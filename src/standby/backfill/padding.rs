@@ -32,6 +32,7 @@ use super::records::writer::RETRY_PAUSE;
 use super::topics::partition::Partition;
 use super::{Blocker, losses};
 use crate::backfill::offsets::{SourceOffset, StandbyOffset};
+use crate::codes::FailbackFailure;
 
 const PRODUCER_ID: ProducerId = ProducerId(PRODUCER_IDS_START - 1);
 /// The most that an empty record takes before compression, which the source may undo.
@@ -114,7 +115,11 @@ async fn check_nobody_reads_padding(
         Ok(assigned.any(|partition| topics.contains(&partition.topic)).then_some(id))
     });
     let groups = Vec::from_iter(concurrently(checks).await?.into_iter().flatten());
-    if groups.is_empty() { Ok(()) } else { Err(Error::PaddingWouldBeRead(groups)) }
+    if groups.is_empty() {
+        Ok(())
+    } else {
+        Err(FailbackFailure::PaddingWouldBeRead { groups }.into())
+    }
 }
 
 /// Pads one partition.

@@ -13,6 +13,7 @@ use super::checkpoint::restoration::SettingChanges;
 use super::context::Context;
 use super::error::{Error, Result};
 use super::topics::partition::Partition;
+use crate::codes::FailbackFailure;
 
 const POLL_PAUSE: Duration = Duration::from_millis(100);
 /// The number of topics that one request changes.
@@ -52,7 +53,7 @@ pub async fn relax(context: &Context<'_>, partitions: &mut [Partition]) -> Resul
     for partition in partitions.iter_mut().filter(|it| holds_final_settings(it)) {
         let name = partition.topic.name();
         let Some((ours, theirs)) = ours.get(name).zip(theirs.get(name)) else {
-            return Err(Error::SourceNotReady);
+            return Err(FailbackFailure::SourceNotReady.into());
         };
         note_final_values(&mut partition.checkpoint.final_settings, ours, theirs);
         changes.insert(name.to_owned(), relaxation(theirs));

@@ -24,6 +24,7 @@ use super::event::{Event, ProgressStep};
 use super::topics::partition::Partition;
 use super::{Backfill, Blocker, topics};
 use crate::backfill::offsets::{SourceOffset, SourceOffsets, StandbyOffset};
+use crate::codes::FailbackFailure;
 
 /// Limits of the pause between two descriptions of the staging logs.
 pub const POLL_PAUSE_MIN: Duration = Duration::from_millis(50);
@@ -167,7 +168,7 @@ impl StagingTopics {
             }
             let problem = logs.values().find_map(|log| log.problem.as_ref());
             if idle_time > STALL_TIMEOUT && (blocking.get().is_none() || problem.is_some()) {
-                return Err(stall_error(logs));
+                return Err(stall_failure(logs).into());
             }
             offsets_total = offsets_left.max(offsets_total);
             let transaction = blocking.get();
@@ -214,13 +215,13 @@ async fn seed_end(partition: &Partition, at_source: Range<SourceOffset>) -> Resu
     Ok(truncation::point(limit, CommonPrefix { source_start, end, ..limit }).into())
 }
 
-fn stall_error(logs: &BTreeMap<TopicPartition, StagedLog>) -> Error {
+fn stall_failure(logs: &BTreeMap<TopicPartition, StagedLog>) -> FailbackFailure {
     let partitions = Vec::from_iter(logs.keys().cloned());
     let reason = logs.values().find_map(|log| log.problem.clone()).map(Box::new);
     if reason.is_none() && logs.values().all(|log| !log.has_enough_replicas) {
-        return Error::TooFewStagingReplicas(partitions);
+        return FailbackFailure::TooFewStagingReplicas { partitions };
     }
-    Error::StagingStalled { partitions, reason }
+    FailbackFailure::StagingStalled { partitions, reason }
 }
 
 /// Recognises the refusal that means that another run has taken over.

@@ -22,36 +22,43 @@ use self::partition::Partition;
 use self::topic_pair::{Side, TopicPair};
 use super::checkpoint::{Fillers, Shift};
 use super::concurrency::concurrently;
-use super::error::{Error, Result, SelectionError};
+use super::error::{Error, Result};
 use super::options::Options;
+use crate::codes::FailbackFailure;
 
 /// The rows of the selected topics, sorted. By default, all stopped topics are selected.
 pub fn selected(options: &Options, mut rows: Vec<PartitionRow>) -> Result<Vec<PartitionRow>> {
     if let Some(topics) = &options.topics {
         let Selection { names, failures } = select(topics, Scope::All, &rows)?;
         if let Some(failure) = failures.into_iter().next() {
-            return Err(SelectionError::Pattern(Box::new(failure)).into());
+            return Err(Error::Pattern(Box::new(failure)));
         }
         let is_unknown = |name: &&String| !rows.iter().any(|row| row.topic == **name);
         if let Some(topic) = names.iter().find(is_unknown) {
-            return Err(SelectionError::NotInMirror { topic: topic.clone() }.into());
+            return Err(FailbackFailure::TopicOutsideMirror { topic: topic.clone() }.into());
         }
         rows.retain(|row| names.binary_search(&row.topic).is_ok());
     } else {
         rows.retain(PartitionRow::has_left_source);
     }
     if rows.is_empty() {
-        return Err(SelectionError::NoStoppedTopics.into());
+        return Err(FailbackFailure::NoStoppedTopics.into());
     }
     let is_usable = |row: &PartitionRow| {
         row.is(MirroringState::Stopped) || (options.are_frozen && !row.has_left_source())
     };
     if let Some(row) = rows.iter().find(|row| !is_usable(row)) {
-        let partition = TopicPartition::new(&row.topic, row.partition);
-        return Err(SelectionError::NotStopped { partition, state: row.state.to_string() }.into());
+        let (topic, partition, state) = (row.topic.clone(), row.partition, row.state.to_string());
+        return Err(FailbackFailure::PartitionNotStopped { topic, partition, state }.into());
     }
     rows.sort_by(|a, b| a.topic.cmp(&b.topic).then(a.partition.cmp(&b.partition)));
     Ok(rows)
+}
+
+/// A source that is still starting lists no topics, and must not seem to have lost them.
+pub async fn wait_for_source(source: &Admin) -> Result<()> {
+    let is_ready = source.wait_for_brokers().await.map_err(Error::SourceUnreachable)?;
+    if is_ready { Ok(()) } else { Err(FailbackFailure::SourceNotReady.into()) }
 }
 
 /// Opens the partitions of these sorted rows.
@@ -100,14 +107,12 @@ async fn open_pairs(
     let mut pairs = Vec::new();
     for ((ours, theirs), row) in our_topics.into_iter().zip(their_topics).zip(rows) {
         let name = &row.topic;
-        let unusable =
-            |cause| Error::UnusableTopic { topic: name.clone(), cause: Box::new(cause) };
         let ours = ours?;
         let theirs = match theirs {
             Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
                 Topic::absent(source.client(), name)
             }
-            theirs => theirs.map_err(Error::at_source).map_err(unusable)?,
+            theirs => theirs.map_err(|cause| unusable_at_source(name, cause))?,
         };
         let is_lost = is_lost(&theirs, &ours, row);
         pairs.push(TopicPair::new(
@@ -140,8 +145,13 @@ fn is_lost(theirs: &Topic, ours: &Topic, row: &PartitionRow) -> bool {
 pub fn check_none_is_missing(partitions: &[Partition]) -> Result<()> {
     let Some(topic) = of(partitions).find(|topic| topic.is_missing()) else { return Ok(()) };
     let unknown = client::Error::refused(topic.name(), ErrorCode::UnknownTopicOrPartition);
-    let cause = Box::new(Error::at_source(unknown));
-    Err(Error::UnusableTopic { topic: topic.name().to_owned(), cause })
+    Err(unusable_at_source(topic.name(), unknown))
+}
+
+/// The other topics can be backfilled without this one.
+fn unusable_at_source(topic: &str, cause: client::Error) -> Error {
+    let cause = Box::new(Error::at_source(cause).problem());
+    FailbackFailure::FailedInTopic { topic: topic.to_owned(), cause }.into()
 }
 
 /// Returns `None` if the run may write fillers.
@@ -175,8 +185,10 @@ pub async fn grow_source(source: &Admin, partitions: &[Partition]) -> Result<()>
         let name = topic.name();
         let count = i32::try_from(topic.destination_partitions())?;
         let grown = CreatePartitionsTopic { name: name.to_owned(), count, assignments: None };
-        for result in source.grow_topics(vec![grown]).await? {
-            result.map_err(Error::AddPartitions)?;
+        let results = source.grow_topics(vec![grown]).await?;
+        if let Some(cause) = results.into_iter().find_map(Result::err) {
+            let (error, message) = (cause.refusal_code(), cause.to_string());
+            return Err(FailbackFailure::CannotAddPartitions { error, message }.into());
         }
         Topic::find(source.client(), name, count).await?;
         topic.source.refresh().await;

@@ -11,7 +11,8 @@ use operations::export::file::ExportFile;
 use operations::export::{self, Event};
 use operations::notice::Notice;
 use operations::request::{TopicRequest, TopicSelector};
-use standby::backfill::{Error, SelectionError, export_source_records};
+use standby::backfill::{Error, export_source_records};
+use standby::codes::FailbackFailure;
 
 use super::printout::{Messages, Printout};
 use super::source::{other_cluster_text, source_client};
@@ -72,30 +73,31 @@ fn explain_source_error(error: Error, mirror: &str, config: &Path) -> anyhow::Er
     let line = match error {
         // This one keeps its type, because `kafka-mirrors` words it alike for all its commands.
         Error::Client(cause @ client::Error::NeedsHeliograph(_)) => return cause.into(),
-        Error::Selection(cause) => selection_text(&cause, mirror),
+        Error::Pattern(failure) => {
+            wording::outcome::error_lines(&failure, mirror, Clusters::MIRROR).join(" ")
+        }
         Error::OtherCluster(other) => other_cluster_text(&other, config),
-        Error::UnusableTopic { topic, cause } => {
+        Error::Other(FailbackFailure::FailedInTopic { topic, cause }) => {
             format!("topic {topic} (leave it out with --topics): {cause}")
         }
-        _ => error.to_string(),
+        _ => selection_text(&error.problem(), mirror),
     };
     anyhow!(line)
 }
 
-fn selection_text(error: &SelectionError, mirror: &str) -> String {
-    match error {
-        SelectionError::Pattern(failure) => {
-            wording::outcome::error_lines(failure, mirror, Clusters::MIRROR).join(" ")
-        }
-        SelectionError::NotInMirror { topic } => {
+#[expect(clippy::wildcard_enum_match_arm, reason = "most failures do not concern --topics")]
+fn selection_text(failure: &FailbackFailure, mirror: &str) -> String {
+    match failure {
+        FailbackFailure::TopicOutsideMirror { topic } => {
             format!("Topic {topic} is not in mirror {mirror}.")
         }
-        SelectionError::NoStoppedTopics => format!(
+        FailbackFailure::NoStoppedTopics => format!(
             "Mirror {mirror} has no stopped topics. Use this command only after a failover, \
              which stops the mirroring of topics."
         ),
-        SelectionError::NotStopped { partition, state } => {
-            format!("{partition} is {state}: select only stopped topics.")
+        FailbackFailure::PartitionNotStopped { topic, partition, state } => {
+            format!("{topic}-{partition} is {state}: select only stopped topics.")
         }
+        _ => failure.to_string(),
     }
 }

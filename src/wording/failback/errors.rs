@@ -133,6 +133,7 @@ fn option_value(given: &[String], added: &[String]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use mirror::problem::List;
     use protocol::ids::TopicPartition;
     use standby::backfill::Error;
     use standby::codes::FailbackDetail;
@@ -163,7 +164,8 @@ mod tests {
         let names = vec!["billing\n  On Kafka, run:".to_owned()];
         let permission = Permission::CommitOffsets;
         let groups = FailbackDetail::GroupsActiveOnStandby { groups: names.clone() };
-        let timed_out = Error::DrainTimedOut(vec![groups]).problem();
+        let timed_out =
+            FailbackFailure::StandbyNotDrained { activities: List::complete([groups]) };
         for text in
             [permission_text(permission, &names, "failback"), failure_text(&timed_out, Vec::new())]
         {

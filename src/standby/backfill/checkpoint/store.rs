@@ -20,6 +20,7 @@ use crate::backfill::concurrency::{CONCURRENCY, concurrently};
 use crate::backfill::error::{Error, Result};
 use crate::backfill::options::Options;
 use crate::backfill::topics::partition::Partition;
+use crate::codes::FailbackFailure;
 
 /// The write lease: a run may write to a partition of the source only for this long after it has
 /// stored the checkpoint. The lease keeps a fenced run's fillers from shifting the offsets,
@@ -83,7 +84,7 @@ impl<'a> Store<'a> {
                 adopt(stored.get(&partition.id), partition)?;
             }
         }
-        Err(Error::TakeoverFailed)
+        Err(FailbackFailure::TakeoverFailed.into())
     }
 
     /// Stores the checkpoints and phases. Fails if this run has been fenced.
@@ -199,11 +200,13 @@ fn adopt(stored: Option<&StoredBackfill>, partition: &mut Partition) -> Result<(
     if !partition.is_stored {
         return Ok(());
     }
-    let id = &partition.id;
-    partition.checkpoint = serde_json::from_str(&stored.checkpoint)
-        .map_err(|cause| Error::MalformedCheckpoint { partition: id.clone(), cause })?;
-    let phase =
-        BackfillPhase::from_code(stored.phase).ok_or_else(|| Error::UnknownPhase(id.clone()))?;
+    let (topic, index) = (partition.topic.name(), partition.index());
+    partition.checkpoint = serde_json::from_str(&stored.checkpoint).map_err(|cause| {
+        let message = cause.to_string();
+        FailbackFailure::MalformedCheckpoint { topic: topic.to_owned(), partition: index, message }
+    })?;
+    let unknown = || FailbackFailure::UnknownPhase { topic: topic.to_owned(), partition: index };
+    let phase = BackfillPhase::from_code(stored.phase).ok_or_else(unknown)?;
     let is_void = partition.checkpoint.source.as_ref().is_some_and(|stored| {
         partition.topic.is_missing() || !stored.may_be(&partition.topic.source_identity)
     });

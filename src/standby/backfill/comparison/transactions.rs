@@ -20,6 +20,7 @@ use crate::backfill::offsets::{SourceOffset, SourceOffsets};
 use crate::backfill::report::Warning;
 use crate::backfill::topics::partition::Partition;
 use crate::backfill::{Blocker, OFFSETS_TOPIC, Permission};
+use crate::codes::FailbackFailure;
 
 /// Kafka's default `transaction.timeout.ms`, plus time for the coordinator to abort.
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(90);
@@ -111,7 +112,7 @@ pub async fn wait_for_transactions(
         let (ends, HangingTransactions { found: hanging, .. }) =
             Box::pin(find_hanging(context, partitions)).await?;
         if !hanging.iter().all(|transaction| confirmed.contains(transaction)) {
-            return Err(Error::NewHangingTransactions);
+            return Err(FailbackFailure::NewHangingTransactions.into());
         }
         let open = ends.open_transaction(&hanging);
         if let Some(partition) = open.as_ref().filter(|_| began.elapsed() >= next_notice) {

@@ -15,12 +15,13 @@ use super::counts::{Counts, Position};
 use super::retries;
 use crate::backfill::checkpoint::{Checkpoint, SEQUENCES, records_between};
 use crate::backfill::concurrency::concurrently;
-use crate::backfill::error::{Error, Result};
+use crate::backfill::error::Result;
 use crate::backfill::offsets::{SourceOffset, StandbyOffset};
 use crate::backfill::records::Chunks;
 use crate::backfill::rereading::despite_deletions;
 use crate::backfill::rules::placement::Translation;
 use crate::backfill::topics::partition::Partition;
+use crate::codes::FailbackFailure;
 
 /// Fetches are small, because the searches usually end in the first batch.
 const FETCH_BYTES: i32 = 1 << 20;
@@ -321,7 +322,10 @@ impl SourceLog<'_> {
                 number: checkpoint.records,
                 translation: Translation::exact(checkpoint.after_last),
             },
-            None => return Err(Error::BackfilledRecordsMissing { from: from.get() }),
+            None => {
+                let offset = from.get();
+                return Err(FailbackFailure::BackfilledRecordsMissing { offset }.into());
+            }
         };
         let translation = Translation {
             is_exact: is_number_known,

@@ -8,8 +8,8 @@ use protocol::ids::TopicPartition;
 use tokio::time::Instant;
 
 use crate::backfill::comparison::transactions::TRANSACTION_TIMEOUT_MAX;
-use crate::backfill::error::{Error, Result};
 use crate::backfill::offsets::SourceOffsets;
+use crate::codes::FailbackFailure;
 
 /// An open transaction that keeps a complete staging log from being stable, and the time when it
 /// was first seen. It is not an error until it has lasted longer than the source allows, whether
@@ -28,7 +28,7 @@ impl BlockingTransaction {
         logs: &BTreeMap<TopicPartition, StagedLog>,
         ends: &SourceOffsets,
         now: Instant,
-    ) -> Result<()> {
+    ) -> Result<(), FailbackFailure> {
         let blocked = logs.iter().find(|(id, log)| {
             ends.get(*id)
                 .is_some_and(|end| log.stable_end < end.get() && end.get() <= log.high_watermark)
@@ -38,24 +38,27 @@ impl BlockingTransaction {
         let known = known.filter(|(other, offset, _)| other == id && *offset == log.stable_end);
         let since = known.map_or(now, |(.., since)| since);
         if now - since >= TRANSACTION_TIMEOUT_MAX {
-            return Err(Error::StagingTransactionOpen(id.clone(), log.stable_end));
+            let (partition, offset) = (id.clone(), log.stable_end);
+            return Err(FailbackFailure::StagingTransactionOpen { partition, offset });
         }
         self.0 = Some((id.clone(), log.stable_end, since));
         Ok(())
     }
 }
 
-/// The error of a run whose last attempt to swap has met these obstacles.
-pub fn swap_error(obstacles: &[(TopicPartition, SwapObstacle)]) -> Error {
-    let Some((_, first)) = obstacles.first() else { return Error::SwapFailed };
+/// The failure of a run whose last attempt to swap has met these obstacles.
+pub fn swap_failure(obstacles: &[(TopicPartition, SwapObstacle)]) -> FailbackFailure {
+    let Some((_, first)) = obstacles.first() else { return FailbackFailure::SwapFailed };
     let same = obstacles.iter().filter(|(_, obstacle)| obstacle == first);
-    let ids = same.map(|(id, _)| id.clone()).collect();
+    let partitions = same.map(|(id, _)| id.clone()).collect();
     match first {
         SwapObstacle::NoLeader | SwapObstacle::Unsettled | SwapObstacle::Behind => {
-            Error::StagingNotReady(ids)
+            FailbackFailure::StagingNotReady { partitions }
         }
-        SwapObstacle::TooFewReplicas => Error::TooFewStagingReplicas(ids),
-        SwapObstacle::OtherRecords | SwapObstacle::StartsTooLate => Error::StagingDiffers(ids),
+        SwapObstacle::TooFewReplicas => FailbackFailure::TooFewStagingReplicas { partitions },
+        SwapObstacle::OtherRecords | SwapObstacle::StartsTooLate => {
+            FailbackFailure::StagingDiffers { partitions }
+        }
     }
 }
 
@@ -78,6 +81,9 @@ mod tests {
         };
         assert!(check(5, 19, 0).is_ok() && check(5, 20, 20).is_ok() && check(6, 30, 40).is_ok());
         assert!(check(6, 30, 55).is_ok(), "Kafka allows transactions of 15 minutes");
-        assert!(matches!(check(6, 40, 56), Err(Error::StagingTransactionOpen(_, 6))));
+        assert!(matches!(
+            check(6, 40, 56),
+            Err(FailbackFailure::StagingTransactionOpen { offset: 6, .. })
+        ));
     }
 }

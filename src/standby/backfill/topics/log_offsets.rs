@@ -7,8 +7,9 @@ use client::admin::{Admin, RETRY_PAUSE, TIMEOUT};
 use client::wait::Wait;
 use protocol::ids::TopicPartition;
 
-use crate::backfill::error::{Error, Result};
+use crate::backfill::error::Result;
 use crate::backfill::offsets::LogOffset;
+use crate::codes::FailbackFailure;
 
 /// Returns an offset for every one of the partitions, once they all have leaders.
 pub async fn log_offsets<const ON_STANDBY: bool>(
@@ -24,7 +25,8 @@ pub async fn log_offsets<const ON_STANDBY: bool>(
         };
         wait.note_left(ids.len().saturating_sub(found.len()));
         if !wait.pause().await {
-            return Err(Error::NoLeader(missing.clone()));
+            let (topic, partition) = (missing.topic.to_string(), missing.partition.0);
+            return Err(FailbackFailure::NoLeader { topic, partition }.into());
         }
     }
 }

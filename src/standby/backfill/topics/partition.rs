@@ -15,11 +15,12 @@ use crate::backfill::checkpoint::{Checkpoint, Fillers, ProducerIds};
 use crate::backfill::comparison::outcomes::Disagreement;
 use crate::backfill::comparison::retried::RetrySearch;
 use crate::backfill::comparison::stranded::SpanningTransactions;
-use crate::backfill::error::{Error, Result};
+use crate::backfill::error::Result;
 use crate::backfill::groups::translate::Lookups;
 use crate::backfill::offsets::{SourceOffset, StandbyOffset};
 use crate::backfill::records::meter::Meter;
 use crate::backfill::records::{BatchSize, Chunks};
+use crate::codes::FailbackFailure;
 
 /// What this run has done in a partition, or would do.
 #[derive(Clone, Copy, Debug, Default)]
@@ -222,7 +223,7 @@ impl Partition {
     }
 
     pub fn producer_ids(&self) -> Result<ProducerIds> {
-        self.checkpoint.producer_ids.ok_or(Error::NoProducerIds)
+        self.checkpoint.producer_ids.ok_or(FailbackFailure::NoProducerIds.into())
     }
 
     /// Advances past a batch that was appended where the checkpoint expected it.

@@ -11,8 +11,9 @@ use tokio::time::Instant;
 use super::logs::{Logs, SourceLogs, StandbyLogs};
 use crate::backfill::checkpoint::Fillers;
 use crate::backfill::checkpoint::restoration::SourceIdentity;
-use crate::backfill::error::{Error, Result};
+use crate::backfill::error::Result;
 use crate::backfill::records::LocalRecord;
+use crate::codes::FailbackFailure;
 
 /// Kafka's default for `max.message.bytes`, roughly. Larger batches would gain little.
 const BATCH_BYTES_MAX: usize = 1 << 20;
@@ -104,10 +105,10 @@ impl TopicPair {
         let offset = record.offset.0;
         let has_timestamp = record.timestamp.0 >= 0;
         if !self.has_append_time && has_timestamp && record.timestamp.0 < self.timestamp_min {
-            return Err(Error::RecordTooOld { offset });
+            return Err(FailbackFailure::RecordTooOld { offset }.into());
         }
         if self.requires_keys && record.key.is_none() {
-            return Err(Error::RecordWithoutKey { offset });
+            return Err(FailbackFailure::RecordWithoutKey { offset }.into());
         }
         Ok(())
     }

@@ -8,14 +8,14 @@ use client::admin::offsets::topic_names;
 use tokio::time::Instant;
 
 use super::Phase;
-use super::draining::Draining;
+use super::draining::{Draining, not_drained};
 use super::moving_groups::MovingIdleGroups;
 use super::swapping::PendingSwap;
 use crate::backfill::groups::positions;
 use crate::backfill::groups::search::{PendingOffsets, find_groups};
 use crate::backfill::padding::delete_returned_padding;
 use crate::backfill::topics::partition::Partition;
-use crate::backfill::{self, Backfill, Error, staging, topics};
+use crate::backfill::{self, Backfill, staging, topics};
 use crate::codes::FailbackDetail;
 use crate::failback::operator::{Event, Operator};
 use crate::failback::run::{Run, RunResult};
@@ -98,7 +98,7 @@ impl Copying {
             {
                 let partitions = topics::ids(&backfill.partitions);
                 let unsettled = FailbackDetail::UnsettledPartitions { partitions };
-                return Err(Error::DrainTimedOut(vec![unsettled]));
+                return Err(not_drained(vec![unsettled]));
             }
             let Some(growth) = last_pass.checked_sub(previous_pass) else {
                 previous_pass = last_pass;

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use mirror::backfill::BackfillPhase;
+use mirror::problem::List;
 use protocol::ids::TopicPartition;
 use tokio::time::Instant;
 
@@ -15,7 +16,7 @@ use super::swapping::PendingSwap;
 use crate::backfill::groups::search::{PendingOffsets, find_groups};
 use crate::backfill::groups::{blocked_groups, commits_to_move, positions};
 use crate::backfill::{Backfill, Error, Event, Result};
-use crate::codes::FailbackDetail;
+use crate::codes::{FailbackDetail, FailbackFailure};
 use crate::failback::access;
 use crate::failback::operator::Operator;
 use crate::failback::options::Drain;
@@ -103,11 +104,16 @@ async fn drain(backfill: &mut Backfill<'_>, drain: Drain) -> Result<()> {
             // The next round backfills what was written until the leaders applied that phase.
             pause = Duration::ZERO;
         } else if began.elapsed() > timeout {
-            return Err(Error::DrainTimedOut(activities));
+            return Err(not_drained(activities));
         } else {
             backfill.context.events.send(Event::DrainWaiting(&activities));
         }
     }
+}
+
+/// The error of a run whose time is up while clients are still at work.
+pub(super) fn not_drained(activities: Vec<FailbackDetail>) -> Error {
+    FailbackFailure::StandbyNotDrained { activities: List::complete(activities) }.into()
 }
 
 /// Finds the partitions whose leader has more than was backfilled, or has not applied their phase.
@@ -123,7 +129,10 @@ pub(super) async fn unsettled_partitions(
     let mut unsettled = Vec::new();
     for row in rows.iter().filter(|row| topics.contains(row.topic.as_str())) {
         let id = TopicPartition::new(&row.topic, row.partition);
-        let Some(partition) = known.get(&id) else { return Err(Error::PartitionAdded(id)) };
+        let Some(partition) = known.get(&id) else {
+            let topic = row.topic.clone();
+            return Err(FailbackFailure::PartitionAdded { topic, partition: row.partition }.into());
+        };
         if row.destination.end_offset != Some(partition.checkpoint.next.get())
             || row.backfill != Some(partition.phase)
         {

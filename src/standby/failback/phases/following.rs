@@ -13,6 +13,7 @@ use protocol::messages::update_backfill_request::BackfillUpdate;
 
 use super::Phase;
 use super::resuming::Resuming;
+use crate::codes::FailbackFailure;
 use crate::failback::error::Failure;
 use crate::failback::operator::{Event, Operator};
 use crate::failback::run::{Run, RunResult};
@@ -91,6 +92,8 @@ async fn wait_until_read_only(
     Err(match row.backfill {
         // The operator has failed over again.
         Some(_) => backfill::Error::Fenced,
-        None => backfill::Error::NoLeader(TopicPartition::new(&row.topic, row.partition)),
+        None => {
+            FailbackFailure::NoLeader { topic: row.topic.clone(), partition: row.partition }.into()
+        }
     })
 }

@@ -9,6 +9,7 @@ use crate::backfill::padding::delete_returned_padding;
 use crate::backfill::records::pass::check_standby_logs;
 use crate::backfill::topics::partition::Partition;
 use crate::backfill::{self, Backfill, Error, losses};
+use crate::codes::FailbackFailure;
 use crate::failback::operator::{Event, Operator};
 use crate::failback::run::{Run, RunResult};
 
@@ -29,7 +30,7 @@ impl MovingGroups {
         let has_members =
             backfill.groups.iter().any(|it| it.obstacle.is_some() && !it.is_left_out());
         if has_members || unsettled_partitions(backfill).await?.is_some() {
-            return Err(Error::ClientCameBack.into());
+            return Err(Error::from(FailbackFailure::ClientCameBack).into());
         }
         // The report comes before the swap, because no later run could repeat its offsets.
         run.show(Event::GroupsMoved(&backfill.report()));

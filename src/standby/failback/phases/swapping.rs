@@ -16,12 +16,13 @@ use super::resuming::Resuming;
 use crate::backfill::concurrency::concurrently;
 use crate::backfill::groups::positions::{self, Positions};
 use crate::backfill::staging::discards::Consents;
-use crate::backfill::staging::obstacles::swap_error;
+use crate::backfill::staging::obstacles::swap_failure;
 use crate::backfill::staging::{POLL_PAUSE_MIN, StagingTopics, staging_error};
 use crate::backfill::topics::partition::Partition;
 use crate::backfill::{
     Backfill, Cluster, Discards, Error, Result, SourceOffset, losses, settings,
 };
+use crate::codes::FailbackFailure;
 use crate::failback::compaction;
 use crate::failback::error::refuse_if_any;
 use crate::failback::operator::{Event, Operator, Question};
@@ -67,7 +68,7 @@ impl Swapping {
         if !Box::pin(swap.attempt(run, backfill)).await? {
             swap.failed_attempts += 1;
             if swap.failed_attempts > SWAP_RETRIES {
-                return Err(swap_error(&swap.obstacles).into());
+                return Err(Error::from(swap_failure(&swap.obstacles)).into());
             }
             run.show(Event::SwapPostponed);
             Box::pin(settings::relax(&backfill.context, &mut backfill.partitions)).await?;
@@ -170,10 +171,12 @@ impl PendingSwap {
         }
         // A response may have been lost. Once the seal is lifted, the same request can succeed
         // only if an earlier one has swapped the logs, so repeating it shows the outcome.
-        staging.unseal().await.map_err(Error::SwapUnconfirmed)?;
+        let unconfirmed =
+            |cause: client::Error| FailbackFailure::SwapUnconfirmed { message: cause.to_string() };
+        staging.unseal().await.map_err(unconfirmed)?;
         match staging.swap(seal, &required).await {
             Ok(obstacles) if obstacles.is_empty() => return Ok(true),
-            Err(error) if !is_fenced(&error) => return Err(Error::SwapUnconfirmed(error)),
+            Err(error) if !is_fenced(&error) => return Err(unconfirmed(error).into()),
             Ok(_) | Err(_) => {}
         }
         staging.renew().await.map_err(staging_error)?;

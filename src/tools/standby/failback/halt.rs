@@ -230,18 +230,10 @@ impl EndedRun<'_> {
     /// Explains a failure.
     pub fn failure_text(&self, failure: Failure) -> String {
         let problem = failure.problem(self.connection.kafka_servers());
-        // These details are the errors of a start, as `kafka-mirrors` prints them.
-        let details = match failure {
-            Failure::CannotMirror(topics) | Failure::NotResumed(topics) => {
-                topics.iter().filter_map(TopicOutcome::failure_line).collect()
-            }
-            Failure::Request(_)
-            | Failure::SourceUnreachable
-            | Failure::Preview(_)
-            | Failure::TopicCreation(_)
-            | Failure::Backfill(_)
-            | Failure::PortNotTurned => Vec::new(),
+        let (Failure::CannotMirror(topics) | Failure::NotResumed(topics)) = failure else {
+            return failure_text(&problem, Vec::new());
         };
-        failure_text(&problem, details)
+        // These details are the errors of a start, as `kafka-mirrors` prints them.
+        failure_text(&problem, topics.iter().filter_map(TopicOutcome::failure_line).collect())
     }
 }

@@ -9,7 +9,7 @@ use operations::staging::{StagingPartition, StagingTopic};
 use protocol::ids::TopicId;
 
 use crate::backfill::staging::{missing_space, needed_space};
-use crate::backfill::{self, Backfill, Report};
+use crate::backfill::{self, Backfill, Report, topics};
 use crate::failback::access::{self, Access};
 use crate::failback::blocker::{self, Blocker};
 use crate::failback::compaction;
@@ -31,11 +31,10 @@ pub(super) fn check_shifted_topics<O: Operator>(run: &Run<'_, O>) -> RunResult<O
     refuse_if_any((!topics.is_empty()).then_some(Blocker::UnknownTopics { topics }))
 }
 
-/// A source that is still starting lists no topics, and must not seem to have lost them.
 pub(super) async fn connect_to_source<O: Operator>(operator: &O) -> RunResult<O, Admin> {
     let source = operator.connect_to_source().await.map_err(Error::Operator)?;
-    let is_ready = source.wait_for_brokers().await.map_err(backfill::Error::SourceUnreachable)?;
-    if is_ready { Ok(source) } else { Err(backfill::Error::SourceNotReady.into()) }
+    topics::wait_for_source(&source).await?;
+    Ok(source)
 }
 
 /// The source as the run finds it.
