@@ -6,15 +6,17 @@ mod backlog;
 pub(crate) mod discards;
 pub(crate) mod obstacles;
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
 use client::admin::offsets::OffsetSpec;
 use client::topic::Isolation;
+use mirror::problem::Problem;
 use mirror::truncation::{self, CommonPrefix};
-use operations::staging::{StagedLog, Staging, StagingPartition, StagingTopic, is_fenced};
-use protocol::ids::{Offset, TopicPartition};
+use operations::staging::{StagedLogs, is_fenced};
+use protocol::ids::Offset;
+use protocol::messages::describe_staged_topics_response::StagingSpace;
+use protocol::messages::stage_mirror_topics_request::{PartitionToStage, TopicToStage};
 use tokio::time::Instant;
 
 use self::backlog::{Backlog, REPLICA_TIMEOUT, STALL_TIMEOUT};
@@ -43,32 +45,22 @@ pub struct StagingTopics {
     pub ignores_lagging_replicas: bool,
 }
 
-/// Returns a blocker for each broker that has no room for the topics' staging logs.
-pub async fn missing_space(
-    staging: Staging<'_>,
-    topics: &[StagingTopic],
-) -> client::Result<Vec<Blocker>> {
-    let mut brokers = staging.space(topics).await?;
-    for space in &mut brokers {
-        space.needed_bytes = with_margin(space.needed_bytes);
-    }
-    brokers.retain(|space| space.needed_bytes > space.free_bytes);
-    let blockers = brokers.iter().map(|space| Blocker::StagingLacksSpace {
-        broker: space.broker.0,
-        needed: space.needed_bytes.div_ceil(MEGABYTE),
-        missing: (space.needed_bytes - space.free_bytes).div_ceil(MEGABYTE),
-    });
-    Ok(blockers.collect())
+/// Returns a blocker for each broker that has no room for its staging logs.
+pub fn missing_space(brokers: &[StagingSpace]) -> impl Iterator<Item = Blocker> {
+    brokers.iter().filter_map(|space| {
+        let (needed, free) = (needed_bytes(space), u64::try_from(space.free_bytes).unwrap_or(0));
+        (needed > free).then(|| Blocker::StagingLacksSpace {
+            broker: space.broker_id,
+            needed: needed.div_ceil(MEGABYTE),
+            missing: (needed - free).div_ceil(MEGABYTE),
+        })
+    })
 }
 
-/// The most bytes that the topics' staging logs need on any broker.
-pub async fn needed_space(staging: Staging<'_>, topics: &[StagingTopic]) -> client::Result<u64> {
-    let brokers = staging.space(topics).await?;
-    Ok(brokers.iter().map(|space| with_margin(space.needed_bytes)).max().unwrap_or(0))
-}
-
-fn with_margin(bytes: u64) -> u64 {
-    bytes + bytes / 100 * SPACE_MARGIN_PERCENT
+/// What a broker's staging logs have yet to take, with a margin.
+pub fn needed_bytes(space: &StagingSpace) -> u64 {
+    let estimate = u64::try_from(space.needed_bytes).unwrap_or(0);
+    estimate + estimate / 100 * SPACE_MARGIN_PERCENT
 }
 
 impl StagingTopics {
@@ -93,7 +85,7 @@ impl StagingTopics {
             let is_restored = partition.checkpoint.restored_from.is_some();
             let first_new = if is_restored { origin } else { divergence };
             let first_seeded = starts[&partition.id].same_at_source().min(divergence);
-            StagingPartition {
+            PartitionToStage {
                 checkpoint_version: partition.version,
                 divergence: divergence.get(),
                 first_offset: if is_restored { origin } else { first_seeded }.get(),
@@ -102,14 +94,13 @@ impl StagingTopics {
             }
         };
         let topics = partitions.chunk_by(|a, b| a.id.topic == b.id.topic);
-        let topics = topics.map(|all| StagingTopic {
-            name: all[0].topic.name().to_owned(),
-            source_id: all[0].topic.source.id(),
+        let topics = topics.map(|all| TopicToStage {
+            topic_name: all[0].topic.name().to_owned(),
+            source_topic_id: all[0].topic.source.id().0,
             must_recreate: all.iter().any(|partition| partition.checkpoint.is_staging_stale),
             partitions: all.iter().map(start).collect(),
         });
-        let topics = Vec::from_iter(topics);
-        backfill.staging().stage(&topics).await.map_err(staging_error)?;
+        backfill.staging().stage(topics.collect()).await.map_err(staging_error)?;
         for partition in &mut backfill.partitions {
             partition.checkpoint.is_staging_stale = false;
         }
@@ -153,11 +144,11 @@ impl StagingTopics {
             if logs.is_empty() {
                 return Ok(true);
             }
-            if let Some(broker) = logs.values().find_map(|log| log.full_brokers.first()) {
+            if let Some(&broker) = logs.values().find_map(|log| log.full_brokers.first()) {
                 // Delete the staging topics to free the space for the applications, and for a
                 // later run with fewer topics.
                 backfill.staging().release().await?;
-                return Err(Error::Refused(vec![Blocker::StagingDiskFull { broker: broker.0 }]));
+                return Err(Error::Refused(vec![Blocker::StagingDiskFull { broker }]));
             }
             if backlog.allows_swap
                 && (self.ignores_lagging_replicas || idle_time > REPLICA_TIMEOUT)
@@ -166,17 +157,16 @@ impl StagingTopics {
                 events.send(Event::ReplicasLeftOut(&Vec::from_iter(logs.keys().cloned())));
                 return Ok(true);
             }
-            let problem = logs.values().find_map(|log| log.problem.as_ref());
+            let problem = logs.values().find_map(|log| log.problem.clone()).map(Problem::decode);
             if idle_time > STALL_TIMEOUT && (blocking.get().is_none() || problem.is_some()) {
-                return Err(stall_failure(logs).into());
+                return Err(stall_failure(logs, problem).into());
             }
             offsets_total = offsets_left.max(offsets_total);
-            let transaction = blocking.get();
             events.send(Event::StagingBacklog {
                 offsets_left,
                 offsets_total,
-                problem,
-                transaction,
+                problem: problem.as_ref(),
+                transaction: blocking.get(),
             });
             tokio::time::sleep((began.elapsed() / 8).clamp(POLL_PAUSE_MIN, POLL_PAUSE_MAX)).await;
         }
@@ -184,10 +174,7 @@ impl StagingTopics {
 }
 
 /// Describes the staging logs. With `sync`, the brokers also write them to disk.
-pub async fn describe(
-    backfill: &Backfill<'_>,
-    sync: bool,
-) -> Result<BTreeMap<TopicPartition, StagedLog>> {
+pub async fn describe(backfill: &Backfill<'_>, sync: bool) -> Result<StagedLogs> {
     let names = Vec::from_iter(topics::of(&backfill.partitions).map(|it| it.name().to_owned()));
     backfill.staging().describe(&names, sync).await.map_err(staging_error)
 }
@@ -215,13 +202,12 @@ async fn seed_end(partition: &Partition, at_source: Range<SourceOffset>) -> Resu
     Ok(truncation::point(limit, CommonPrefix { source_start, end, ..limit }).into())
 }
 
-fn stall_failure(logs: &BTreeMap<TopicPartition, StagedLog>) -> FailbackFailure {
+fn stall_failure(logs: &StagedLogs, reason: Option<Problem>) -> FailbackFailure {
     let partitions = Vec::from_iter(logs.keys().cloned());
-    let reason = logs.values().find_map(|log| log.problem.clone()).map(Box::new);
     if reason.is_none() && logs.values().all(|log| !log.has_enough_replicas) {
         return FailbackFailure::TooFewStagingReplicas { partitions };
     }
-    FailbackFailure::StagingStalled { partitions, reason }
+    FailbackFailure::StagingStalled { partitions, reason: reason.map(Box::new) }
 }
 
 /// Recognises the refusal that means that another run has taken over.

@@ -7,12 +7,13 @@ use mirror::backfill::BackfillPhase;
 use mirror::positions::Translation;
 use mirror::problem::Problem;
 use operations::admin::MirrorAdmin;
-use operations::staging::{Staging, StagingPartition, StagingTopic, SwapPartition};
+use operations::staging::{Staging, SwapPartition};
 use protocol::batch::BatchBuilder;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{PartitionIndex, TimestampMs, TopicId, TopicIdPartition, TopicPartition};
 use protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use protocol::messages::metadata_request::MetadataRequestTopic;
+use protocol::messages::stage_mirror_topics_request::{PartitionToStage, TopicToStage};
 use protocol::messages::update_backfill_request::{BackfillTopic, BackfillUpdate};
 use protocol::messages::{
     DescribeLogDirsRequest, DescribeLogDirsResponse, FetchRequest, FetchResponse,
@@ -59,11 +60,11 @@ pub(super) async fn stage_from(
     let topics = vec![BackfillTopic { topic_name: TOPIC.to_owned(), partitions }];
     let request = UpdateBackfillRequest { mirror_name: MIRROR.to_owned(), topics };
     let _: UpdateBackfillResponse = standby.call_any(request).await.unwrap();
-    let topic = StagingTopic {
+    let topic = TopicToStage {
         must_recreate: false,
-        name: TOPIC.to_owned(),
-        source_id,
-        partitions: vec![StagingPartition {
+        topic_name: TOPIC.to_owned(),
+        source_topic_id: source_id.0,
+        partitions: vec![PartitionToStage {
             checkpoint_version: 1,
             divergence,
             first_offset,
@@ -71,7 +72,7 @@ pub(super) async fn stage_from(
         }],
     };
     let admin = MirrorAdmin::new(standby.client.clone());
-    Staging::new(&admin, MIRROR, RUN_ID).stage(&[topic]).await.unwrap();
+    Staging::new(&admin, MIRROR, RUN_ID).stage(vec![topic]).await.unwrap();
 }
 
 /// Waits until every staging replica has exactly these records.

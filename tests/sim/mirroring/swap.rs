@@ -44,9 +44,9 @@ fn swap_requires_the_end_the_start_and_the_content_that_the_tool_names() {
             let (staging, id) =
                 (Staging::new(&admin, MIRROR, RUN_ID), TopicPartition::new(TOPIC, 0));
             let log = &staging.describe(&[TOPIC.to_owned()], true).await.unwrap()[&id];
-            assert_eq!((log.start, log.stable_end, log.synced_end), (8, 10, 10));
+            assert_eq!((log.start_offset, log.stable_end, log.synced_end), (8, 10, 10));
             assert!(log.has_enough_replicas && log.lagging_replicas == 0);
-            assert!(log.bytes > 0 && log.replica_bytes == 0);
+            assert!(log.size_bytes > 0 && log.replica_bytes == 0);
 
             let swap = async |seal, highest_start, end, last| {
                 let required = SwapPartition {
@@ -173,7 +173,7 @@ fn staging_topic_is_dropped_once_its_disk_refuses_the_records_of_clients() {
             Staging::new(&admin, MIRROR, RUN_ID).describe(&[TOPIC.to_owned()], false).await
         };
         let logs = describe_with_free(80).await.unwrap();
-        assert_eq!(logs[&TopicPartition::new(TOPIC, 0)].full_brokers, [node]);
+        assert_eq!(logs[&TopicPartition::new(TOPIC, 0)].full_brokers, [node.0]);
         assert!(is_fenced(&describe_with_free(50).await.unwrap_err()));
     });
 }

@@ -1,10 +1,10 @@
 //! Decides whether a wait for the staging logs is over, or has stalled. No I/O.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use operations::staging::StagedLog;
+use operations::staging::StagedLogs;
 use protocol::ids::TopicPartition;
+use protocol::messages::describe_staged_topics_response::DescribedLog;
 use tokio::time::Instant;
 
 use crate::backfill::offsets::{SourceOffset, SourceOffsets};
@@ -21,13 +21,13 @@ const SEED_TIMEOUT: Duration = Duration::from_secs(600);
 #[derive(Default)]
 pub struct Backlog {
     /// The logs that cannot be swapped yet. If there are none, the logs with lagging replicas.
-    pub awaited: BTreeMap<TopicPartition, StagedLog>,
+    pub awaited: StagedLogs,
     /// Whether all logs are complete on their topics' minimum of replicas.
     pub allows_swap: bool,
     pub offsets_left: i64,
     /// The size of the replicas that are awaited. It also grows within a long transaction.
-    bytes: u64,
-    seeding_replicas: usize,
+    bytes: i64,
+    seeding_replicas: i32,
     progressed_at: Option<Instant>,
 }
 
@@ -35,22 +35,23 @@ impl Backlog {
     /// Takes a new description of logs that must reach `ends`. Returns the time without progress.
     pub fn update(
         &mut self,
-        mut logs: BTreeMap<TopicPartition, StagedLog>,
+        mut logs: StagedLogs,
         ends: &SourceOffsets,
         now: Instant,
     ) -> Duration {
-        let lag = |id: &TopicPartition, log: &StagedLog| {
+        let lag = |id: &TopicPartition, log: &DescribedLog| {
             ends.get(id).map_or(0, |end| (*end - SourceOffset::new(log.stable_end)).max(0))
         };
         let is_needed =
-            |id: &TopicPartition, log: &StagedLog| lag(id, log) > 0 || !log.has_enough_replicas;
+            |id: &TopicPartition, log: &DescribedLog| lag(id, log) > 0 || !log.has_enough_replicas;
         let allows_swap = !logs.iter().any(|(id, log)| is_needed(id, log));
         logs.retain(|id, log| is_needed(id, log) || (allows_swap && log.lagging_replicas > 0));
         let offsets_left: i64 = logs.iter().map(|(id, log)| lag(id, log)).sum();
         // A complete leader grows with the source's traffic, which must not hide a stuck follower.
-        let leaders = logs.iter().filter(|(id, log)| lag(id, log) > 0).map(|(_, log)| log.bytes);
-        let bytes: u64 = logs.values().map(|log| log.replica_bytes).chain(leaders).sum();
-        let seeding_replicas: usize = logs.values().map(|log| log.seeding_replicas).sum();
+        let leaders =
+            logs.iter().filter(|(id, log)| lag(id, log) > 0).map(|(_, log)| log.size_bytes);
+        let bytes: i64 = logs.values().map(|log| log.replica_bytes).chain(leaders).sum();
+        let seeding_replicas: i32 = logs.values().map(|log| log.seeding_replicas).sum();
         let is_unchanged = (offsets_left, bytes) == (self.offsets_left, self.bytes)
             && seeding_replicas == self.seeding_replicas;
         let since = self.progressed_at.filter(|_| is_unchanged).unwrap_or(now);
@@ -69,8 +70,6 @@ impl Backlog {
 
 #[cfg(test)]
 mod tests {
-    use protocol::messages::describe_staged_topics_response::DescribedLog;
-
     use super::*;
     use crate::backfill::offsets::source;
 
@@ -80,7 +79,7 @@ mod tests {
         let mut backlog = Backlog::default();
         let idle_times =
             [Duration::ZERO, SEED_TIMEOUT, SEED_TIMEOUT + STALL_TIMEOUT].map(|time| {
-                let log = StagedLog { seeding_replicas: 1, ..DescribedLog::default().into() };
+                let log = DescribedLog { seeding_replicas: 1, ..DescribedLog::default() };
                 backlog.update(
                     [(id.clone(), log)].into(),
                     &[(id.clone(), source(10))].into(),
@@ -100,17 +99,17 @@ mod tests {
             let mut leader_bytes = 200;
             let idle_seconds = steps.map(|(seeding_replicas, replica_bytes)| {
                 leader_bytes += 10;
-                let log = StagedLog {
-                    bytes: leader_bytes,
+                let log = DescribedLog {
+                    size_bytes: leader_bytes,
                     stable_end: 10,
                     lagging_replicas: 1,
                     has_enough_replicas,
                     seeding_replicas,
                     replica_bytes,
-                    ..DescribedLog::default().into()
+                    ..DescribedLog::default()
                 };
                 now += Duration::from_secs(60);
-                backlog.update(BTreeMap::from([(id.clone(), log)]), &ends, now).as_secs()
+                backlog.update(StagedLogs::from([(id.clone(), log)]), &ends, now).as_secs()
             });
             assert_eq!(idle_seconds, [0, 0, 0, 0, 60, 120]);
             assert_eq!((backlog.allows_swap, backlog.awaited.len()), (has_enough_replicas, 1));

@@ -85,7 +85,7 @@ impl Consents {
             let id = &partition.id;
             let (consent, log) = (self.get(id), logs.get(id));
             let source_start =
-                source_starts[id].max(SourceOffset::new(log.map_or(0, |log| log.start)));
+                source_starts[id].max(SourceOffset::new(log.map_or(0, |log| log.start_offset)));
             if source_start == consent.source_start {
                 return Ok(None);
             }

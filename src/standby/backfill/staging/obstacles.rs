@@ -1,9 +1,7 @@
 //! Explains why staging logs that have been copied cannot be swapped in.
 
-use std::collections::BTreeMap;
-
 use mirror::staging::SwapObstacle;
-use operations::staging::StagedLog;
+use operations::staging::StagedLogs;
 use protocol::ids::TopicPartition;
 use tokio::time::Instant;
 
@@ -25,7 +23,7 @@ impl BlockingTransaction {
 
     pub(super) fn check(
         &mut self,
-        logs: &BTreeMap<TopicPartition, StagedLog>,
+        logs: &StagedLogs,
         ends: &SourceOffsets,
         now: Instant,
     ) -> Result<(), FailbackFailure> {
@@ -75,8 +73,7 @@ mod tests {
         let mut blocking = BlockingTransaction::default();
         let mut check = |stable_end, high_watermark, minutes: u64| {
             let log = DescribedLog { stable_end, high_watermark, ..Default::default() };
-            let (logs, ends) =
-                ([(id.clone(), log.into())].into(), [(id.clone(), source(20))].into());
+            let (logs, ends) = ([(id.clone(), log)].into(), [(id.clone(), source(20))].into());
             blocking.check(&logs, &ends, began + std::time::Duration::from_secs(minutes * 60))
         };
         assert!(check(5, 19, 0).is_ok() && check(5, 20, 20).is_ok() && check(6, 30, 40).is_ok());

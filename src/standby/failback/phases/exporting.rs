@@ -37,7 +37,7 @@ impl Exporting {
         run.enter(Phase::Exporting);
         if run.options.goal == Goal::Copied {
             // The staging topics of an earlier run would only take space.
-            run.staging_lease.client().stage(&[]).await?;
+            run.staging_lease.client().stage(Vec::new()).await?;
         }
         let (source, options) = (self.plan.source.clone(), self.plan.backfill_options.clone());
         let opening = Backfill::open(run.admin, source, options, run.operator.now(), on_progress);

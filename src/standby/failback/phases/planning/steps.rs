@@ -5,10 +5,9 @@ use std::time::Duration;
 use client::admin::Admin;
 use mirror::loss::TopicLoss;
 use operations::request::TopicSelector;
-use operations::staging::{StagingPartition, StagingTopic};
-use protocol::ids::TopicId;
+use protocol::messages::describe_staged_topics_request::QueriedTopic;
 
-use crate::backfill::staging::{missing_space, needed_space};
+use crate::backfill::staging::{missing_space, needed_bytes};
 use crate::backfill::{self, Backfill, Report, topics};
 use crate::failback::access::{self, Access};
 use crate::failback::blocker::{self, Blocker};
@@ -148,10 +147,12 @@ pub(super) async fn find_blockers<O: Operator>(
     intact.retain(|topic| !plan.lost_topics.contains(topic));
     blockers.extend(Box::pin(compaction::check(admin, &plan.source, &intact)).await?);
     if options.goal == Goal::Mirroring {
+        let staging = run.staging_lease.client();
         let topics = staging_topics(&plan.preview, &plan.creation);
-        blockers.extend(missing_space(run.staging_lease.client(), &topics).await?);
+        blockers.extend(missing_space(&staging.space(topics.clone()).await?));
         if !plan.lost_topics.is_empty() {
-            plan.space_needed = Some(needed_space(run.staging_lease.client(), &topics).await?);
+            let brokers = staging.space(topics).await?;
+            plan.space_needed = Some(brokers.iter().map(needed_bytes).max().unwrap_or(0));
         }
     }
     if let Some(question) = plan.rebinding.as_ref().and_then(|it| it.question(options)) {
@@ -186,22 +187,9 @@ pub(super) async fn confirm<O: Operator>(run: &Run<'_, O>, plan: &Plan) -> RunRe
 }
 
 /// The staging topics that the run will need, as far as they matter for disk space.
-fn staging_topics(preview: &Report, creation: &Creation) -> Vec<StagingTopic> {
-    let topic = |name: &str, divergences: Vec<i64>| {
-        let start = |divergence| StagingPartition {
-            checkpoint_version: 0,
-            divergence,
-            first_offset: 0,
-            is_caught_up: false,
-        };
-        let partitions = divergences.into_iter().map(start).collect();
-        StagingTopic {
-            name: name.to_owned(),
-            source_id: TopicId::ZERO,
-            partitions,
-            must_recreate: false,
-        }
-    };
+fn staging_topics(preview: &Report, creation: &Creation) -> Vec<QueriedTopic> {
+    let topic =
+        |name: &str, divergences| QueriedTopic { topic_name: name.to_owned(), divergences };
     let stopped = preview.partitions.chunk_by(|a, b| a.id.topic == b.id.topic).map(|all| {
         topic(all[0].id.topic.as_str(), all.iter().map(|it| it.divergence.get()).collect())
     });
