@@ -180,9 +180,8 @@ async fn find_divergence(
 
 /// Compares what the source had beyond the divergence before the backfill with the standby's log.
 async fn compare_tails(partition: &mut Partition, hanging: &[OpenTransaction]) -> Result<()> {
-    let (topic, index) = (Rc::clone(&partition.topic), partition.index());
     let tail = partition.checkpoint.start.same_at_source()..partition.checkpoint.origin;
-    partition.retries = RetrySearch::new(partition.checkpoint.start, &topic);
+    partition.retries = RetrySearch::new(partition.checkpoint.start, &partition.topic);
     partition.disagreements.clear();
     // The logs can disagree only if they share a prefix, and have diverged after it.
     let is_only_behind = partition.is_frozen && !partition.source_lost_mirrored_records();
@@ -192,14 +191,14 @@ async fn compare_tails(partition: &mut Partition, hanging: &[OpenTransaction]) -
     if tail.is_empty() && !hanging.iter().any(|open| open.partition == partition.id) {
         return Ok(());
     }
-    let retries = &mut partition.retries;
-    let reading = LostRecords::find(&topic.source, index, untyped(tail), |batch| {
-        retries.add_original(batch)
-    });
+    let Partition { source, retries, .. } = partition;
+    let add_original = |batch: &_| retries.add_original(batch);
+    let reading = LostRecords::find(&source.topic, source.index, untyped(tail), add_original);
     let at_source = Box::pin(reading).await?;
     partition.disagreements = Box::pin(outcomes::compare(partition, &at_source, hanging)).await?;
-    let end = topic.destination.end(index, Isolation::Uncommitted).await?;
-    Box::pin(retried::search(partition, end, &topic.destination.read_slot())).await
+    let end = partition.standby.end(Isolation::Uncommitted).await?;
+    let slot = partition.topic.destination.read_slot();
+    Box::pin(retried::search(partition, end, &slot)).await
 }
 
 /// Finds a partition's stranded records, and counts its records to export. The result has its
@@ -220,7 +219,7 @@ async fn scan_partition(
     }
     let mut deleted = 0;
     if !stranded.is_empty() {
-        let source_start = partition.topic.source.start(partition.index()).await?;
+        let source_start = partition.source.start().await?;
         deleted = stranded
             .range(checkpoint.next..)
             .filter(|it| it.same_at_source() < source_start)

@@ -71,7 +71,8 @@ pub async fn export_standby_records(
     let mut exported = Exported { records: 0, open_transaction: None };
     for partition in &partitions {
         let (topic, index) = (&partition.topic.destination, partition.index());
-        let offsets = partition.checkpoint.next..topic.end(index, Isolation::Uncommitted).await?;
+        let offsets =
+            partition.checkpoint.next..partition.standby.end(Isolation::Uncommitted).await?;
         let tail = Box::pin(Tail::open(topic, index, untyped(offsets))).await?;
         exported.records += Box::pin(tail.save(|_, _| true, sink.as_mut())).await?;
         if topic.unstable_tail(index).is_some() {
@@ -114,7 +115,7 @@ pub async fn save_open_transactions(partition: &Partition, sink: &mut dyn Sink) 
     let Some(tail) = topic.unstable_tail(index) else { return Ok(0) };
     let offsets =
         StandbyOffset::new(tail.start).max(partition.checkpoint.start)..partition.mirrored_end;
-    let mut reader = topic.reader(index, offsets, Isolation::Uncommitted);
+    let mut reader = partition.standby.reader(offsets, Isolation::Uncommitted);
     let mut records = 0;
     while let Some(batch) = reader.next().await? {
         if tail.open.contains(&batch.header.base_offset.0) {
@@ -176,7 +177,7 @@ async fn export_added_partitions(partitions: &[Partition], sink: &mut dyn Sink) 
         for &added in topic.source.listed_partitions().iter().skip(topic.destination_partitions())
         {
             let end = topic.source.end(added, Isolation::Uncommitted).await?;
-            let whole_log = Tail::open(&topic.source, added, 0..end.get()).await?;
+            let whole_log = Tail::open(&topic.source, added, 0..end).await?;
             records += whole_log.save(|_, _| true, sink).await?;
         }
     }
@@ -221,7 +222,7 @@ pub async fn export_hanging(
         let Partition { id, topic, spanning, mirrored_end, .. } = partition;
         let own = hanging.iter().filter(|transaction| transaction.partition == *id);
         let Some(first) = own.map(|it| it.first_offset).min() else { continue };
-        let end = topic.source.end(partition.index(), Isolation::Uncommitted).await?;
+        let end = partition.source.end(Isolation::Uncommitted).await?;
         let is_in_doubt = |batch: &BatchHeader| {
             hanging.iter().any(|transaction| transaction.includes(id, batch))
                 && !spanning.has_committed(batch)

@@ -28,8 +28,8 @@ pub async fn check_all(partitions: &[Partition]) -> Result<()> {
 
 /// Fails if the source has lost anything that the checkpoint counts.
 pub async fn check(partition: &Partition) -> Result<()> {
-    let is_intact = is_intact(partition, source_end(partition).await?).await?;
-    if is_intact { Ok(()) } else { Err(Error::SourceLostRecords) }
+    let end = partition.source.end(Isolation::Uncommitted).await?;
+    if is_intact(partition, end).await? { Ok(()) } else { Err(Error::SourceLostRecords) }
 }
 
 /// Returns the source's last record below `end`, read while the source had everything that the
@@ -42,7 +42,7 @@ pub async fn last_record(
     debug_assert!(end >= partition.checkpoint.source_end);
     let mut seen = partition.checkpoint.last_seen;
     if seen.end != end {
-        if source_end(partition).await? < end {
+        if partition.source.end(Isolation::Uncommitted).await? < end {
             return Err(Error::SourceLostRecords);
         }
         seen = fingerprint(partition, end).await?;
@@ -58,7 +58,7 @@ pub async fn verify(partition: &mut Partition) -> Result<()> {
     let mut verified = Verified { end: next, source_end: SourceOffset::ZERO, source_epoch: -1 };
     let mut seen = checkpoint.last_seen;
     if records > 0 {
-        if source_end(partition).await? < end {
+        if partition.source.end(Isolation::Uncommitted).await? < end {
             return Err(Error::SourceLostRecords);
         }
         if seen.end != end && after_last != end {
@@ -122,7 +122,7 @@ pub async fn has_verified_epoch(partition: &Partition) -> Result<bool> {
     let verified = partition.checkpoint.verified.filter(|verified| verified.source_epoch >= 0);
     let Some(Verified { source_end, source_epoch, .. }) = verified else { return Ok(true) };
     let mark = LogMark { leader_epoch: source_epoch, end: source_end.get() };
-    Ok(partition.topic.source.has_kept(partition.index(), mark).await?)
+    Ok(partition.source.has_kept(mark).await?)
 }
 
 /// Whether the source's log, which now ends at `end`, still has the newest record that was seen in
@@ -160,10 +160,6 @@ fn is_last_backfilled(checkpoint: &Checkpoint, batch: &BatchHeader) -> bool {
         && records_between(checkpoint.records - 1, batch.last_sequence()) == 0
 }
 
-async fn source_end(partition: &Partition) -> Result<SourceOffset> {
-    Ok(partition.topic.source.end(partition.index(), Isolation::Uncommitted).await?)
-}
-
 /// The source's batch with the offset before `end`, unless it has been deleted.
 pub async fn batch_before(
     partition: &Partition,
@@ -172,10 +168,9 @@ pub async fn batch_before(
     if end == SourceOffset::ZERO {
         return Ok(None);
     }
-    let (source, index) = (&partition.topic.source, partition.index());
-    match source.first_batch(index, end - 1..end).await {
+    match partition.source.first_batch(end - 1..end).await {
         Err(error) if error.code() == Some(ErrorCode::OffsetOutOfRange) => {
-            let is_deleted = source.start(index).await? >= end;
+            let is_deleted = partition.source.start().await? >= end;
             if is_deleted { Ok(None) } else { Err(Error::SourceLostRecords) }
         }
         found => Ok(found?),

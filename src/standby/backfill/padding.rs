@@ -9,7 +9,6 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::rc::Rc;
 
 use client::admin::TIMEOUT;
 use client::admin::group::GroupListing;
@@ -156,23 +155,23 @@ impl PaddingWriter<'_> {
     }
 
     async fn attempt(&mut self, slot: &ReadSlot) -> Result<()> {
-        let (topic, index) = (Rc::clone(&self.partition.topic), self.partition.index());
         loop {
-            let end = topic.source.end_after_writes(index).await?;
+            let end = self.partition.source.end_after_writes().await?;
             let content = Box::pin(content_below(self.partition, end)).await?;
-            let log_start = topic.destination.start(index).await?;
+            let log_start = self.partition.standby.start().await?;
             let target = self.update_target(log_start, end);
             // If the other writer is a run that has taken over, this fails and says so.
             self.store.save_one(self.partition).await?;
             if matches!(content, Content::Mixed | Content::Records) {
-                let topics = vec![topic.name().to_owned()];
+                let topics = vec![self.partition.topic.name().to_owned()];
                 return Err(Error::Refused(vec![Blocker::TopicNamesTaken { topics }]));
             }
             if end < target {
                 let timestamp = Box::pin(first_timestamp(self.partition, log_start, slot)).await?;
                 Box::pin(self.write(end..target, timestamp)).await?;
             } else if content == Content::Padding {
-                return topic.source.delete_below(index, end).await.map_err(Error::DeletePadding);
+                let deleted = self.partition.source.delete_below(end).await;
+                return deleted.map_err(Error::DeletePadding);
             } else {
                 return Ok(());
             }
@@ -233,10 +232,9 @@ pub fn is_padding(batch: &BatchHeader) -> bool {
 
 /// What the source's log has below `end`, which it must have reached.
 pub async fn content_below(partition: &Partition, end: SourceOffset) -> Result<Content> {
-    let (source, index) = (&partition.topic.source, partition.index());
+    let source = &partition.source;
     // The partition need not exist yet.
-    let start =
-        if end > SourceOffset::ZERO { source.start(index).await? } else { SourceOffset::ZERO };
+    let start = if end > SourceOffset::ZERO { source.start().await? } else { SourceOffset::ZERO };
     if start >= end {
         return Ok(Content::Nothing);
     }
@@ -244,7 +242,7 @@ pub async fn content_below(partition: &Partition, end: SourceOffset) -> Result<C
     if last.is_some_and(|last| is_in_place(&last.header)) {
         return Ok(Content::Padding);
     }
-    let first = source.first_batch(index, start..end).await?;
+    let first = source.first_batch(start..end).await?;
     let has_padding = first.is_some_and(|first| is_padding(&first.header));
     Ok(if has_padding { Content::Mixed } else { Content::Records })
 }
@@ -254,12 +252,12 @@ async fn delete_padding(partition: &mut Partition, store: &Store<'_>) -> Result<
     // If the crash has taken the records too, the staging log has begun again with the padding.
     partition.checkpoint.is_staging_stale = true;
     store.save_one(partition).await?;
-    partition.topic.source.delete_below(partition.index(), end).await.map_err(Error::DeletePadding)
+    partition.source.delete_below(end).await.map_err(Error::DeletePadding)
 }
 
 /// Where the padding ends with which the source's log begins; `None` if it has none.
 async fn end_of_padding(partition: &Partition) -> Result<Option<SourceOffset>> {
-    let Partition { topic, checkpoint, .. } = partition;
+    let checkpoint = &partition.checkpoint;
     let limit = match checkpoint.restored_from {
         Some(_) => checkpoint.origin,
         None => checkpoint
@@ -269,7 +267,7 @@ async fn end_of_padding(partition: &Partition) -> Result<Option<SourceOffset>> {
     if limit <= SourceOffset::ZERO {
         return Ok(None);
     }
-    let (mut next, mut end) = (topic.source.start(partition.index()).await?, None);
+    let (mut next, mut end) = (partition.source.start().await?, None);
     // Usually, the last batch proves that everything below it is padding.
     if next < limit && content_below(partition, limit).await? == Content::Padding {
         return Ok(Some(limit));
@@ -300,8 +298,7 @@ async fn first_timestamp(
     log_start: StandbyOffset,
     slot: &ReadSlot,
 ) -> Result<TimestampMs> {
-    let stable_end = partition.topic.destination.end(partition.index(), Isolation::Committed);
-    let end = partition.copy_end(stable_end.await?);
+    let end = partition.copy_end(partition.standby.end(Isolation::Committed).await?);
     let mut chunks =
         partition.chunks(log_start..end).with_slot(slot).with_fetch_bytes(FETCH_BYTES);
     let first = chunks.next_record().await?;

@@ -21,7 +21,7 @@ use protocol::record::{Record, Records};
 
 use super::checkpoint::{Checkpoint, Retried};
 use super::error::{Error, Result};
-use super::topics::logs::StandbyLogs;
+use super::topics::log::StandbyLog;
 use crate::backfill::offsets::StandbyOffset;
 
 /// Limits of a chunk: its uncompressed bytes, and the gaps that its checkpoint has to list.
@@ -98,8 +98,8 @@ struct OpenBatch {
 }
 
 impl Chunks {
-    pub fn new(topic: &StandbyLogs, partition: i32, offsets: Range<StandbyOffset>) -> Chunks {
-        let reader = topic.reader(partition, offsets.clone(), Isolation::Committed);
+    pub fn new(log: &StandbyLog, offsets: Range<StandbyOffset>) -> Chunks {
+        let reader = log.reader(offsets.clone(), Isolation::Committed);
         Chunks {
             reader,
             furthest: None,

@@ -193,8 +193,7 @@ async fn seed_end(partition: &Partition, at_source: Range<SourceOffset>) -> Resu
     // The staging log has to append that batch whole.
     if (SourceOffset::new(1)..=at_source.start).contains(&divergence.same_at_source())
         && !at_source.is_empty()
-        && let Some(first) =
-            partition.topic.source.first_batch(partition.index(), at_source).await?
+        && let Some(first) = partition.source.first_batch(at_source).await?
         && first.header.base_offset < end
     {
         (source_start, end) = (first.header.base_offset, first.header.base_offset);

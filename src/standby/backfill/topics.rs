@@ -1,8 +1,8 @@
 //! Selects the topics of a mirror, and opens them on both clusters.
 
 pub(super) mod frozen;
+pub(super) mod log;
 pub(super) mod log_offsets;
-pub(super) mod logs;
 pub(crate) mod partition;
 pub(super) mod topic_pair;
 
@@ -76,7 +76,7 @@ pub async fn open(
     let mut partitions = Vec::new();
     for (mut topic, rows) in topics.into_iter().zip(rows_by_topic) {
         let mut rows = rows.to_vec();
-        Box::pin(frozen::describe(&mut topic.destination.0, &mut rows)).await?;
+        Box::pin(frozen::describe(Rc::make_mut(&mut topic.destination), &mut rows)).await?;
         let is_named = options.shifted_topics.iter().any(|name| name == topic.name());
         if let Some(shift) = is_named.then_some(Shift::Requested).or(shift) {
             topic.fillers = Fillers::Never(shift);

@@ -146,8 +146,7 @@ async fn wait_for_last_writes(partitions: &[Partition]) -> Result<()> {
     tokio::time::sleep(TAKEOVER_PAUSE + TAKEOVER_PAUSE_EACH * requests).await;
     let poll = || {
         concurrently(writing.iter().map(async |partition| {
-            let end = partition.topic.source.end(partition.index(), Isolation::Uncommitted);
-            end.await.map_err(Error::at_source)
+            partition.source.end(Isolation::Uncommitted).await.map_err(Error::at_source)
         }))
     };
     let mut previous = Vec::new();

@@ -14,15 +14,14 @@ const FETCH_BYTES: i32 = 64 << 10;
 
 /// The offset up to which the source, which ends at `source_end`, still has what was mirrored.
 pub async fn find(partition: &Partition, source_end: SourceOffset) -> Result<StandbyOffset> {
-    let (topic, index) = (&partition.topic, partition.index());
     let end = partition.mirrored_end.min(source_end.same_on_standby());
     let Some(epoch) = partition.last_mirrored_epoch.filter(|_| end > StandbyOffset::ZERO) else {
         return Ok(end);
     };
     let (end, our_start, their_start) = tokio::join!(
         Box::pin(end_of_common_epochs(partition, epoch, end)),
-        Box::pin(topic.destination.start(index)),
-        Box::pin(topic.source.start(index))
+        Box::pin(partition.standby.start()),
+        Box::pin(partition.source.start())
     );
     let (start, end) = (our_start?.max(their_start?.same_on_standby()), end?);
     let mut search = Search::new(start.into()..end.into());
@@ -41,17 +40,16 @@ async fn end_of_common_epochs(
     mut epoch: i32,
     mut end: StandbyOffset,
 ) -> Result<StandbyOffset> {
-    let (topic, index) = (&partition.topic, partition.index());
     // The standby may have lost mirrored records too, and have written others in their place.
     if epoch >= 0
-        && let Some((_, our_end)) = topic.destination.epoch_end(index, epoch).await?
+        && let Some((_, our_end)) = partition.standby.epoch_end(epoch).await?
     {
         end = end.min(our_end);
     }
     // A broker may respond with the epoch -1 if it has no earlier one.
     while epoch >= 0 && end > StandbyOffset::ZERO {
         // The source may have deleted the epoch, or not have reached it again since a restore.
-        let Some((their_epoch, their_end)) = topic.source.epoch_end(index, epoch).await? else {
+        let Some((their_epoch, their_end)) = partition.source.epoch_end(epoch).await? else {
             break;
         };
         end = end.min(their_end.same_on_standby());
@@ -60,7 +58,7 @@ async fn end_of_common_epochs(
         }
         // The source lacks this epoch, so continue with the latest one that both may have.
         epoch = their_epoch;
-        if let Some((our_epoch, our_end)) = topic.destination.epoch_end(index, epoch).await? {
+        if let Some((our_epoch, our_end)) = partition.standby.epoch_end(epoch).await? {
             epoch = epoch.min(our_epoch);
             end = end.min(our_end);
         }
@@ -70,11 +68,9 @@ async fn end_of_common_epochs(
 
 /// Compares the first batches from the probe's offset on that have an offset in common.
 async fn compare(partition: &Partition, probe: Probe) -> Result<Sample> {
-    let (topic, index, end) = (&partition.topic, partition.index(), probe.offsets.end);
-    let mut reader = topic
-        .destination
-        .reader(index, probe.from.into()..end.into(), Isolation::Uncommitted)
-        .with_fetch_bytes(FETCH_BYTES);
+    let end = probe.offsets.end;
+    let reader = partition.standby.reader(probe.from.into()..end.into(), Isolation::Uncommitted);
+    let mut reader = reader.with_fetch_bytes(FETCH_BYTES);
     let mut sample = Sample { overlap: Overlap::Nothing, first_batch: None };
     let mut next = probe.from;
     while let Some(ours) = reader.next().await? {
@@ -82,8 +78,7 @@ async fn compare(partition: &Partition, probe: Probe) -> Result<Sample> {
         next = next.max(offsets.start);
         sample.first_batch.get_or_insert(offsets.clone());
         while next < offsets.end {
-            let Some(theirs) = topic.source.first_batch(index, next.into()..end.into()).await?
-            else {
+            let Some(theirs) = partition.source.first_batch(next.into()..end.into()).await? else {
                 return Ok(sample);
             };
             sample.overlap = overlap::compare(&theirs, &ours, end)?;

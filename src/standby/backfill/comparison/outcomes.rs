@@ -12,7 +12,7 @@ use protocol::batch::{BatchHeader, RecordBatch};
 use crate::backfill::error::Result;
 use crate::backfill::offsets::{LogOffset, SourceOffset};
 use crate::backfill::options::Cluster;
-use crate::backfill::topics::logs::Logs;
+use crate::backfill::topics::log::Log;
 use crate::backfill::topics::partition::Partition;
 
 /// A transaction that only one cluster has committed in a partition.
@@ -30,7 +30,7 @@ pub async fn compare(
     at_source: &LostRecords,
     hanging: &[OpenTransaction],
 ) -> Result<Vec<Disagreement>> {
-    let Partition { id, topic, spanning, checkpoint, .. } = partition;
+    let Partition { id, standby, source, spanning, checkpoint, .. } = partition;
     if SourceOffset::new(at_source.range.start) > checkpoint.start.same_at_source() {
         // The source has deleted the markers that would show how its transactions ended.
         return Ok(Vec::new());
@@ -46,11 +46,10 @@ pub async fn compare(
             && at_source.is_committed(batch)
             && !spanning.has_committed(batch)
     };
-    let index = partition.index();
     let before_divergence =
         SourceOffset::new(at_source.range.start)..checkpoint.start.same_at_source();
-    let ours = first_offsets(&topic.destination, index, spanning.offsets(), only_ours).await?;
-    let theirs = first_offsets(&topic.source, index, before_divergence, only_theirs).await?;
+    let ours = first_offsets(standby, spanning.offsets(), only_ours).await?;
+    let theirs = first_offsets(source, before_divergence, only_theirs).await?;
     let mut found = Vec::new();
     for (committed_on, transactions) in [(Cluster::Standby, ours), (Cluster::Source, theirs)] {
         for (producer_id, first_offset) in transactions {
@@ -62,12 +61,11 @@ pub async fn compare(
 
 /// For each producer id, the first of its transactional batches at `offsets` that is wanted.
 async fn first_offsets<const ON_STANDBY: bool>(
-    topic: &Logs<ON_STANDBY>,
-    index: i32,
+    log: &Log<ON_STANDBY>,
     offsets: Range<LogOffset<ON_STANDBY>>,
     is_wanted: impl Fn(&BatchHeader) -> bool,
 ) -> Result<BTreeMap<i64, i64>> {
-    let mut reader = topic.reader(index, offsets, Isolation::Uncommitted);
+    let mut reader = log.reader(offsets, Isolation::Uncommitted);
     let mut found = BTreeMap::new();
     while let Some(RecordBatch { header, .. }) = reader.next().await? {
         if header.is_transactional() && is_wanted(&header) {

@@ -17,18 +17,18 @@ use crate::backfill::{Blocker, Permission};
 /// Whether the padding must be planned again: it is unfinished, or the standby's log now begins
 /// later.
 pub async fn must_begin_again(partition: &Partition, source_end: SourceOffset) -> Result<bool> {
-    let Partition { topic, checkpoint, .. } = partition;
+    let checkpoint = &partition.checkpoint;
     Ok(checkpoint.pending_padding.is_some()
         || (checkpoint.has_sent_only_padding()
             && checkpoint.source_end == source_end
-            && checkpoint.next < topic.destination.start(partition.index()).await?))
+            && checkpoint.next < partition.standby.start().await?))
 }
 
 /// Gives the partition a checkpoint that restores its whole log, and returns true. Returns false
 /// instead if the source's log, as it was `seen`, can be compared with the standby's. Even a topic
 /// that has kept its id may have lost all records, together with the brokers' disks.
 pub async fn begin(partition: &mut Partition, seen: Fingerprint) -> Result<bool> {
-    let (topic, index) = (&partition.topic, partition.index());
+    let topic = &partition.topic;
     if !topic.is_lost
         && seen.end > SourceOffset::ZERO
         && partition.checkpoint.restored_from.is_none()
@@ -37,7 +37,7 @@ pub async fn begin(partition: &mut Partition, seen: Fingerprint) -> Result<bool>
     }
     let content = Box::pin(padding::content_below(partition, seen.end)).await?;
     let has_records = matches!(content, Content::Records | Content::Mixed);
-    let log_start = topic.destination.start(index).await?;
+    let log_start = partition.standby.start().await?;
     let needs_padding = !has_records
         && seen.end < log_start.same_at_source()
         && topic.accepts_padding()

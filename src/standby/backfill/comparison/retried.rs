@@ -124,14 +124,12 @@ impl RetrySearch {
 
 /// Continues the partition's search up to `end`. No record may be announced before it is examined.
 pub async fn search(partition: &mut Partition, end: StandbyOffset, slot: &ReadSlot) -> Result<()> {
-    let index = partition.index();
-    let Partition { topic, retries, checkpoint, .. } = partition;
+    let Partition { standby, retries, checkpoint, .. } = partition;
     if retries.originals.is_empty() || end <= retries.next {
         return Ok(());
     }
-    let offsets = retries.next.max(topic.destination.start(index).await?)..end;
-    let mut reader =
-        topic.destination.reader(index, offsets, Isolation::Uncommitted).with_slot(slot);
+    let offsets = retries.next.max(standby.start().await?)..end;
+    let mut reader = standby.reader(offsets, Isolation::Uncommitted).with_slot(slot);
     while !retries.originals.is_empty()
         && let Some(batch) = reader.next().await?
     {
@@ -142,7 +140,7 @@ pub async fn search(partition: &mut Partition, end: StandbyOffset, slot: &ReadSl
             && checkpoint.read.is_none_or(|read| StandbyOffset::new(read.end) < retries.next)
         {
             if let Some(read) = checkpoint.read
-                && !topic.destination.has_kept(index, read).await?
+                && !standby.has_kept(read).await?
             {
                 return Err(Error::StandbyLostRecords);
             }

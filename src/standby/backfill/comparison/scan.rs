@@ -25,7 +25,7 @@ pub struct SourceScan {
 
 /// Advances the checkpoint to the source's end. Fails if another writer has added records there.
 pub async fn reconcile(partition: &mut Partition) -> Result<()> {
-    let end = partition.topic.source.end_after_writes(partition.index()).await?;
+    let end = partition.source.end_after_writes().await?;
     let scan = Box::pin(scan_source(partition, end, &[])).await?;
     if scan.foreign_records > 0 {
         return Err(Error::ForeignWriter { records: scan.foreign_records });
@@ -100,10 +100,9 @@ pub async fn scan_tail(
 /// offsets unused. But they are also missing if it has refused a batch, forgotten the producer at
 /// that moment, and so accepted the next batch. Such records must not count as backfilled.
 async fn check_skipped_sequences(partition: &Partition, advanced: &Checkpoint) -> Result<()> {
-    let source = &partition.topic.source;
     let first = partition.checkpoint.source_end;
-    let retained = source.start(partition.index()).await?.max(first)..advanced.after_last;
-    let mut reader = source.reader(partition.index(), retained, Isolation::Uncommitted);
+    let retained = partition.source.start().await?.max(first)..advanced.after_last;
+    let mut reader = partition.source.reader(retained, Isolation::Uncommitted);
     let mut offsets_available = advanced.after_last - first;
     while let Some(RecordBatch { header, .. }) = reader.next().await? {
         if !advanced.is_backfilled(&header) {

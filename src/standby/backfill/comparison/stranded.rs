@@ -105,15 +105,14 @@ pub async fn find(
     let (Some(&first), Some(&last)) = (stranded.first(), stranded.last()) else {
         return Ok(stranded);
     };
-    let (source, index) = (&partition.topic.source, partition.index());
-    let source_start = source.start(index).await?;
+    let source_start = partition.source.start().await?;
     if partition.source_lost_mirrored_records() {
         // A source usually writes a lost marker again, so it may have served what it has deleted.
         stranded = stranded.split_off(&source_start.same_on_standby());
     }
     let readable =
         first.same_at_source().max(source_start)..source_stable_end.min(last.same_at_source() + 1);
-    let mut visible = source.reader(index, readable, Isolation::Committed);
+    let mut visible = partition.source.reader(readable, Isolation::Committed);
     while let Some(batch) = visible.next().await? {
         for record in batch.records()? {
             stranded.remove(&SourceOffset::from(record?.offset).same_on_standby());
@@ -129,8 +128,7 @@ async fn committed_at_destination(
     let Partition { topic, spanning, .. } = partition;
     let mut offsets = spanning.offsets();
     offsets.start = offsets.start.max(from);
-    let mut reader =
-        topic.destination.reader(partition.index(), offsets.clone(), Isolation::Committed);
+    let mut reader = partition.standby.reader(offsets.clone(), Isolation::Committed);
     let mut candidates = Candidates::default();
     while let Some(batch) = reader.next().await? {
         let is_spanning = spanning.has_committed(&batch.header);

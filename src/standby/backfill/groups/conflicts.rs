@@ -17,7 +17,7 @@ use crate::backfill::offsets::LogOffset;
 use crate::backfill::report::{Cost, OffsetConflict};
 use crate::backfill::rereading::despite_deletions;
 use crate::backfill::rules::choice::Position;
-use crate::backfill::topics::logs::Logs;
+use crate::backfill::topics::log::Log;
 use crate::backfill::topics::partition::Partition;
 
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
@@ -97,22 +97,20 @@ fn parse_commit_key(key: &[u8]) -> Option<Reader> {
 
 /// Counts what each choice costs a group in one partition.
 pub async fn describe(partition: &Partition, position: &Position<'_>) -> Result<OffsetConflict> {
-    let Partition { id, topic, checkpoint, .. } = partition;
+    let Partition { id, standby, source, checkpoint, .. } = partition;
     let &Position { group, on_standby, at_source, divergence, .. } = position;
-    let in_source = async |offsets| count(&topic.source, partition.index(), offsets).await;
-    let in_standby = async |offsets| count(&topic.destination, partition.index(), offsets).await;
     let own_end = checkpoint.exported_end.max(divergence.same_at_source());
     // The next two counts both begin at the first record that was written to the standby: one in
     // the standby's log, the other among the backfilled copies at the source.
-    let read_on_standby = in_standby(divergence..on_standby).await?;
-    let read_at_source = in_source(own_end..at_source).await?;
-    let common = in_source(at_source..on_standby.min(divergence).same_at_source()).await?;
+    let read_on_standby = count(standby, divergence..on_standby).await?;
+    let read_at_source = count(source, own_end..at_source).await?;
+    let common = count(source, at_source..on_standby.min(divergence).same_at_source()).await?;
     let with_source_offset =
         Cost { repeated: common + read_on_standby.saturating_sub(read_at_source), skipped: 0 };
-    let with_standby_offset = if in_standby(on_standby..divergence).await? > 0 {
-        Cost { repeated: in_source(on_standby.same_at_source()..at_source).await?, skipped: 0 }
+    let with_standby_offset = if count(standby, on_standby..divergence).await? > 0 {
+        Cost { repeated: count(source, on_standby.same_at_source()..at_source).await?, skipped: 0 }
     } else {
-        let skipped = in_source(at_source.max(divergence.same_at_source())..own_end).await?;
+        let skipped = count(source, at_source.max(divergence.same_at_source())..own_end).await?;
         Cost { repeated: read_at_source.saturating_sub(read_on_standby), skipped }
     };
     Ok(OffsetConflict {
@@ -127,17 +125,16 @@ pub async fn describe(partition: &Partition, position: &Position<'_>) -> Result<
 
 /// The number of committed records that a log still has at these offsets.
 async fn count<const ON_STANDBY: bool>(
-    topic: &Logs<ON_STANDBY>,
-    index: i32,
+    log: &Log<ON_STANDBY>,
     offsets: Range<LogOffset<ON_STANDBY>>,
 ) -> Result<u64> {
     if offsets.is_empty() {
         return Ok(0);
     }
     despite_deletions(async || {
-        let stable_end = topic.end(index, Isolation::Committed).await?;
-        let kept = offsets.start.max(topic.start(index).await?)..offsets.end.min(stable_end);
-        let mut reader = topic.reader(index, kept.clone(), Isolation::Committed);
+        let stable_end = log.end(Isolation::Committed).await?;
+        let kept = offsets.start.max(log.start().await?)..offsets.end.min(stable_end);
+        let mut reader = log.reader(kept.clone(), Isolation::Committed);
         let mut records = 0;
         while let Some(batch) = reader.next().await? {
             for record in batch.records()?.filter(|_| !batch.header.is_control()) {

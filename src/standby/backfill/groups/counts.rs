@@ -60,15 +60,14 @@ impl Counts {
         from: StandbyOffset,
         log_start: StandbyOffset,
     ) -> Result<()> {
-        let Partition { topic, checkpoint, .. } = partition;
+        let checkpoint = &partition.checkpoint;
         let from = from.max(log_start).min(checkpoint.next);
         if self.0.first().is_none_or(|first| from < first.offset) {
             self.0 = vec![Mark { offset: from, records_before: 0 }];
         }
         let Mark { offset: counted_end, mut records_before } = self.end();
         let new = counted_end.max(log_start)..checkpoint.next;
-        let mut chunks =
-            Chunks::new(&topic.destination, partition.index(), new).without(&checkpoint.retried);
+        let mut chunks = Chunks::new(&partition.standby, new).without(&checkpoint.retried);
         let mut bytes = 0;
         while let Some(chunk) = chunks.next().await? {
             for local in chunk {
@@ -138,7 +137,7 @@ impl Counts {
 
 /// The backfilled records at these offsets.
 async fn read(partition: &Partition, offsets: Range<StandbyOffset>) -> Result<Vec<Rc<Record>>> {
-    let mut chunks = Chunks::new(&partition.topic.destination, partition.index(), offsets)
+    let mut chunks = Chunks::new(&partition.standby, offsets)
         .without(&partition.checkpoint.retried)
         .with_fetch_bytes(INTERVAL_BYTES.into());
     let mut records = Vec::new();

@@ -154,14 +154,14 @@ async fn lower_to_retries(
 
 /// The lowest offset on the standby that may have a record to backfill, but at most `end`.
 async fn first_backfilled(partition: &Partition, end: StandbyOffset) -> Result<StandbyOffset> {
-    let Partition { topic, checkpoint, .. } = partition;
+    let checkpoint = &partition.checkpoint;
     if let Some(stranded) = checkpoint.first_stranded {
         return Ok(stranded);
     }
-    if checkpoint.start < topic.destination.start(partition.index()).await? {
+    if checkpoint.start < partition.standby.start().await? {
         return Ok(checkpoint.start);
     }
-    let mut chunks = Chunks::new(&topic.destination, partition.index(), checkpoint.start..end)
+    let mut chunks = Chunks::new(&partition.standby, checkpoint.start..end)
         .without(&checkpoint.retried)
         .with_fetch_bytes(FETCH_BYTES);
     Ok(chunks.next().await?.map_or(end, |chunk| chunk[0].offset()))
@@ -175,16 +175,14 @@ async fn lowest_caught_up(
     offsets: &BTreeSet<StandbyOffset>,
     lookups: &mut Lookups,
 ) -> Result<StandbyOffset> {
-    let destination = &partition.topic.destination;
-    let index = partition.index();
     let mut caught_up = partition.checkpoint.start;
     if !partition.checkpoint.has_exported() && partition.checkpoint.first_stranded.is_none() {
         return Ok(caught_up);
     }
     for &offset in offsets.range(..partition.checkpoint.start).rev() {
-        let unread = destination.reader(index, offset..caught_up, Isolation::Committed);
+        let unread = partition.standby.reader(offset..caught_up, Isolation::Committed);
         if Some(offset) <= lookups.highest_behind
-            || offset < destination.start(index).await?
+            || offset < partition.standby.start().await?
             || unread.with_fetch_bytes(FETCH_BYTES).next().await?.is_some()
         {
             lookups.highest_behind = lookups.highest_behind.max(Some(offset));
@@ -209,10 +207,10 @@ async fn look_up(
     let Some(&lowest) = offsets.first() else { return Ok(Vec::new()) };
     // Only a count of all shifted records shows whether compaction has removed some since.
     let from = if topic.is_compacted { partition.checkpoint.equal_end } else { lowest };
-    let log_start = topic.destination.start(partition.index()).await?;
+    let log_start = partition.standby.start().await?;
     counts.extend(partition, from, log_start).await?;
     let positions = counts.locate(partition, offsets, log_start).await?;
-    let source = SourceLog { partition, log_start: topic.source.start(partition.index()).await? };
+    let source = SourceSearch { partition, log_start: partition.source.start().await? };
     let searches = positions.into_iter().map(async |position| {
         let next = source.find_next(&position).await?;
         let may_lack_records = topic.is_compacted || position.offset < log_start;
@@ -228,11 +226,10 @@ async fn look_up(
 
 /// How many of these offsets have neither a record nor a marker on the standby any more.
 pub async fn removed_offsets(partition: &Partition, offsets: Range<StandbyOffset>) -> Result<i64> {
-    let destination = &partition.topic.destination;
-    let index = partition.index();
-    let kept = offsets.start.max(destination.start(index).await?)..offsets.end;
-    let mut reader = destination
-        .reader(index, kept.clone(), Isolation::Uncommitted)
+    let kept = offsets.start.max(partition.standby.start().await?)..offsets.end;
+    let mut reader = partition
+        .standby
+        .reader(kept.clone(), Isolation::Uncommitted)
         .with_fetch_bytes(FETCH_BYTES);
     let mut removed = offsets.end - offsets.start;
     while let Some(batch) = reader.next().await? {
@@ -245,13 +242,13 @@ pub async fn removed_offsets(partition: &Partition, offsets: Range<StandbyOffset
     Ok(removed)
 }
 
-/// A partition's log at the source, in which backfilled records are searched for.
-struct SourceLog<'a> {
+/// Searches a partition's log at the source for backfilled records.
+struct SourceSearch<'a> {
     partition: &'a Partition,
     log_start: SourceOffset,
 }
 
-impl SourceLog<'_> {
+impl SourceSearch<'_> {
     /// Finds the source's copy of the record that a group at `position` reads next.
     async fn find_next(&self, position: &Position) -> Result<BackfilledRecord> {
         let checkpoint = &self.partition.checkpoint;
@@ -342,12 +339,9 @@ impl SourceLog<'_> {
         numbers: RangeInclusive<i64>,
         wanted: Option<&Record>,
     ) -> Result<Candidates> {
-        let Partition { topic, checkpoint, .. } = self.partition;
-        let index = self.partition.index();
-        let mut reader = topic
-            .source
-            .reader(index, offsets, Isolation::Committed)
-            .with_fetch_bytes(FETCH_BYTES);
+        let Partition { source, checkpoint, .. } = self.partition;
+        let mut reader =
+            source.reader(offsets, Isolation::Committed).with_fetch_bytes(FETCH_BYTES);
         let mut candidates = Candidates::default();
         while let Some(batch) = reader.next().await? {
             let header = batch.header;

@@ -29,14 +29,13 @@ pub async fn intact_records(
     partition: &mut Partition,
     end: SourceOffset,
 ) -> Result<Option<IntactRecords>> {
-    let (source, index) = (&partition.topic.source, partition.index());
-    let checkpoint = &mut partition.checkpoint;
+    let Partition { source, checkpoint, .. } = partition;
     // A snapshot may be older than the partition.
     let log_start =
-        if end > SourceOffset::ZERO { source.start(index).await? } else { SourceOffset::ZERO };
+        if end > SourceOffset::ZERO { source.start().await? } else { SourceOffset::ZERO };
     for offsets in steps_back(checkpoint.origin.max(log_start)..end) {
         let mut reader =
-            source.reader(index, offsets, Isolation::Uncommitted).with_fetch_bytes(FETCH_BYTES);
+            source.reader(offsets, Isolation::Uncommitted).with_fetch_bytes(FETCH_BYTES);
         let mut last = None;
         while let Some(batch) = reader.next().await? {
             last = Some(batch.header).filter(|header| checkpoint.is_backfilled(header)).or(last);
@@ -83,7 +82,7 @@ pub async fn first_lost(
         partition.stranded = Rc::new(stranded::find(partition, first, checkpoint.origin).await?);
     }
     let lost = usize::try_from(checkpoint.records - intact.count)?;
-    let log_start = partition.topic.destination.start(partition.index()).await?;
+    let log_start = partition.standby.start().await?;
     let retained = offsets.start.max(log_start)..offsets.end;
     let found = Box::pin(count_back(partition, retained, lost)).await?.unwrap_or(offsets.start);
     if !partition.topic.is_compacted {
@@ -134,9 +133,8 @@ async fn end_of_kept(
         return Ok(None);
     }
     let keys = BTreeSet::from_iter(candidates.iter().map(|record| record.key));
-    let index = partition.index();
-    let start = topic.source.start(index).await?.max(checkpoint.first_shifted());
-    let mut reader = topic.source.reader(index, start..intact.source_end, Isolation::Uncommitted);
+    let start = partition.source.start().await?.max(checkpoint.first_shifted());
+    let mut reader = partition.source.reader(start..intact.source_end, Isolation::Uncommitted);
     let mut at_source = BTreeMap::new();
     while let Some(batch) = reader.next().await? {
         for record in batch.records()?.take_while(|_| checkpoint.is_backfilled(&batch.header)) {

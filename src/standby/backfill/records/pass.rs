@@ -113,7 +113,7 @@ pub async fn check_standby_logs(
     let partitions = partitions.iter().filter(|partition| selected(partition));
     let checks = partitions.map(async |partition| {
         let Some(read) = partition.checkpoint.read else { return Ok(()) };
-        if partition.topic.destination.has_kept(partition.index(), read).await? {
+        if partition.standby.has_kept(read).await? {
             return Ok(());
         }
         Err(Error::StandbyLostRecords.in_partition(&partition.id))

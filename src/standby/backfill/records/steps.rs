@@ -66,7 +66,7 @@ impl Steps {
         }
         // A producer may still have been waiting for the source when the plan was made.
         Box::pin(retried::search(partition, end, slot)).await?;
-        let log_start = partition.topic.destination.start(partition.index()).await?;
+        let log_start = partition.standby.start().await?;
         partition.checkpoint.expired += partition.backlog(log_start);
         partition.checkpoint.next = partition.checkpoint.next.max(log_start);
         let offsets = partition.checkpoint.next..end;
@@ -175,7 +175,7 @@ fn fill_towards(partition: &mut Partition, offset: StandbyOffset) -> Option<Writ
 /// Whether the steps up to `end` would write a record. The backlog does not tell, because it
 /// includes control records, such as the one that a stop appends.
 pub async fn has_records(partition: &Partition, end: StandbyOffset) -> Result<bool> {
-    let log_start = partition.topic.destination.start(partition.index()).await?;
+    let log_start = partition.standby.start().await?;
     let offsets = partition.checkpoint.next.max(log_start)..end;
     if offsets.is_empty() {
         return Ok(false);

@@ -113,11 +113,11 @@ impl Writer<'_> {
     /// offset of the first batch would show that too late, because in a compacted topic its old
     /// values would already have replaced their newer ones.
     async fn check_for_newer_records(&mut self) -> Result<()> {
-        let Partition { topic, checkpoint, is_frozen, .. } = &*self.partition;
+        let Partition { source, checkpoint, is_frozen, .. } = &*self.partition;
         if !is_frozen {
             return Ok(());
         }
-        let end = topic.source.end(self.partition.index(), Isolation::Uncommitted).await?;
+        let end = source.end(Isolation::Uncommitted).await?;
         if end == checkpoint.source_end {
             return Ok(());
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use client::admin::offsets::OffsetSpec;
-use client::topic::{Isolation, PartitionReader};
+use client::topic::Isolation;
 use operations::export::sink::{Discard, Sink};
 use operations::export::tail::save_batch;
 use protocol::ids::TopicPartition;
@@ -162,7 +162,7 @@ async fn deleted_end(
     }
     // The first batch can begin with deleted records, which may never have been backfilled.
     let first_counted = checkpoint.equal_end.max(log_start);
-    let mut reader = committed(partition, first_counted..limit);
+    let mut reader = partition.standby.reader(first_counted..limit, Isolation::Committed);
     while let Some(batch) = reader.next().await? {
         for record in batch.records()?.filter(|_| !batch.header.is_control()) {
             let offset = StandbyOffset::from(record?.offset);
@@ -197,9 +197,9 @@ async fn save(
     offsets: &Range<StandbyOffset>,
     sink: &mut dyn Sink,
 ) -> Result<u64> {
-    let (topic, index) = (&partition.topic.destination, partition.index());
+    let (topic, index) = (partition.topic.name(), partition.index());
     let mut unread = offsets.clone();
-    let mut reader = committed(partition, unread.clone());
+    let mut reader = partition.standby.reader(unread.clone(), Isolation::Committed);
     let mut records = 0;
     loop {
         match reader.next().await.map_err(Error::from) {
@@ -207,25 +207,20 @@ async fn save(
             Ok(Some(batch)) if batch.header.is_control() => {}
             Ok(Some(batch)) => {
                 let is_unread = |offset| unread.contains(&StandbyOffset::new(offset));
-                records += save_batch(sink, partition.topic.name(), index, &batch, is_unread)?;
+                records += save_batch(sink, topic, index, &batch, is_unread)?;
                 unread.start = batch.header.next_offset().into();
             }
             Err(error) if error.is_out_of_range() => {
-                let log_start = topic.start(index).await?;
+                let log_start = partition.standby.start().await?;
                 if log_start <= unread.start {
                     return Err(error);
                 }
                 unread.start = log_start;
-                reader = committed(partition, unread.clone());
+                reader = partition.standby.reader(unread.clone(), Isolation::Committed);
             }
             Err(error) => return Err(error),
         }
     }
-}
-
-fn committed(partition: &Partition, offsets: Range<StandbyOffset>) -> PartitionReader {
-    let topic = &partition.topic.destination;
-    topic.reader(partition.index(), offsets, Isolation::Committed)
 }
 
 #[cfg(test)]

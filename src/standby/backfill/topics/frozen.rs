@@ -63,13 +63,13 @@ pub fn unstable_tail(partition: &Partition) -> Option<(StandbyOffset, StandbyOff
 pub async fn has_skipped_commits(partition: &Partition, checkpoint: &Checkpoint) -> Result<bool> {
     let Some((start, end)) = checkpoint.unstable_tail else { return Ok(false) };
     let (topic, index) = (&partition.topic.destination, partition.index());
-    let start = start.max(checkpoint.start).max(topic.start(index).await?);
+    let start = start.max(checkpoint.start).max(partition.standby.start().await?);
     let passed = checkpoint.planned.back().map_or(checkpoint.next, |(_, end)| *end).min(end);
     if passed <= start {
         return Ok(false);
     }
     let skipped = Box::pin(read_tail(topic, index, untyped(start..end))).await?.open;
-    let mut committed = topic.reader(index, start..passed, Isolation::Committed);
+    let mut committed = partition.standby.reader(start..passed, Isolation::Committed);
     while let Some(batch) = committed.next().await? {
         if skipped.contains(&batch.header.base_offset.0) {
             return Ok(true);

@@ -10,6 +10,7 @@ use operations::rows::{Failover, PartitionRow};
 use protocol::ids::TopicPartition;
 use tokio::time::Instant;
 
+use super::log::{SourceLog, StandbyLog};
 use super::topic_pair::TopicPair;
 use crate::backfill::checkpoint::{Checkpoint, Fillers, ProducerIds};
 use crate::backfill::comparison::outcomes::Disagreement;
@@ -70,6 +71,8 @@ pub enum RestorationObstacle {
 pub struct Partition {
     pub id: TopicPartition,
     pub topic: Rc<TopicPair>,
+    pub standby: StandbyLog,
+    pub source: SourceLog,
     /// Whether it is a copy that was never stopped. The source has stayed in use then.
     pub is_frozen: bool,
     /// Whether the log lacks records that the source deleted before they were mirrored.
@@ -112,6 +115,8 @@ impl Partition {
         let is_frozen = !row.has_left_source();
         Partition {
             id: TopicPartition::new(&row.topic, row.partition),
+            standby: StandbyLog { topic: Rc::clone(&topic.destination), index: row.partition },
+            source: SourceLog { topic: Rc::clone(&topic.source), index: row.partition },
             topic,
             is_frozen,
             has_gaps: row.destination.gaps.is_some(),
@@ -185,7 +190,7 @@ impl Partition {
 
     /// Reads those records at `offsets` that belong to the backfill.
     pub fn chunks(&self, offsets: Range<StandbyOffset>) -> Chunks {
-        Chunks::new(&self.topic.destination, self.index(), offsets)
+        Chunks::new(&self.standby, offsets)
             .with_stranded(self.checkpoint.start, &self.stranded)
             .without(&self.checkpoint.retried)
     }

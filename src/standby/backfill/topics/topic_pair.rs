@@ -1,6 +1,7 @@
 //! A topic on both clusters, and what its settings mean for a backfill.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use client::admin::configs::Setting;
 use client::topic::Topic;
@@ -8,7 +9,6 @@ use protocol::ids::TimestampMs;
 use protocol::record::Record;
 use tokio::time::Instant;
 
-use super::logs::{Logs, SourceLogs, StandbyLogs};
 use crate::backfill::checkpoint::Fillers;
 use crate::backfill::checkpoint::restoration::SourceIdentity;
 use crate::backfill::error::Result;
@@ -25,8 +25,8 @@ const COMPARED_KEYS: [&str; 4] =
 
 /// A topic on both clusters.
 pub struct TopicPair {
-    pub destination: StandbyLogs,
-    pub source: SourceLogs,
+    pub destination: Rc<Topic>,
+    pub source: Rc<Topic>,
     pub source_identity: SourceIdentity,
     /// Whether the source's topic is missing, or is not the one that was mirrored. That stays so
     /// until the swap.
@@ -90,8 +90,8 @@ impl TopicPair {
             opened_ms: now.0,
             tombstone_retention_ms: source.value("delete.retention.ms").parse().unwrap_or(0),
             requires_keys: source.is_compacted(),
-            destination: Logs(destination.topic),
-            source: Logs(source.topic),
+            destination: Rc::new(destination.topic),
+            source: Rc::new(source.topic),
         }
     }
 
