@@ -98,32 +98,24 @@ struct OpenBatch {
 }
 
 impl Chunks {
-    pub fn new(log: &StandbyLog, offsets: Range<StandbyOffset>) -> Chunks {
-        let reader = log.reader(offsets.clone(), Isolation::Committed);
+    /// Leaves out the records that the source already has: the checkpoint's retried ones, and
+    /// those below its divergence that are not `stranded`.
+    pub fn new(
+        log: &StandbyLog,
+        offsets: Range<StandbyOffset>,
+        checkpoint: &Checkpoint,
+        stranded: &Rc<BTreeSet<StandbyOffset>>,
+    ) -> Chunks {
         Chunks {
-            reader,
+            reader: log.reader(offsets.clone(), Isolation::Committed),
             furthest: None,
             checked: None,
             offsets,
-            divergence: StandbyOffset::ZERO,
-            stranded: Rc::default(),
-            retried: Vec::new(),
+            divergence: checkpoint.start,
+            stranded: Rc::clone(stranded),
+            retried: checkpoint.retried.clone(),
             batch: None,
         }
-    }
-
-    /// Leaves out the records below `divergence`, except for the `stranded` ones.
-    pub fn with_stranded(
-        self,
-        divergence: StandbyOffset,
-        stranded: &Rc<BTreeSet<StandbyOffset>>,
-    ) -> Chunks {
-        Chunks { divergence, stranded: Rc::clone(stranded), ..self }
-    }
-
-    /// Leaves out the records that the source already has.
-    pub fn without(self, retried: &[Retried]) -> Chunks {
-        Chunks { retried: retried.to_vec(), ..self }
     }
 
     fn is_wanted(&self, offset: StandbyOffset) -> bool {

@@ -18,7 +18,6 @@ use protocol::record::Record;
 
 use crate::backfill::error::Result;
 use crate::backfill::offsets::StandbyOffset;
-use crate::backfill::records::Chunks;
 use crate::backfill::topics::partition::Partition;
 
 /// The number of bytes between two marks. It is also the fetch size for reading an interval again.
@@ -66,8 +65,7 @@ impl Counts {
             self.0 = vec![Mark { offset: from, records_before: 0 }];
         }
         let Mark { offset: counted_end, mut records_before } = self.end();
-        let new = counted_end.max(log_start)..checkpoint.next;
-        let mut chunks = Chunks::new(&partition.standby, new).without(&checkpoint.retried);
+        let mut chunks = partition.chunks(counted_end.max(log_start)..checkpoint.next);
         let mut bytes = 0;
         while let Some(chunk) = chunks.next().await? {
             for local in chunk {
@@ -137,9 +135,7 @@ impl Counts {
 
 /// The backfilled records at these offsets.
 async fn read(partition: &Partition, offsets: Range<StandbyOffset>) -> Result<Vec<Rc<Record>>> {
-    let mut chunks = Chunks::new(&partition.standby, offsets)
-        .without(&partition.checkpoint.retried)
-        .with_fetch_bytes(INTERVAL_BYTES.into());
+    let mut chunks = partition.chunks(offsets).with_fetch_bytes(INTERVAL_BYTES.into());
     let mut records = Vec::new();
     while let Some(chunk) = chunks.next().await? {
         records.extend(chunk.iter().map(|local| Rc::new(detached(&local.record))));

@@ -17,7 +17,6 @@ use crate::backfill::checkpoint::{Checkpoint, SEQUENCES, records_between};
 use crate::backfill::concurrency::concurrently;
 use crate::backfill::error::Result;
 use crate::backfill::offsets::{SourceOffset, StandbyOffset};
-use crate::backfill::records::Chunks;
 use crate::backfill::rereading::despite_deletions;
 use crate::backfill::rules::placement::Translation;
 use crate::backfill::topics::partition::Partition;
@@ -161,9 +160,7 @@ async fn first_backfilled(partition: &Partition, end: StandbyOffset) -> Result<S
     if checkpoint.start < partition.standby.start().await? {
         return Ok(checkpoint.start);
     }
-    let mut chunks = Chunks::new(&partition.standby, checkpoint.start..end)
-        .without(&checkpoint.retried)
-        .with_fetch_bytes(FETCH_BYTES);
+    let mut chunks = partition.chunks(checkpoint.start..end).with_fetch_bytes(FETCH_BYTES);
     Ok(chunks.next().await?.map_or(end, |chunk| chunk[0].offset()))
 }
 

@@ -190,9 +190,7 @@ impl Partition {
 
     /// Reads those records at `offsets` that belong to the backfill.
     pub fn chunks(&self, offsets: Range<StandbyOffset>) -> Chunks {
-        Chunks::new(&self.standby, offsets)
-            .with_stranded(self.checkpoint.start, &self.stranded)
-            .without(&self.checkpoint.retried)
+        Chunks::new(&self.standby, offsets, &self.checkpoint, &self.stranded)
     }
 
     /// The offset up to which a pass copies. The open transactions of a frozen copy never end.
