@@ -38,7 +38,6 @@ use std::cell::RefCell;
 use std::time::Duration;
 
 use client::admin::group::GroupHandles;
-use client::admin::offsets::OffsetSpec;
 use client::admin::transactions::OpenTransaction;
 use client::admin::{Admin, TIMEOUT};
 use operations::admin::MirrorAdmin;
@@ -231,8 +230,7 @@ impl<'a> Backfill<'a> {
     /// are beyond the source's end. A partition keeps the producer ids of earlier runs if it can.
     pub async fn prepare_first_write(&mut self, new_ids: ProducerIds) -> Result<()> {
         let Backfill { context, partitions, .. } = self;
-        let starts =
-            context.source_offsets(&topics::ids(partitions), OffsetSpec::Earliest).await?;
+        let starts = context.source_starts(&topics::ids(partitions)).await?;
         for Partition { id, topic, checkpoint, .. } in &mut *partitions {
             if checkpoint.is_new() {
                 checkpoint.began_ms = topic.opened_ms;

@@ -3,11 +3,13 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use client::admin::Admin;
 use client::admin::configs::{MIRROR, Resource};
 use client::admin::group::commits::Commits;
 use client::admin::group::{Group as GroupClient, GroupHandles};
 use client::admin::offsets::OffsetSpec;
+use client::admin::{Admin, RETRY_PAUSE, TIMEOUT};
+use client::topic::Isolation;
+use client::wait::Wait;
 use operations::admin::MirrorAdmin;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{TimestampMs, TopicPartition};
@@ -16,12 +18,12 @@ use super::checkpoint::store::Store;
 use super::error::{Error, Result};
 use super::event::Events;
 use super::groups::Group;
-use super::offsets::{SourceOffsets, StandbyOffsets};
+use super::offsets::{LogOffset, SourceOffsets, StandbyOffsets};
 use super::options::Options;
 use super::report::Warning;
 use super::topics::ids;
-use super::topics::log_offsets::log_offsets;
 use super::topics::partition::Partition;
+use crate::codes::FailbackFailure;
 
 /// The part of a backfill that stays the same from its first step to its last.
 pub struct Context<'a> {
@@ -71,6 +73,16 @@ impl Context<'_> {
         log_offsets(&self.source, ids, spec).await.map_err(Error::at_source)
     }
 
+    /// Where the source's logs start.
+    pub async fn source_starts(&self, ids: &[TopicPartition]) -> Result<SourceOffsets> {
+        self.source_offsets(ids, OffsetSpec::Earliest).await
+    }
+
+    /// Where the source's logs end, including their open transactions.
+    pub async fn source_ends(&self, ids: &[TopicPartition]) -> Result<SourceOffsets> {
+        self.source_offsets(ids, OffsetSpec::Latest(Isolation::Uncommitted)).await
+    }
+
     pub fn group_at_source(&self, group: &Group) -> GroupClient {
         self.source_groups.get(&group.id, &group.group_type)
     }
@@ -83,6 +95,26 @@ impl Context<'_> {
                 Ok(Commits::new())
             }
             result => result.map_err(Error::at_source),
+        }
+    }
+}
+
+/// Returns an offset for every one of the partitions, once they all have leaders.
+async fn log_offsets<const ON_STANDBY: bool>(
+    admin: &Admin,
+    ids: &[TopicPartition],
+    spec: OffsetSpec,
+) -> Result<BTreeMap<TopicPartition, LogOffset<ON_STANDBY>>> {
+    let mut wait = Wait::new(TIMEOUT, RETRY_PAUSE);
+    loop {
+        let found = Box::pin(admin.offsets(ids, spec)).await?;
+        let Some(missing) = ids.iter().find(|id| !found.contains_key(id)) else {
+            return Ok(found.into_iter().map(|(id, at)| (id, LogOffset::new(at))).collect());
+        };
+        wait.note_left(ids.len().saturating_sub(found.len()));
+        if !wait.pause().await {
+            let (topic, partition) = (missing.topic.to_string(), missing.partition.0);
+            return Err(FailbackFailure::NoLeader { topic, partition }.into());
         }
     }
 }

@@ -10,7 +10,6 @@ use std::ops::Range;
 use std::time::Duration;
 
 use client::admin::offsets::OffsetSpec;
-use client::topic::Isolation;
 use mirror::problem::Problem;
 use mirror::truncation::{self, CommonPrefix};
 use operations::staging::{StagedLogs, is_fenced};
@@ -70,8 +69,8 @@ impl StagingTopics {
         let ids = topics::ids(partitions);
         let starts = context.standby_offsets(partitions, OffsetSpec::Earliest).await?;
         let (source_starts, source_ends) = tokio::try_join!(
-            Box::pin(context.source_offsets(&ids, OffsetSpec::Earliest)),
-            Box::pin(context.source_offsets(&ids, OffsetSpec::Latest(Isolation::Uncommitted)))
+            Box::pin(context.source_starts(&ids)),
+            Box::pin(context.source_ends(&ids))
         )?;
         let seed_ends = partitions.iter().map(async |partition| {
             let id = &partition.id;
@@ -129,8 +128,7 @@ impl StagingTopics {
         let mut blocking = obstacles::BlockingTransaction::default();
         loop {
             if source_check_at <= Instant::now() {
-                let latest = OffsetSpec::Latest(Isolation::Uncommitted);
-                let source_ends = backfill.context.source_offsets(&ids, latest).await?;
+                let source_ends = backfill.context.source_ends(&ids).await?;
                 if ends.iter().any(|(id, end)| source_ends[id] < *end) {
                     Box::pin(backfill.recheck_source()).await?;
                     return Ok(false);

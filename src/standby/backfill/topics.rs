@@ -2,7 +2,6 @@
 
 pub(super) mod frozen;
 pub(super) mod log;
-pub(super) mod log_offsets;
 pub(crate) mod partition;
 pub(super) mod topic_pair;
 

@@ -7,8 +7,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use client::admin::group::commits::{Commit, Commits, Committer};
-use client::admin::offsets::OffsetSpec;
-use client::topic::Isolation;
 use protocol::error_code::ErrorCode;
 
 use super::search::{PendingOffsets, find_groups};
@@ -111,8 +109,8 @@ async fn plan_lowering<'g>(
     let offsets = concurrently(groups.iter().map(|it| context.commits_at_source(it))).await?;
     // The ends are read after the offsets, because applications may still run at the source.
     let ids = topics::ids_at_source(partitions);
-    let starts = context.source_offsets(&ids, OffsetSpec::Earliest).await?;
-    let ends = context.source_offsets(&ids, OffsetSpec::Latest(Isolation::Uncommitted)).await?;
+    let starts = context.source_starts(&ids).await?;
+    let ends = context.source_ends(&ids).await?;
     let partitions = partitions.iter().filter(|it| has_offsets_to_lower(it));
     let partitions = BTreeMap::from_iter(partitions.map(|it| (&it.id, it)));
     let plans = groups.iter().zip(offsets).map(|(group, mut from)| {

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use client::admin::group::commits::{Commit, Commits, Committer};
-use client::admin::offsets::OffsetSpec;
 use protocol::ids::TopicPartition;
 
 use super::lost_offsets::GroupsBeyondEnd;
@@ -156,7 +155,7 @@ async fn translate_commits<'p>(
     let translated = concurrently(searches).await?;
     // The starts are read as late as possible, because the source's retention moves them.
     let existing = topics::ids_at_source(partitions);
-    let source_starts = context.source_offsets(&existing, OffsetSpec::Earliest).await?;
+    let source_starts = context.source_starts(&existing).await?;
     for (partition, offsets) in partitions.iter().zip(translated) {
         let source = source_starts.get(&partition.id).copied().unwrap_or_default();
         let starts = LogStarts { source, copy: partition.start_at_failover() };

@@ -6,8 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use client::admin::group::commits::Commits;
 use client::admin::group::origins::StoredOffsets;
-use client::admin::offsets::OffsetSpec;
-use client::topic::Isolation;
 use mirror::positions::{Point, Translation};
 use protocol::ids::TopicPartition;
 
@@ -81,8 +79,7 @@ pub async fn find(
     let stored = Box::pin(stored_offsets(context, &ids.iter().collect(), |_| true)).await?;
     let groups = Box::pin(find_groups(context, partitions, PendingOffsets::Await)).await?;
     let readers = Box::pin(readers(context, &groups, moved, &stored)).await?;
-    let source_ends =
-        context.source_offsets(&ids, OffsetSpec::Latest(Isolation::Uncommitted)).await?;
+    let source_ends = context.source_ends(&ids).await?;
     let preferred = context.options.preferred_offsets;
     let translations = partitions.iter().map(async |partition| {
         let translation =

@@ -5,8 +5,6 @@ use std::time::Duration;
 use client::admin::group::GroupListing;
 use client::admin::group::commits::Commits;
 use client::admin::group::origins::Origins;
-use client::admin::offsets::OffsetSpec;
-use client::topic::Isolation;
 use protocol::error_code::ErrorCode;
 use tokio::time::Instant;
 
@@ -220,8 +218,7 @@ async fn read_offsets(context: &Context<'_>, group: &Group) -> Result<BothOffset
             context.group_at_source(group).share_lags().await.map_err(Error::at_source)?;
         lags.retain(|id, _| group.commits.contains_key(id));
         let ids = Vec::from_iter(lags.keys().cloned());
-        let ends =
-            context.source_offsets(&ids, OffsetSpec::Latest(Isolation::Uncommitted)).await?;
+        let ends = context.source_ends(&ids).await?;
         read_at_source.extend(lags.iter().map(|(id, lag)| (id.clone(), ends[id] - *lag)));
     }
     Ok(BothOffsets { origins, at_source, read_at_source })
@@ -237,9 +234,7 @@ async fn note_offsets_before_first_backfill(
         return Ok(());
     }
     // Applications may be running at the source, so its ends must be newer than their commits.
-    let (ids, latest) =
-        (topics::ids_at_source(partitions), OffsetSpec::Latest(Isolation::Uncommitted));
-    let ends = context.source_offsets(&ids, latest).await?;
+    let ends = context.source_ends(&topics::ids_at_source(partitions)).await?;
     for partition in partitions.iter_mut().filter(|partition| !partition.is_stored) {
         let has_lost_records = partition.source_lost_mirrored_records();
         let Partition { id, checkpoint, .. } = partition;

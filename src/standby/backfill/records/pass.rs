@@ -90,8 +90,7 @@ async fn check_for_other_writers(
     context: &Context<'_>,
     partitions: &mut [Partition],
 ) -> Result<()> {
-    let latest = OffsetSpec::Latest(Isolation::Uncommitted);
-    let ends = context.source_offsets(&topics::ids(partitions), latest).await?;
+    let ends = context.source_ends(&topics::ids(partitions)).await?;
     let store = &context.store;
     let changed = partitions
         .iter_mut()

@@ -57,7 +57,7 @@ impl Consents {
     /// Returns the records that the source has deleted and this run has not saved, if any.
     pub async fn find_discards(&mut self, backfill: &Backfill<'_>) -> Result<Option<Discards>> {
         let ids = topics::ids(&backfill.partitions);
-        let source_starts = backfill.context.source_offsets(&ids, OffsetSpec::Earliest).await?;
+        let source_starts = backfill.context.source_starts(&ids).await?;
         despite_deletions(async || self.discards_below(backfill, &source_starts).await).await
     }
 
