@@ -175,10 +175,10 @@ impl<'a> Backfill<'a> {
 
     /// Reports what a run would do, and why it would be refused. Changes nothing.
     pub async fn dry_run(mut self) -> Result<Report> {
-        let Backfill { context, partitions, staying_topics, .. } = &mut self;
-        let settlement = Box::pin(transactions::preview_transactions(context, partitions)).await?;
-        let comparing = Comparison::make(context, partitions, staying_topics, settlement);
-        let mut comparison = Box::pin(comparing).await?;
+        let preview = transactions::preview_transactions(&self.context, &self.partitions);
+        let ends = Box::pin(preview).await?;
+        let mut comparison = Box::pin(Comparison::make(&mut self, ends)).await?;
+        let Backfill { context, partitions, .. } = &mut self;
         // An open transaction is only a warning here, because the real run waits for it.
         if let Some(partition) = comparison.open_transaction.take() {
             context.warn(Warning::OpenTransaction(partition));
@@ -199,10 +199,9 @@ impl<'a> Backfill<'a> {
     /// Waits for the source's transactions, of which only the `confirmed` ones may hang, and then
     /// compares the clusters.
     pub async fn compare(&mut self, confirmed: &[OpenTransaction]) -> Result<Comparison> {
-        let Backfill { context, partitions, staying_topics, .. } = self;
-        let settlement =
-            Box::pin(transactions::wait_for_transactions(context, partitions, confirmed)).await?;
-        Box::pin(Comparison::make(context, partitions, staying_topics, settlement)).await
+        let wait = transactions::wait_for_transactions(&self.context, &self.partitions, confirmed);
+        let ends = Box::pin(wait).await?;
+        Box::pin(Comparison::make(self, ends)).await
     }
 
     /// Finds the groups, and decides which cluster's offsets count for each. There is a refusal if
@@ -253,8 +252,7 @@ impl<'a> Backfill<'a> {
     pub async fn copy_records(&mut self) -> Result<bool> {
         let mut losses = 0;
         loop {
-            let Backfill { context, partitions, staying_topics, .. } = self;
-            match Box::pin(pass::make_pass(context, partitions, staying_topics)).await {
+            match Box::pin(pass::make_pass(self)).await {
                 Err(error) if error.is_loss_at_source() && losses < LOSSES_MAX => losses += 1,
                 result => return Ok(result? || losses > 0),
             }

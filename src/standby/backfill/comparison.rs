@@ -21,7 +21,7 @@ use protocol::ids::TopicPartition;
 use self::retried::RetrySearch;
 use self::scan::SourceScan;
 use self::stranded::SpanningTransactions;
-use self::transactions::{Settlement, SourceEnds};
+use self::transactions::{SourceEnds, missing_permission_to_abort};
 use super::checkpoint::Checkpoint;
 use super::concurrency::{COMPARISONS_MAX, concurrently_up_to};
 use super::context::Context;
@@ -31,40 +31,34 @@ use super::exports;
 use super::groups::search::denied_groups;
 use super::losses;
 use super::rereading::despite_deletions;
-use super::staying_topics::StayingTopics;
 use super::topics::partition::{Partition, RestorationObstacle};
 use super::topics::{self, frozen};
-use super::{Blocker, Permission};
-use crate::backfill::offsets::{SourceOffset, SourceOffsets, StandbyOffset, untyped};
+use super::{Backfill, Blocker, Permission};
+use crate::backfill::offsets::{SourceOffset, StandbyOffset, untyped};
 
 /// What a run has to export, where it then begins to backfill, and what stands in its way.
 pub struct Comparison {
-    /// The offsets up to which the source's logs were read.
-    pub source_ends: SourceOffsets,
+    /// How far the source's logs were read.
+    pub ends: SourceEnds,
     pub records_to_export: u64,
     /// A partition of the source in which a transaction is still open.
     pub open_transaction: Option<TopicPartition>,
-    pub hanging: Vec<OpenTransaction>,
     blockers: Vec<Blocker>,
     /// For each partition in order, its checkpoint once the records are exported.
     checkpoints: Vec<Checkpoint>,
 }
 
 impl Comparison {
-    /// Compares the logs as the `settlement` has found them. Hanging transactions count as aborted.
-    pub async fn make(
-        context: &Context<'_>,
-        partitions: &mut [Partition],
-        staying_topics: &mut StayingTopics,
-        settlement: Settlement,
-    ) -> Result<Comparison> {
-        let Settlement { ends, hanging, missing_permission } = settlement;
-        let mut blockers = Vec::from_iter(missing_permission);
+    /// Compares the logs up to the source's `ends`. Hanging transactions count as aborted.
+    pub async fn make(backfill: &mut Backfill<'_>, ends: SourceEnds) -> Result<Comparison> {
+        let Backfill { context, partitions, staying_topics, .. } = backfill;
+        let mut blockers =
+            Vec::from_iter(missing_permission_to_abort(partitions, &ends.hanging).await?);
         blockers.extend(Box::pin(missing_permissions(context, partitions)).await?);
         let step = context.events.begin(ProgressStep::ReadingSource);
-        Box::pin(compare_logs(context, partitions, &ends.offsets, &hanging)).await?;
+        Box::pin(compare_logs(context, partitions, &ends)).await?;
         let scans = partitions.iter_mut().map(async |partition| {
-            let scan = async || scan_partition(partition, &ends, &hanging).await;
+            let scan = async || scan_partition(partition, &ends).await;
             let scanned = despite_deletions(scan).await;
             scanned.map_err(|error| error.in_partition(&partition.id))
         });
@@ -74,9 +68,8 @@ impl Comparison {
         blockers.extend(restoration::blockers(partitions, context.options.is_forced));
         Ok(Comparison {
             records_to_export: scans.iter().map(|scan| scan.foreign_records).sum(),
-            open_transaction: ends.open_transaction(&hanging),
-            source_ends: ends.offsets,
-            hanging,
+            open_transaction: ends.open_transaction(),
+            ends,
             blockers,
             checkpoints: scans.into_iter().map(|scan| scan.checkpoint).collect(),
         })
@@ -105,17 +98,16 @@ impl Comparison {
 pub async fn compare_logs(
     context: &Context<'_>,
     partitions: &mut [Partition],
-    source_ends: &SourceOffsets,
-    hanging: &[OpenTransaction],
+    ends: &SourceEnds,
 ) -> Result<()> {
     let forwards_transactions = context.forwards_transactions;
     let searches = partitions.iter_mut().map(async |partition| {
-        let (id, source_end) = (partition.id.clone(), source_ends[&partition.id]);
+        let (id, source_end) = (partition.id.clone(), ends.offsets[&partition.id]);
         let before = (partition.checkpoint.clone(), partition.totals);
         let compare = async || {
             (partition.checkpoint, partition.totals) = before.clone();
             Box::pin(find_divergence(partition, source_end, forwards_transactions)).await?;
-            Box::pin(compare_tails(partition, hanging)).await
+            Box::pin(compare_tails(partition, &ends.hanging)).await
         };
         despite_deletions(compare).await.map_err(|error| error.in_partition(&id))
     });
@@ -203,13 +195,9 @@ async fn compare_tails(partition: &mut Partition, hanging: &[OpenTransaction]) -
 
 /// Finds a partition's stranded records, and counts its records to export. The result has its
 /// checkpoint for after the export.
-async fn scan_partition(
-    partition: &mut Partition,
-    ends: &SourceEnds,
-    hanging: &[OpenTransaction],
-) -> Result<SourceScan> {
+async fn scan_partition(partition: &mut Partition, ends: &SourceEnds) -> Result<SourceScan> {
     let source_end = ends.offsets[&partition.id];
-    let mut scan = scan::scan_source(partition, source_end, hanging).await?;
+    let mut scan = scan::scan_source(partition, source_end, &ends.hanging).await?;
     let checkpoint = &mut scan.checkpoint;
     let from = if checkpoint.is_new() { StandbyOffset::ZERO } else { partition.checkpoint.next };
     let stable_end = ends.stable.get(&partition.id).copied().unwrap_or_default();

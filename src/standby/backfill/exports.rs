@@ -15,7 +15,7 @@ use protocol::ids::{TimestampMs, TopicPartition};
 
 use super::Backfill;
 use super::comparison::transactions::{SourceEnds, source_ends};
-use super::comparison::{Comparison, compare_logs, scan};
+use super::comparison::{compare_logs, scan};
 use crate::backfill::concurrency::{CONCURRENCY, concurrently};
 use crate::backfill::context::Context;
 use crate::backfill::error::Result;
@@ -52,7 +52,7 @@ pub async fn export_source_records(
         Box::pin(export_since_divergence(&partitions, &ends.offsets, sink.as_mut())).await?;
     records += Box::pin(export_added_partitions(&partitions, sink.as_mut())).await?;
     sink.finish()?;
-    Ok(Exported { records, open_transaction: ends.open_transaction(&[]) })
+    Ok(Exported { records, open_transaction: ends.open_transaction() })
 }
 
 /// Like [`export_source_records`], for the records that only the standby has.
@@ -105,7 +105,7 @@ async fn compare(
     let opening = Backfill::open_topics(admin, source, options, now, &|_| {});
     let Backfill { context, mut partitions, .. } = Box::pin(opening).await?;
     let ends = Box::pin(source_ends(&context, &partitions)).await?;
-    Box::pin(compare_logs(&context, &mut partitions, &ends.offsets, &[])).await?;
+    Box::pin(compare_logs(&context, &mut partitions, &ends)).await?;
     Ok((partitions, ends))
 }
 
@@ -184,11 +184,11 @@ async fn export_added_partitions(partitions: &[Partition], sink: &mut dyn Sink) 
     Ok(records)
 }
 
-/// Saves the records that the comparison has counted, and returns their number.
+/// Saves the records that the comparison up to `ends` has counted, and returns their number.
 pub async fn export_counted(
     context: &Context<'_>,
     partitions: &[Partition],
-    comparison: &Comparison,
+    ends: &SourceEnds,
     mut sink: Box<dyn Sink>,
 ) -> Result<u64> {
     let _step = context.events.begin(ProgressStep::Exporting);
@@ -198,14 +198,14 @@ pub async fn export_counted(
     for chunk in due.chunks(CONCURRENCY) {
         let tails = chunk
             .iter()
-            .map(|partition| scan::source_tail(partition, comparison.source_ends[&partition.id]));
+            .map(|partition| scan::source_tail(partition, ends.offsets[&partition.id]));
         for (partition, tail) in chunk.iter().zip(concurrently(tails).await?) {
-            records += scan::scan_tail(partition, tail, &comparison.hanging, sink.as_mut())
+            records += scan::scan_tail(partition, tail, &ends.hanging, sink.as_mut())
                 .await?
                 .foreign_records;
         }
     }
-    records += Box::pin(export_hanging(partitions, &comparison.hanging, sink.as_mut())).await?;
+    records += Box::pin(export_hanging(partitions, &ends.hanging, sink.as_mut())).await?;
     sink.finish()?;
     Ok(records)
 }

@@ -31,19 +31,21 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// Interval between the events that report this wait.
 const NOTICE_PERIOD: Duration = Duration::from_secs(15);
 
-/// Where the source's logs end.
+/// Where the source's logs end, and which of their transactions hang.
 pub struct SourceEnds {
     /// A partition that the source does not have yet ends at 0.
     pub offsets: SourceOffsets,
     /// The last stable offsets of the partitions that the source has.
     pub stable: SourceOffsets,
+    /// The transactions that will not end by themselves.
+    pub hanging: Vec<OpenTransaction>,
 }
 
 impl SourceEnds {
-    /// A partition whose first open transaction is none of the `hanging` ones.
-    pub fn open_transaction(&self, hanging: &[OpenTransaction]) -> Option<TopicPartition> {
+    /// A partition whose first open transaction is none of the hanging ones.
+    pub fn open_transaction(&self) -> Option<TopicPartition> {
         let hangs = |id: &TopicPartition| {
-            hanging.iter().any(|open| {
+            self.hanging.iter().any(|open| {
                 open.partition == *id && SourceOffset::new(open.first_offset) <= self.stable[id]
             })
         };
@@ -55,19 +57,12 @@ impl SourceEnds {
     }
 }
 
-/// The source's logs once a run has waited for their transactions.
-pub struct Settlement {
-    pub ends: SourceEnds,
-    /// The transactions that will not end by themselves.
-    pub hanging: Vec<OpenTransaction>,
-    pub missing_permission: Option<Blocker>,
-}
-
 /// How long a run waits for the source's transactions.
 pub fn timeout(context: &Context<'_>) -> Duration {
     context.options.timeout.clamp(TRANSACTION_TIMEOUT, TRANSACTION_TIMEOUT_MAX)
 }
 
+/// Reads the ends, and counts no transaction as hanging.
 pub async fn source_ends(context: &Context<'_>, partitions: &[Partition]) -> Result<SourceEnds> {
     // A run adds the missing partitions before it stores its checkpoints.
     let existing = partitions.iter().filter(|partition| {
@@ -81,22 +76,20 @@ pub async fn source_ends(context: &Context<'_>, partitions: &[Partition]) -> Res
     for partition in partitions {
         offsets.entry(partition.id.clone()).or_default();
     }
-    Ok(SourceEnds { offsets, stable })
+    Ok(SourceEnds { offsets, stable, hanging: Vec::new() })
 }
 
 /// Finds the hanging transactions for a dry run, and warns of them. It waits for none.
 pub async fn preview_transactions(
     context: &Context<'_>,
     partitions: &[Partition],
-) -> Result<Settlement> {
-    let (ends, HangingTransactions { found: hanging, is_incomplete }) =
-        Box::pin(find_hanging(context, partitions)).await?;
+) -> Result<SourceEnds> {
+    let (ends, is_incomplete) = Box::pin(find_hanging(context, partitions)).await?;
     if is_incomplete {
         context.warn(Warning::TransactionsHidden);
     }
-    hanging.iter().for_each(|found| context.warn(Warning::HangingTransaction(found.clone())));
-    let missing_permission = missing_permission_to_abort(partitions, &hanging).await?;
-    Ok(Settlement { ends, hanging, missing_permission })
+    ends.hanging.iter().for_each(|found| context.warn(Warning::HangingTransaction(found.clone())));
+    Ok(ends)
 }
 
 /// Waits until only hanging transactions are open, or the time is up. Fails unless the
@@ -105,23 +98,21 @@ pub async fn wait_for_transactions(
     context: &Context<'_>,
     partitions: &[Partition],
     confirmed: &[OpenTransaction],
-) -> Result<Settlement> {
+) -> Result<SourceEnds> {
     let (began, wait) = (Instant::now(), Wait::new(timeout(context), PAUSE));
     let mut next_notice = Duration::ZERO;
     loop {
-        let (ends, HangingTransactions { found: hanging, .. }) =
-            Box::pin(find_hanging(context, partitions)).await?;
-        if !hanging.iter().all(|transaction| confirmed.contains(transaction)) {
+        let (ends, _) = Box::pin(find_hanging(context, partitions)).await?;
+        if !ends.hanging.iter().all(|transaction| confirmed.contains(transaction)) {
             return Err(FailbackFailure::NewHangingTransactions.into());
         }
-        let open = ends.open_transaction(&hanging);
+        let open = ends.open_transaction();
         if let Some(partition) = open.as_ref().filter(|_| began.elapsed() >= next_notice) {
             context.events.send(Event::WaitingForTransaction { partition, waited: next_notice });
             next_notice += NOTICE_PERIOD;
         }
         if open.is_none() || !wait.pause().await {
-            let missing_permission = missing_permission_to_abort(partitions, &hanging).await?;
-            return Ok(Settlement { ends, hanging, missing_permission });
+            return Ok(ends);
         }
     }
 }
@@ -151,10 +142,11 @@ async fn abort(context: &Context<'_>, transaction: OpenTransaction) -> Result<()
     Ok(())
 }
 
+/// Also returns whether the search is incomplete, because the login may not see all transactions.
 async fn find_hanging(
     context: &Context<'_>,
     partitions: &[Partition],
-) -> Result<(SourceEnds, HangingTransactions)> {
+) -> Result<(SourceEnds, bool)> {
     let (ends, mut open) = tokio::try_join!(
         Box::pin(source_ends(context, partitions)),
         Box::pin(open_commits(context))
@@ -162,7 +154,8 @@ async fn find_hanging(
     let ids = Vec::from_iter(ends.unstable().cloned());
     open.extend(context.source.open_transactions(&ids).await.map_err(Error::at_source)?);
     let hanging = Box::pin(context.source.hanging_transactions(&open)).await;
-    Ok((ends, hanging.map_err(Error::at_source)?))
+    let HangingTransactions { found, is_incomplete } = hanging.map_err(Error::at_source)?;
+    Ok((SourceEnds { hanging: found, ..ends }, is_incomplete))
 }
 
 /// The open transactions where the source keeps the offsets of the standby's groups, if the
@@ -183,7 +176,7 @@ async fn open_commits(context: &Context<'_>) -> Result<Vec<OpenTransaction>> {
     }
 }
 
-async fn missing_permission_to_abort(
+pub async fn missing_permission_to_abort(
     partitions: &[Partition],
     hanging: &[OpenTransaction],
 ) -> Result<Option<Blocker>> {

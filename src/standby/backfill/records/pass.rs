@@ -8,7 +8,6 @@ use super::meter::Meter;
 use super::steps;
 use super::writer::Writer;
 use crate::applications::SCHEMAS_TOPIC;
-use crate::backfill::Blocker;
 use crate::backfill::comparison::scan::reconcile;
 use crate::backfill::concurrency::concurrently;
 use crate::backfill::context::Context;
@@ -17,16 +16,13 @@ use crate::backfill::event::ProgressStep;
 use crate::backfill::offsets::StandbyOffsets;
 use crate::backfill::padding::pad;
 use crate::backfill::rereading::despite_deletions;
-use crate::backfill::staying_topics::StayingTopics;
 use crate::backfill::topics;
 use crate::backfill::topics::partition::Partition;
+use crate::backfill::{Backfill, Blocker};
 
 /// Backfills what is committed now. Returns whether there was anything.
-pub async fn make_pass(
-    context: &Context<'_>,
-    partitions: &mut [Partition],
-    staying_topics: &mut StayingTopics,
-) -> Result<bool> {
+pub async fn make_pass(backfill: &mut Backfill<'_>) -> Result<bool> {
+    let Backfill { context, partitions, staying_topics, .. } = backfill;
     // The source may have lost the padding too.
     Box::pin(pad(context, partitions)).await?;
     let ends = committed_ends(context, partitions).await?;

@@ -113,16 +113,17 @@ async fn export_and_abort(
     open_sink: OpenSink<'_>,
 ) -> backfill::Result<Comparison> {
     let Backfill { context, partitions, records_exported, .. } = backfill;
+    let ends = &comparison.ends;
     if comparison.records_to_export > 0
-        || exports::export_hanging(partitions, &comparison.hanging, &mut Discard).await? > 0
+        || exports::export_hanging(partitions, &ends.hanging, &mut Discard).await? > 0
     {
-        let export = exports::export_counted(context, partitions, &comparison, open_sink()?);
+        let export = exports::export_counted(context, partitions, ends, open_sink()?);
         *records_exported = Box::pin(export).await?;
     }
-    if comparison.hanging.is_empty() {
+    if ends.hanging.is_empty() {
         return Ok(comparison);
     }
-    Box::pin(transactions::abort_hanging(context, &comparison.hanging)).await?;
+    Box::pin(transactions::abort_hanging(context, &ends.hanging)).await?;
     let next = Box::pin(backfill.compare(&[])).await?;
     match next.records_to_export.saturating_sub(comparison.records_to_export) {
         0 => Ok(next),
