@@ -67,7 +67,7 @@ use self::groups::{moves, source_offsets};
 pub use self::offsets::{LogOffset, SourceOffset, StandbyOffset};
 pub use self::options::{Cluster, Options};
 use self::records::pass;
-pub use self::report::{Cost, OffsetConflict, PartitionReport, Report, TopicReport, Warning};
+pub use self::report::{Cost, OffsetConflict, PartitionReport, Report, TopicReport, Warnings};
 pub(crate) use self::rules::choice::is_progress;
 pub use self::rules::placement::Placement;
 pub(crate) use self::settings::is_relaxed;
@@ -75,6 +75,7 @@ pub use self::staging::discards::{DiscardedRange, Discards};
 use self::staying_topics::StayingTopics;
 use self::topics::partition::Partition;
 pub use self::topics::partition::Totals;
+use crate::codes::FailbackNote;
 pub use crate::codes::{Blocker, FailbackPermission as Permission};
 
 /// A run gives up if the source loses records in more passes than this in a row.
@@ -168,7 +169,7 @@ impl<'a> Backfill<'a> {
         let compacted = stopped.filter(|it| it.topic.is_compacted && !it.topic.is_lost);
         let names = Vec::from_iter(compacted.map(|it| it.topic.name().to_owned()));
         if !names.is_empty() && !config::keeps_tombstones(&settings) {
-            self.context.warn(Warning::TombstonesNotKept(names));
+            self.context.warn(FailbackNote::TombstonesNotKept { topics: names });
         }
         Ok(())
     }
@@ -180,8 +181,9 @@ impl<'a> Backfill<'a> {
         let mut comparison = Box::pin(Comparison::make(&mut self, ends)).await?;
         let Backfill { context, partitions, .. } = &mut self;
         // An open transaction is only a warning here, because the real run waits for it.
-        if let Some(partition) = comparison.open_transaction.take() {
-            context.warn(Warning::OpenTransaction(partition));
+        if let Some(id) = comparison.open_transaction.take() {
+            let (topic, partition) = (id.topic.to_string(), id.partition.0);
+            context.warn(FailbackNote::TransactionStillOpen { topic, partition });
         }
         let mut refusals = comparison.refusals();
         comparison.apply_to(partitions);
@@ -289,7 +291,7 @@ impl<'a> Backfill<'a> {
         let lacks_filler_permission = topics::of(&self.partitions)
             .any(|topic| topic.fillers == Fillers::Never(Shift::NoPermission));
         let mut warnings = self.context.warnings.borrow().clone();
-        warnings.extend(self.groups_beyond_end.warnings(&self.groups));
+        warnings.notes.extend(self.groups_beyond_end.warnings(&self.groups));
         Report {
             refusals: Vec::new(),
             lacks_filler_permission,

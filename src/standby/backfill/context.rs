@@ -20,10 +20,10 @@ use super::event::Events;
 use super::groups::Group;
 use super::offsets::{LogOffset, SourceOffsets, StandbyOffsets};
 use super::options::Options;
-use super::report::Warning;
+use super::report::Warnings;
 use super::topics::ids;
 use super::topics::partition::Partition;
-use crate::codes::FailbackFailure;
+use crate::codes::{FailbackFailure, FailbackNote};
 
 /// The part of a backfill that stays the same from its first step to its last.
 pub struct Context<'a> {
@@ -38,15 +38,15 @@ pub struct Context<'a> {
     pub opened_at: TimestampMs,
     pub forwards_transactions: bool,
     /// What the steps have found for the report.
-    pub warnings: RefCell<Vec<Warning>>,
+    pub warnings: RefCell<Warnings>,
 }
 
 impl Context<'_> {
     /// Adds a warning to the report, unless a repeated step has added it before.
-    pub fn warn(&self, warning: Warning) {
-        let mut warnings = self.warnings.borrow_mut();
-        if !warnings.contains(&warning) {
-            warnings.push(warning);
+    pub fn warn(&self, note: FailbackNote) {
+        let notes = &mut self.warnings.borrow_mut().notes;
+        if !notes.contains(&note) {
+            notes.push(note);
         }
     }
 

@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use client::admin::offsets::topic_names;
+use client::admin::transactions::OpenTransaction;
 use mirror::problem::List;
 use protocol::ids::TopicPartition;
 
 use super::groups::blocked_groups;
-use super::{Cluster, Group, PartitionReport, Report, Shift, TopicReport, Warning};
+use super::{Cluster, Group, PartitionReport, Report, Shift, TopicReport};
 use crate::codes::{FailbackDetail as Detail, FailbackNote as Note};
 
 impl Report {
@@ -19,7 +20,7 @@ impl Report {
         notes.extend(partition_notes(&self.partitions));
         notes.extend(topic_notes(&self.topics));
         notes.extend(group_notes(&self.groups));
-        notes.extend(self.warnings.iter().filter_map(warning_note));
+        notes.extend(self.warnings.notes.iter().cloned());
         notes
     }
 
@@ -30,15 +31,7 @@ impl Report {
             let partitions = partitions_where(&self.partitions, |it| records(it) > 0)?;
             Some((self.partitions.iter().map(records).sum::<i64>(), partitions))
         };
-        let (mut hanging, mut aborted, mut is_hidden) = (Vec::new(), Vec::new(), false);
-        for warning in &self.warnings {
-            is_hidden |= matches!(warning, Warning::TransactionsHidden);
-            if let Warning::HangingTransaction(open) = warning {
-                hanging.push(transaction_in(&open.partition, open.producer_id, open.first_offset));
-            } else if let Warning::AbortedTransaction(open) = warning {
-                aborted.push(transaction_in(&open.partition, open.producer_id, open.first_offset));
-            }
-        }
+        let warnings = &self.warnings;
         let notes = [
             partitions_where(&self.partitions, |it| {
                 it.source_lost_mirrored_records && it.totals.records > 0 && !it.is_frozen
@@ -50,12 +43,10 @@ impl Report {
                 .map(|(records, partitions)| Note::RetriedRecordsLeftOut { records, partitions }),
             count(|it| it.retries_copied)
                 .map(|(records, partitions)| Note::RetriedRecordsCopied { records, partitions }),
-            is_hidden.then_some(Note::CannotFindHangingTransactions),
-            List::complete(hanging)
-                .non_empty()
+            warnings.are_transactions_hidden.then_some(Note::CannotFindHangingTransactions),
+            transaction_list(&warnings.hanging_transactions)
                 .map(|transactions| Note::HangingTransactions { transactions }),
-            List::complete(aborted)
-                .non_empty()
+            transaction_list(&warnings.aborted_transactions)
                 .map(|transactions| Note::HangingTransactionsAborted { transactions }),
             self.committed_only_on(Cluster::Source)
                 .map(|transactions| Note::TransactionsCommittedOnlyAtSource { transactions }),
@@ -187,20 +178,10 @@ fn rewound_note(group: &Group) -> Option<Note> {
     Some(Note::GroupRewound { group: group.id.clone(), offsets })
 }
 
-fn warning_note(warning: &Warning) -> Option<Note> {
-    Some(match warning {
-        Warning::GroupsBeyondEnd(groups) => Note::GroupsBeyondEnd { groups: groups.clone() },
-        Warning::GroupsMovedToEnd(groups) => Note::GroupsMovedToEnd { groups: groups.clone() },
-        Warning::UnmirroredTopics(topics) => Note::UnmirroredTopicsStay { topics: topics.clone() },
-        Warning::TombstonesNotKept(topics) => Note::TombstonesNotKept { topics: topics.clone() },
-        Warning::OpenTransaction(id) => {
-            Note::TransactionStillOpen { topic: id.topic.to_string(), partition: id.partition.0 }
-        }
-        // These are among the notes of the comparison.
-        Warning::TransactionsHidden
-        | Warning::HangingTransaction(_)
-        | Warning::AbortedTransaction(_) => return None,
-    })
+fn transaction_list(all: &[OpenTransaction]) -> Option<List<Detail>> {
+    let details =
+        all.iter().map(|it| transaction_in(&it.partition, it.producer_id, it.first_offset));
+    List::complete(details).non_empty()
 }
 
 fn transaction_in(id: &TopicPartition, producer: i64, offset: i64) -> Detail {

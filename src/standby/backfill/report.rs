@@ -18,7 +18,7 @@ use super::records::estimate;
 use super::topics::partition::{Partition, Totals};
 use super::topics::topic_pair::TopicPair;
 use crate::backfill::offsets::{SourceOffset, StandbyOffset};
-use crate::codes::FailbackDetail;
+use crate::codes::{FailbackDetail, FailbackNote};
 
 /// What a run has done. For a dry run, what the real run would do.
 #[derive(Debug)]
@@ -38,7 +38,7 @@ pub struct Report {
     pub round_trip: Duration,
     /// Whether the login at the source may not write fillers, so that offsets can shift.
     pub lacks_filler_permission: bool,
-    pub warnings: Vec<Warning>,
+    pub warnings: Warnings,
 }
 
 impl Report {
@@ -111,39 +111,18 @@ impl Report {
     pub fn groups_moved(&self) -> usize {
         self.groups.iter().filter(|group| !group.moved.is_empty()).count()
     }
-
-    /// The hanging transactions that a dry run has found.
-    pub fn hanging_transactions(&self) -> Vec<OpenTransaction> {
-        let hanging = self.warnings.iter().filter_map(|warning| {
-            if let Warning::HangingTransaction(found) = warning {
-                Some(found.clone())
-            } else {
-                None
-            }
-        });
-        hanging.collect()
-    }
 }
 
-/// Something that the operator should know, although it does not prevent the run.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Warning {
-    /// These groups cannot be moved, and their offsets lie beyond the end of the source's log.
-    GroupsBeyondEnd(Vec<String>),
-    /// These groups had such offsets too, and were moved to that end before the backfill.
-    GroupsMovedToEnd(Vec<String>),
-    /// These topics are in no mirror, and stay on the standby.
-    UnmirroredTopics(Vec<String>),
-    /// These compacted topics may have lost tombstones that the source has never received.
-    TombstonesNotKept(Vec<String>),
-    /// A dry run has found an open transaction in this partition of the source.
-    OpenTransaction(TopicPartition),
-    /// A dry run may not ask the source's coordinators whether open transactions are hanging.
-    TransactionsHidden,
-    /// A dry run has found this hanging transaction at the source.
-    HangingTransaction(OpenTransaction),
-    /// The run has aborted this hanging transaction.
-    AbortedTransaction(OpenTransaction),
+/// What the operator should know, although it does not prevent the run.
+#[derive(Clone, Debug, Default)]
+pub struct Warnings {
+    pub notes: Vec<FailbackNote>,
+    /// The hanging transactions that a dry run has found at the source.
+    pub hanging_transactions: Vec<OpenTransaction>,
+    /// Whether it may not ask the source's coordinators which transactions hang.
+    pub are_transactions_hidden: bool,
+    /// The hanging transactions that the run has aborted.
+    pub aborted_transactions: Vec<OpenTransaction>,
 }
 
 /// How a topic differed between the clusters when the run began.

@@ -15,8 +15,8 @@ use crate::backfill::Blocker;
 use crate::backfill::context::Context;
 use crate::backfill::error::{Error, Result};
 use crate::backfill::offsets::{StandbyOffset, StandbyOffsets};
-use crate::backfill::report::Warning;
 use crate::backfill::topics::partition::Partition;
+use crate::codes::FailbackNote;
 
 /// The topics of the standby that a backfill does not copy.
 pub struct StayingTopics {
@@ -46,7 +46,7 @@ impl StayingTopics {
         let topics = self.unmirrored_topics(context).await?;
         if !topics.is_empty() && !context.options.are_frozen {
             let names = topics.into_iter().map(|topic| topic.name).collect();
-            context.warn(Warning::UnmirroredTopics(names));
+            context.warn(FailbackNote::UnmirroredTopicsStay { topics: names });
         }
         Ok(())
     }

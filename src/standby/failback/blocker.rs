@@ -61,7 +61,7 @@ mod tests {
     use protocol::ids::TopicPartition;
 
     use super::*;
-    use crate::backfill::{SourceOffset, StandbyOffset, Totals};
+    use crate::backfill::{SourceOffset, StandbyOffset, Totals, Warnings};
 
     fn preview(topic: &str, records: usize, only_at_source: u64) -> Report {
         let partition = PartitionReport {
@@ -93,7 +93,7 @@ mod tests {
             round_trip: std::time::Duration::ZERO,
             offset_conflicts: Vec::new(),
             lacks_filler_permission: false,
-            warnings: Vec::new(),
+            warnings: Warnings::default(),
         }
     }
 

@@ -2,7 +2,7 @@
 
 use client::text::plural;
 use mirror::problem::Clusters;
-use standby::backfill::{Cluster, Obstacle, OffsetConflict, Report, Warning};
+use standby::backfill::{Cluster, Obstacle, OffsetConflict, Report};
 use standby::codes::{FailbackDetail, FailbackNote};
 use standby::failback::Plan;
 use standby::failback::creation::Creation;
@@ -133,7 +133,8 @@ fn transaction_lines(plan: &Report) -> Vec<String> {
             short_list(repeating)
         ));
     }
-    if plan.warnings.iter().any(|warning| matches!(warning, Warning::OpenTransaction(_))) {
+    let is_open = |note: &FailbackNote| matches!(note, FailbackNote::TransactionStillOpen { .. });
+    if plan.warnings.notes.iter().any(is_open) {
         lines.push(
             "- Kafka still has open transactions. The failback waits until Kafka has ended them, \
              usually within a minute, so the numbers above may be too high."

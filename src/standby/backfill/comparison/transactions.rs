@@ -17,7 +17,6 @@ use crate::backfill::context::Context;
 use crate::backfill::error::{Error, Result};
 use crate::backfill::event::Event;
 use crate::backfill::offsets::{SourceOffset, SourceOffsets};
-use crate::backfill::report::Warning;
 use crate::backfill::topics::partition::Partition;
 use crate::backfill::{Blocker, OFFSETS_TOPIC, Permission};
 use crate::codes::FailbackFailure;
@@ -85,10 +84,9 @@ pub async fn preview_transactions(
     partitions: &[Partition],
 ) -> Result<SourceEnds> {
     let (ends, is_incomplete) = Box::pin(find_hanging(context, partitions)).await?;
-    if is_incomplete {
-        context.warn(Warning::TransactionsHidden);
-    }
-    ends.hanging.iter().for_each(|found| context.warn(Warning::HangingTransaction(found.clone())));
+    let mut warnings = context.warnings.borrow_mut();
+    warnings.hanging_transactions.clone_from(&ends.hanging);
+    warnings.are_transactions_hidden = is_incomplete;
     Ok(ends)
 }
 
@@ -138,7 +136,10 @@ async fn abort(context: &Context<'_>, transaction: OpenTransaction) -> Result<()
         // If the marker has not arrived, the next round finds the transaction again.
         Ok(()) | Err(_) => {}
     }
-    context.warn(Warning::AbortedTransaction(transaction));
+    let aborted = &mut context.warnings.borrow_mut().aborted_transactions;
+    if !aborted.contains(&transaction) {
+        aborted.push(transaction);
+    }
     Ok(())
 }
 

@@ -15,10 +15,10 @@ use crate::backfill::concurrency::concurrently;
 use crate::backfill::context::Context;
 use crate::backfill::error::{Error, Result};
 use crate::backfill::event::Event;
-use crate::backfill::report::Warning;
 use crate::backfill::rules::lowering::lowered;
 use crate::backfill::topics;
 use crate::backfill::topics::partition::Partition;
+use crate::codes::FailbackNote;
 
 /// The groups that this run has found beyond the end of a log at the source.
 #[derive(Default)]
@@ -85,13 +85,14 @@ impl GroupsBeyondEnd {
     }
 
     /// Names the groups that were lowered, and those that not even the hand-over could move.
-    pub fn warnings(&self, groups: &[Group]) -> Vec<Warning> {
+    pub fn warnings(&self, groups: &[Group]) -> Vec<FailbackNote> {
         let GroupsBeyondEnd { lowered, refused } = self;
         let is_moved = |id: &str| groups.iter().any(|it| it.id == id && !it.moved.is_empty());
         let lowered = Vec::from_iter(lowered.keys().filter(|id| !refused.contains(*id)).cloned());
         let left = Vec::from_iter(refused.iter().filter(|id| !is_moved(id)).cloned());
-        let lowered = (!lowered.is_empty()).then_some(Warning::GroupsMovedToEnd(lowered));
-        let left = (!left.is_empty()).then_some(Warning::GroupsBeyondEnd(left));
+        let lowered =
+            (!lowered.is_empty()).then_some(FailbackNote::GroupsMovedToEnd { groups: lowered });
+        let left = (!left.is_empty()).then_some(FailbackNote::GroupsBeyondEnd { groups: left });
         lowered.into_iter().chain(left).collect()
     }
 

@@ -16,10 +16,11 @@ use crate::backfill::error::{Error, Result};
 use crate::backfill::event::ProgressStep;
 use crate::backfill::offsets::{SourceOffset, SourceOffsets, StandbyOffset};
 use crate::backfill::options::Cluster;
-use crate::backfill::report::{OffsetConflict, Warning};
+use crate::backfill::report::OffsetConflict;
 use crate::backfill::rules::choice::{self, CommitTime, Finding, Position};
 use crate::backfill::topics;
 use crate::backfill::topics::partition::Partition;
+use crate::codes::FailbackNote;
 
 /// What both clusters know about a group's offsets.
 struct BothOffsets {
@@ -178,7 +179,7 @@ async fn warn_of_other_lost_offsets(
     });
     let groups = Vec::from_iter(concurrently(checks).await?.into_iter().flatten());
     if !groups.is_empty() {
-        context.warn(Warning::GroupsBeyondEnd(groups));
+        context.warn(FailbackNote::GroupsBeyondEnd { groups });
     }
     Ok(())
 }

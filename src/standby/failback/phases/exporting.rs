@@ -49,9 +49,9 @@ impl Exporting {
         run: &Run<'_, O>,
         backfill: &mut Backfill<'_>,
     ) -> RunResult<O, AfterExport> {
-        let hanging = self.plan.preview.hanging_transactions();
+        let hanging = &self.plan.preview.warnings.hanging_transactions;
         let open_sink = || run.operator.open_sink(Cluster::Source);
-        let result = Box::pin(take_over_and_export(backfill, &hanging, &open_sink)).await;
+        let result = Box::pin(take_over_and_export(backfill, hanging, &open_sink)).await;
         if result.is_ok() || backfill.records_exported > 0 {
             run.show(Event::Exported { records: backfill.records_exported });
         }
