@@ -67,7 +67,7 @@ use self::groups::{moves, source_offsets};
 pub use self::offsets::{LogOffset, SourceOffset, StandbyOffset};
 pub use self::options::{Cluster, Options};
 use self::records::pass;
-pub use self::report::{Cost, OffsetConflict, PartitionReport, Report, TopicReport, Warnings};
+pub use self::report::{Cost, OffsetConflict, PartitionReport, Report, Warnings};
 pub(crate) use self::rules::choice::is_progress;
 pub use self::rules::placement::Placement;
 pub(crate) use self::settings::is_relaxed;
@@ -295,7 +295,7 @@ impl<'a> Backfill<'a> {
         Report {
             refusals: Vec::new(),
             lacks_filler_permission,
-            topics: topics::of(&self.partitions).map(TopicReport::new).collect(),
+            topics: topics::of(&self.partitions).cloned().collect(),
             partitions: self.partitions.iter().map(PartitionReport::new).collect(),
             groups: self.groups.clone(),
             offset_conflicts: self.offset_conflicts.clone(),

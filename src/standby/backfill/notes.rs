@@ -1,6 +1,8 @@
 //! Finds the notes and warnings in the report of a backfill. No I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::iter::Sum;
+use std::rc::Rc;
 
 use client::admin::offsets::topic_names;
 use client::admin::transactions::OpenTransaction;
@@ -8,7 +10,8 @@ use mirror::problem::List;
 use protocol::ids::TopicPartition;
 
 use super::groups::blocked_groups;
-use super::{Cluster, Group, PartitionReport, Report, Shift, TopicReport};
+use super::topics::topic_pair::TopicPair;
+use super::{Cluster, Group, PartitionReport, Report, Shift};
 use crate::codes::{FailbackDetail as Detail, FailbackNote as Note};
 
 impl Report {
@@ -27,21 +30,17 @@ impl Report {
     /// The notes about what the source has lost, what both clusters have stored, and the
     /// transactions that hang or have different outcomes.
     fn comparison_notes(&self) -> Vec<Note> {
-        let count = |records: fn(&PartitionReport) -> i64| {
-            let partitions = partitions_where(&self.partitions, |it| records(it) > 0)?;
-            Some((self.partitions.iter().map(records).sum::<i64>(), partitions))
-        };
         let warnings = &self.warnings;
         let notes = [
             partitions_where(&self.partitions, |it| {
                 it.source_lost_mirrored_records && it.totals.records > 0 && !it.is_frozen
             })
             .map(|partitions| Note::LostRecordsBackfilled { partitions }),
-            count(|it| it.totals.lost_at_source)
+            self.count(|it| it.totals.lost_at_source)
                 .map(|(records, partitions)| Note::CopiedRecordsLost { records, partitions }),
-            count(|it| it.retries_left_out)
+            self.count(|it| it.retries_left_out)
                 .map(|(records, partitions)| Note::RetriedRecordsLeftOut { records, partitions }),
-            count(|it| it.retries_copied)
+            self.count(|it| it.retries_copied)
                 .map(|(records, partitions)| Note::RetriedRecordsCopied { records, partitions }),
             warnings.are_transactions_hidden.then_some(Note::CannotFindHangingTransactions),
             transaction_list(&warnings.hanging_transactions)
@@ -57,18 +56,29 @@ impl Report {
     }
 
     fn restoration_notes(&self) -> Vec<Note> {
-        let (offsets, records) = (self.padding(), self.records_in_open_transactions());
         let notes = [
-            partitions_where(&self.partitions, |it| it.totals.padding > 0)
-                .map(|partitions| Note::LogsPadded { offsets, topics: topic_names(&partitions) }),
-            partitions_where(&self.partitions, |it| it.totals.in_open_transactions > 0)
-                .map(|partitions| Note::OpenTransactionsNotRestored { records, partitions }),
+            self.count(|it| it.totals.padding).map(|(offsets, partitions)| Note::LogsPadded {
+                offsets,
+                topics: topic_names(&partitions),
+            }),
+            self.count(|it| it.totals.in_open_transactions).map(|(records, partitions)| {
+                Note::OpenTransactionsNotRestored { records, partitions }
+            }),
             partitions_where(&self.partitions, |it| {
                 it.is_frozen && it.source_has_own_records && it.source_lost_mirrored_records
             })
             .map(|partitions| Note::GroupsRepeatRestored { partitions }),
         ];
         notes.into_iter().flatten().collect()
+    }
+
+    /// The sum of a count, and the partitions in which it is positive; `None` if there are none.
+    fn count<T: Default + Ord + Sum>(
+        &self,
+        of: fn(&PartitionReport) -> T,
+    ) -> Option<(T, Vec<TopicPartition>)> {
+        let partitions = partitions_where(&self.partitions, |it| of(it) > T::default())?;
+        Some((self.partitions.iter().map(of).sum(), partitions))
     }
 
     fn committed_only_on(&self, cluster: Cluster) -> Option<List<Detail>> {
@@ -81,13 +91,11 @@ impl Report {
 
     /// The notes about the records from before the failover that are backfilled.
     pub fn stranded_notes(&self) -> Vec<Note> {
-        let count = |records: fn(&PartitionReport) -> usize| {
-            let partitions = partitions_where(&self.partitions, |it| records(it) > 0)?;
-            Some((self.partitions.iter().map(records).sum(), partitions))
-        };
-        let aborted = count(|it| it.totals.stranded.saturating_sub(it.totals.of_unknown_outcome))
+        let aborted = self
+            .count(|it| it.totals.stranded.saturating_sub(it.totals.of_unknown_outcome))
             .map(|(records, partitions)| Note::StrandedRecords { records, partitions });
-        let unknown = count(|it| it.totals.of_unknown_outcome)
+        let unknown = self
+            .count(|it| it.totals.of_unknown_outcome)
             .map(|(records, partitions)| Note::OutcomeUnknown { records, partitions });
         aborted.into_iter().chain(unknown).collect()
     }
@@ -112,22 +120,21 @@ fn partition_notes(all: &[PartitionReport]) -> Vec<Note> {
     shifted.chain(others).flatten().collect()
 }
 
-fn topic_notes(all: &[TopicReport]) -> Vec<Note> {
+fn topic_notes(all: &[Rc<TopicPair>]) -> Vec<Note> {
     let mut by_keys: BTreeMap<List<String>, Vec<String>> = BTreeMap::new();
     for topic in all.iter().filter(|topic| !topic.different_settings.is_empty()) {
         let keys = List::complete(topic.different_settings.iter().copied().map(str::to_owned));
-        by_keys.entry(keys).or_default().push(topic.name.clone());
+        by_keys.entry(keys).or_default().push(topic.name().to_owned());
     }
     let settings =
         by_keys.into_iter().map(|(keys, topics)| Note::SourceSettingsApply { topics, keys });
-    let topics_where = |applies: fn(&TopicReport) -> bool| {
-        non_empty(all.iter().filter(|topic| applies(topic)).map(|topic| &topic.name))
+    let topics_where = |applies: fn(&TopicPair) -> bool| {
+        non_empty(all.iter().filter(|topic| applies(topic)).map(|topic| topic.name().to_owned()))
     };
     let others = [
         topics_where(|it| it.has_append_time).map(|topics| Note::TimestampsReplaced { topics }),
-        topics_where(|it| (1..it.destination_partitions).contains(&it.partitions_at_source))
-            .map(|topics| Note::SourceGetsPartitions { topics }),
-        topics_where(|it| it.destination_partitions < it.partitions_at_source)
+        topics_where(TopicPair::has_grown).map(|topics| Note::SourceGetsPartitions { topics }),
+        topics_where(|it| it.destination_partitions() < it.partitions_at_source())
             .map(|topics| Note::SourceHasMorePartitions { topics }),
     ];
     settings.chain(others.into_iter().flatten()).collect()
@@ -135,7 +142,7 @@ fn topic_notes(all: &[TopicReport]) -> Vec<Note> {
 
 fn group_notes(all: &[Group]) -> Vec<Note> {
     let groups_where = |applies: fn(&Group) -> bool| {
-        non_empty(all.iter().filter(|group| applies(group)).map(|group| &group.id))
+        non_empty(all.iter().filter(|group| applies(group)).map(|group| group.id.clone()))
     };
     let shared = [
         groups_where(|it| it.is_inexact).map(|groups| Note::GroupsMayRepeat { groups }),
@@ -160,7 +167,7 @@ fn group_notes(all: &[Group]) -> Vec<Note> {
 
 fn missed_records_note(group: &Group) -> Option<Note> {
     let affected = group.placements.iter().filter(|(_, placement)| placement.unavailable > 0);
-    let partitions = non_empty(affected.map(|(id, _)| id))?;
+    let partitions = non_empty(affected.map(|(id, _)| id.clone()))?;
     let records = group.placements.values().map(|placement| placement.unavailable).sum();
     Some(Note::GroupMissesRecords { group: group.id.clone(), records, partitions })
 }
@@ -197,11 +204,11 @@ fn partitions_where(
     all: &[PartitionReport],
     applies: impl Fn(&PartitionReport) -> bool,
 ) -> Option<Vec<TopicPartition>> {
-    non_empty(all.iter().filter(|partition| applies(partition)).map(|partition| &partition.id))
+    non_empty(all.iter().filter(|it| applies(it)).map(|it| it.id.clone()))
 }
 
-fn non_empty<'a, T: Clone + 'a>(names: impl Iterator<Item = &'a T>) -> Option<Vec<T>> {
-    let names = Vec::from_iter(names.cloned());
+fn non_empty<T>(names: impl Iterator<Item = T>) -> Option<Vec<T>> {
+    let names = Vec::from_iter(names);
     (!names.is_empty()).then_some(names)
 }
 

@@ -1,5 +1,6 @@
 //! The result of a backfill, or of its dry run.
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use client::admin::offsets::topic_names;
@@ -25,8 +26,8 @@ use crate::codes::{FailbackDetail, FailbackNote};
 pub struct Report {
     /// Why a dry run has found that the real run would be refused.
     pub refusals: Vec<Blocker>,
-    /// The topics that this run has worked on.
-    pub topics: Vec<TopicReport>,
+    /// The topics that this run has worked on, as they were when it began.
+    pub(crate) topics: Vec<Rc<TopicPair>>,
     /// The partitions of those topics, sorted by topic and index.
     pub partitions: Vec<PartitionReport>,
     /// Empty if the run ended before it began to move the groups.
@@ -60,7 +61,7 @@ impl Report {
         };
         self.partitions.iter().all(is_complete)
             && self.topics.iter().all(|topic| {
-                !topic.is_lost && topic.destination_partitions <= topic.partitions_at_source
+                !topic.is_lost && topic.destination_partitions() <= topic.partitions_at_source()
             })
             && !self.groups.iter().any(|group| group.is_ahead_of_source)
     }
@@ -80,11 +81,6 @@ impl Report {
         self.partitions.iter().any(|partition| partition.totals.is_estimate)
     }
 
-    /// The number of empty records that have yet to be written in front of the restored logs.
-    pub fn padding(&self) -> i64 {
-        self.partitions.iter().map(|partition| partition.totals.padding).sum()
-    }
-
     /// Roughly how long the writes take, with an optional limit in MB/s.
     pub fn duration_estimate(&self, rate_mb: Option<u32>) -> Duration {
         let totals = Vec::from_iter(self.partitions.iter().map(|partition| partition.totals));
@@ -94,12 +90,6 @@ impl Report {
     /// The topics in which records get other offsets.
     pub fn shifted_topics(&self) -> Vec<String> {
         topic_names(self.partitions.iter().filter(|it| it.shift.is_some()).map(|it| &it.id))
-    }
-
-    /// The number of records that are exported instead of restored, because their transactions are
-    /// open in a frozen copy.
-    pub fn records_in_open_transactions(&self) -> u64 {
-        self.partitions.iter().map(|partition| partition.totals.in_open_transactions).sum()
     }
 
     /// The number of records that only the source has, and that no earlier run has saved.
@@ -123,33 +113,6 @@ pub struct Warnings {
     pub are_transactions_hidden: bool,
     /// The hanging transactions that the run has aborted.
     pub aborted_transactions: Vec<OpenTransaction>,
-}
-
-/// How a topic differed between the clusters when the run began.
-#[derive(Debug)]
-pub struct TopicReport {
-    pub name: String,
-    /// Whether the source's topic is missing, or is not the one that was mirrored.
-    pub is_lost: bool,
-    pub destination_partitions: usize,
-    pub partitions_at_source: usize,
-    /// Whether the source replaces the records' timestamps.
-    pub has_append_time: bool,
-    /// The settings that decide which records are kept, and have other values at the source.
-    pub different_settings: Vec<&'static str>,
-}
-
-impl TopicReport {
-    pub(crate) fn new(topic: &TopicPair) -> TopicReport {
-        TopicReport {
-            name: topic.name().to_owned(),
-            is_lost: topic.is_lost,
-            destination_partitions: topic.destination_partitions(),
-            partitions_at_source: topic.partitions_at_source(),
-            has_append_time: topic.has_append_time,
-            different_settings: topic.different_settings.clone(),
-        }
-    }
 }
 
 /// Where a partition stands after the run.

@@ -164,8 +164,8 @@ async fn why_no_fillers(options: &Options, topics: &[TopicPair]) -> Result<Optio
 }
 
 /// The topics of sorted partitions, each once.
-pub fn of(partitions: &[Partition]) -> impl Iterator<Item = &TopicPair> {
-    partitions.chunk_by(|a, b| a.id.topic == b.id.topic).map(|partitions| &*partitions[0].topic)
+pub fn of(partitions: &[Partition]) -> impl Iterator<Item = &Rc<TopicPair>> {
+    partitions.chunk_by(|a, b| a.id.topic == b.id.topic).map(|partitions| &partitions[0].topic)
 }
 
 pub fn ids(partitions: &[Partition]) -> Vec<TopicPartition> {

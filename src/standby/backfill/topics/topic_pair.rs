@@ -24,6 +24,7 @@ const COMPARED_KEYS: [&str; 4] =
     ["cleanup.policy", "max.message.bytes", "retention.bytes", "retention.ms"];
 
 /// A topic on both clusters.
+#[derive(Debug)]
 pub struct TopicPair {
     pub destination: Rc<Topic>,
     pub source: Rc<Topic>,
