@@ -57,7 +57,7 @@ pub use self::error::Error;
 pub(crate) use self::error::Result;
 use self::event::Events;
 pub use self::event::{Event, Progress, ProgressStep};
-pub use self::exports::{Exported, export_source_records, export_standby_records};
+pub use self::exports::DivergedLogs;
 pub(crate) use self::groups::conflicts::OFFSETS_TOPIC;
 use self::groups::lost_offsets::GroupsBeyondEnd;
 pub(crate) use self::groups::search::group_patterns;

@@ -3,7 +3,7 @@
 
 use client::admin::Admin;
 use client::admin::transactions::OpenTransaction;
-use client::topic::Isolation;
+use client::topic::{Isolation, Topic};
 use mirror::MirroringState;
 use operations::admin::MirrorAdmin;
 use operations::export::sink::{OpenSink, Sink};
@@ -26,87 +26,82 @@ use crate::backfill::padding::is_padding;
 use crate::backfill::topics;
 use crate::backfill::topics::partition::Partition;
 
-/// The result of [`export_source_records`].
-#[derive(Debug)]
-pub struct Exported {
-    pub records: u64,
-    /// A partition with an open transaction, whose saved records may never be committed.
-    pub open_transaction: Option<TopicPartition>,
+/// Stopped topics, and the offsets at which their logs diverge from the source's. Nothing here
+/// changes either cluster.
+pub struct DivergedLogs {
+    partitions: Vec<Partition>,
+    ends: SourceEnds,
 }
 
-/// Saves all records of the stopped `topics` that only the source has, even if an earlier run has
-/// saved them too. `None` selects all stopped topics. Changes nothing in either cluster.
-///
-/// # Errors
-/// A selected topic is not stopped, a cluster cannot be read, or the sink fails.
-pub async fn export_source_records(
-    admin: &MirrorAdmin,
-    source: Admin,
-    mirror: &str,
-    topics: Option<TopicSelector>,
-    now: TimestampMs,
-    mut sink: Box<dyn Sink>,
-) -> Result<Exported> {
-    let (partitions, ends) = Box::pin(compare(admin, source, mirror, topics, now)).await?;
-    let mut records =
-        Box::pin(export_since_divergence(&partitions, &ends.offsets, sink.as_mut())).await?;
-    records += Box::pin(export_added_partitions(&partitions, sink.as_mut())).await?;
-    sink.finish()?;
-    Ok(Exported { records, open_transaction: ends.open_transaction() })
-}
-
-/// Like [`export_source_records`], for the records that only the standby has.
-///
-/// # Errors
-/// A selected topic is not stopped, a cluster cannot be read, or the sink fails.
-pub async fn export_standby_records(
-    admin: &MirrorAdmin,
-    source: Admin,
-    mirror: &str,
-    topics: Option<TopicSelector>,
-    now: TimestampMs,
-    mut sink: Box<dyn Sink>,
-) -> Result<Exported> {
-    let (partitions, _) = Box::pin(compare(admin, source, mirror, topics, now)).await?;
-    let mut exported = Exported { records: 0, open_transaction: None };
-    for partition in &partitions {
-        let (topic, index) = (&partition.topic.destination, partition.index());
-        let offsets =
-            partition.checkpoint.next..partition.standby.end(Isolation::Uncommitted).await?;
-        let tail = Box::pin(Tail::open(topic, index, untyped(offsets))).await?;
-        exported.records += Box::pin(tail.save(|_, _| true, sink.as_mut())).await?;
-        if topic.unstable_tail(index).is_some() {
-            exported.open_transaction = Some(partition.id.clone());
-        }
+impl DivergedLogs {
+    /// Opens the `topics` and compares them; `None` selects all stopped topics. Topics that the
+    /// operator names may also be frozen copies that wait for a restore, perhaps to a new cluster.
+    ///
+    /// # Errors
+    /// A selected topic is not stopped, or a cluster cannot be read.
+    pub async fn find(
+        admin: &MirrorAdmin,
+        source: Admin,
+        mirror: &str,
+        topics: Option<TopicSelector>,
+        now: TimestampMs,
+    ) -> Result<DivergedLogs> {
+        let is_halted = |it: &PartitionRow| it.is(MirroringState::Failed) || it.is_failing_back();
+        let are_named = topics.is_some();
+        let options = Options {
+            mirror: mirror.to_owned(),
+            topics,
+            are_frozen: are_named && admin.describe(Some(mirror)).await?.iter().any(is_halted),
+            accepts_new_cluster: are_named,
+            // An export writes no fillers, so it must not test its permission to do so.
+            shifts_offsets: true,
+            ..Options::default()
+        };
+        let opening = Backfill::open_topics(admin, source, options, now, &|_| {});
+        let Backfill { context, mut partitions, .. } = Box::pin(opening).await?;
+        let ends = Box::pin(source_ends(&context, &partitions)).await?;
+        Box::pin(compare_logs(&context, &mut partitions, &ends)).await?;
+        Ok(DivergedLogs { partitions, ends })
     }
-    sink.finish()?;
-    Ok(exported)
+
+    /// A partition of the source with an open transaction, whose records may never be committed.
+    pub fn open_transaction(&self) -> Option<TopicPartition> {
+        self.ends.open_transaction()
+    }
+
+    /// Saves all records that only the source has, even if an earlier run has saved them too.
+    /// Returns their number.
+    pub async fn export_source_records(&self, mut sink: Box<dyn Sink>) -> Result<u64> {
+        let export = export_since_divergence(&self.partitions, &self.ends.offsets, sink.as_mut());
+        let mut records = Box::pin(export).await?;
+        for topic in topics::of(&self.partitions) {
+            let added =
+                topic.source.listed_partitions().iter().skip(topic.destination_partitions());
+            for &index in added {
+                records += Box::pin(save_from(&topic.source, index, 0, sink.as_mut())).await?;
+            }
+        }
+        sink.finish()?;
+        Ok(records)
+    }
+
+    /// The same for the records that only the standby has.
+    pub async fn export_standby_records(&self, mut sink: Box<dyn Sink>) -> Result<u64> {
+        let mut records = 0;
+        for Partition { standby, checkpoint, .. } in &self.partitions {
+            let first = checkpoint.next.get();
+            records +=
+                Box::pin(save_from(&standby.topic, standby.index, first, sink.as_mut())).await?;
+        }
+        sink.finish()?;
+        Ok(records)
+    }
 }
 
-/// Opens the topics, and finds where their logs diverge. Topics that the operator names may also
-/// be frozen copies that wait for a restore, perhaps to a new cluster.
-async fn compare(
-    admin: &MirrorAdmin,
-    source: Admin,
-    mirror: &str,
-    topics: Option<TopicSelector>,
-    now: TimestampMs,
-) -> Result<(Vec<Partition>, SourceEnds)> {
-    let is_halted = |row: &PartitionRow| row.is(MirroringState::Failed) || row.is_failing_back();
-    let options = Options {
-        mirror: mirror.to_owned(),
-        are_frozen: topics.is_some() && admin.describe(Some(mirror)).await?.iter().any(is_halted),
-        accepts_new_cluster: topics.is_some(),
-        topics,
-        // An export writes no fillers, so it must not test its permission to do so at the source.
-        shifts_offsets: true,
-        ..Options::default()
-    };
-    let opening = Backfill::open_topics(admin, source, options, now, &|_| {});
-    let Backfill { context, mut partitions, .. } = Box::pin(opening).await?;
-    let ends = Box::pin(source_ends(&context, &partitions)).await?;
-    Box::pin(compare_logs(&context, &mut partitions, &ends)).await?;
-    Ok((partitions, ends))
+/// Saves a partition's records from the offset `first` to its end, and returns their number.
+pub async fn save_from(topic: &Topic, index: i32, first: i64, sink: &mut dyn Sink) -> Result<u64> {
+    let end = topic.end(index, Isolation::Uncommitted).await?;
+    Ok(Tail::open(topic, index, first..end).await?.save(|_, _| true, sink).await?)
 }
 
 /// Saves the records that the source has lost, and whose transactions are open in a frozen copy.
@@ -170,20 +165,6 @@ async fn export_since_divergence(
     Ok(records)
 }
 
-/// Saves the partitions that exist only at the source.
-async fn export_added_partitions(partitions: &[Partition], sink: &mut dyn Sink) -> Result<u64> {
-    let mut records = 0;
-    for topic in topics::of(partitions) {
-        for &added in topic.source.listed_partitions().iter().skip(topic.destination_partitions())
-        {
-            let end = topic.source.end(added, Isolation::Uncommitted).await?;
-            let whole_log = Tail::open(&topic.source, added, 0..end).await?;
-            records += whole_log.save(|_, _| true, sink).await?;
-        }
-    }
-    Ok(records)
-}
-
 /// Saves the records that the comparison up to `ends` has counted, and returns their number.
 pub async fn export_counted(
     context: &Context<'_>,
@@ -192,17 +173,14 @@ pub async fn export_counted(
     mut sink: Box<dyn Sink>,
 ) -> Result<u64> {
     let _step = context.events.begin(ProgressStep::Exporting);
-    let due = partitions.iter().filter(|partition| partition.records_to_export() > 0);
+    let due = partitions.iter().filter(|partition| partition.totals.only_at_source > 0);
     let due = Vec::from_iter(due);
     let mut records = 0;
     for chunk in due.chunks(CONCURRENCY) {
-        let tails = chunk
-            .iter()
-            .map(|partition| scan::source_tail(partition, ends.offsets[&partition.id]));
+        let tails = chunk.iter().map(|it| scan::source_tail(it, ends.offsets[&it.id]));
         for (partition, tail) in chunk.iter().zip(concurrently(tails).await?) {
-            records += scan::scan_tail(partition, tail, &ends.hanging, sink.as_mut())
-                .await?
-                .foreign_records;
+            let scan = scan::scan_tail(partition, tail, &ends.hanging, sink.as_mut()).await?;
+            records += scan.foreign_records;
         }
     }
     records += Box::pin(export_hanging(partitions, &ends.hanging, sink.as_mut())).await?;

@@ -1,15 +1,15 @@
 //! Saves the records that the operator must give up to get past a refusal.
 
 use client::admin::Admin;
-use client::topic::{Isolation, Topic};
+use client::topic::Topic;
 use operations::admin::MirrorAdmin;
 use operations::export::sink::Sink;
-use operations::export::tail::Tail;
 use operations::request::TopicSelector;
 use protocol::ids::TimestampMs;
 
 use super::blocker::Blocker;
-use crate::backfill::{Error, export_source_records, export_standby_records};
+use crate::backfill::exports::save_from;
+use crate::backfill::{DivergedLogs, Error};
 
 /// Topics in which the records of the two clusters cannot be combined.
 pub enum Conflict<'a> {
@@ -41,19 +41,21 @@ impl<'a> Conflict<'a> {
         sink: Box<dyn Sink>,
     ) -> Result<u64, Error> {
         let (Conflict::NamesTaken(names) | Conflict::ValuesOvertaken(names)) = *self;
+        if matches!(self, Conflict::NamesTaken(_)) {
+            let rows = admin.describe(Some(mirror)).await?;
+            let has_begun =
+                |name| rows.iter().any(|it| &it.topic == name && it.backfill.is_some());
+            if !names.iter().all(has_begun) {
+                return Box::pin(save_whole_topics(&source, names, sink)).await;
+            }
+        }
         let topics = Some(TopicSelector::names(names.to_vec()));
-        if matches!(self, Conflict::ValuesOvertaken(_)) {
-            let export = export_standby_records(admin, source, mirror, topics, now, sink);
-            return Ok(Box::pin(export).await?.records);
-        }
-        let rows = admin.describe(Some(mirror)).await?;
-        let has_begun = |name| rows.iter().any(|row| &row.topic == name && row.backfill.is_some());
-        if names.iter().all(has_begun) {
+        let logs = Box::pin(DivergedLogs::find(admin, source, mirror, topics, now)).await?;
+        match self {
             // This leaves out the padding and the records of earlier runs.
-            let export = export_source_records(admin, source, mirror, topics, now, sink);
-            return Ok(Box::pin(export).await?.records);
+            Conflict::NamesTaken(_) => Box::pin(logs.export_source_records(sink)).await,
+            Conflict::ValuesOvertaken(_) => Box::pin(logs.export_standby_records(sink)).await,
         }
-        Box::pin(save_whole_topics(&source, names, sink)).await
     }
 }
 
@@ -66,9 +68,7 @@ async fn save_whole_topics(
     for topic in Topic::open_all(source.client(), names).await {
         let topic = topic?;
         for &partition in topic.listed_partitions() {
-            let end = topic.end(partition, Isolation::Uncommitted).await?;
-            let whole_log = Tail::open(&topic, partition, 0..end).await?;
-            records += whole_log.save(|_, _| true, sink.as_mut()).await?;
+            records += Box::pin(save_from(&topic, partition, 0, sink.as_mut())).await?;
         }
     }
     sink.finish()?;

@@ -11,7 +11,7 @@ use operations::export::file::ExportFile;
 use operations::export::{self, Event};
 use operations::notice::Notice;
 use operations::request::{TopicRequest, TopicSelector};
-use standby::backfill::{Error, export_source_records};
+use standby::backfill::{DivergedLogs, Error};
 use standby::codes::FailbackFailure;
 
 use super::printout::{Messages, Printout};
@@ -53,16 +53,21 @@ pub(super) async fn from_source(
     let file = ExportFile::create(path)?;
     let source = Admin::new(source_client(config, "export")?, TIMEOUT);
     let source = source.with_notices(|text| warn(&format!("The source: {text}")));
-    let exporting = export_source_records(admin, source, mirror, topics, crate::now(), file);
+    let exporting = async {
+        let logs =
+            Box::pin(DivergedLogs::find(admin, source, mirror, topics, crate::now())).await?;
+        Ok((Box::pin(logs.export_source_records(file)).await?, logs.open_transaction()))
+    };
     let result = with_spinner("Reading the source", Box::pin(exporting)).await;
-    let exported = result.map_err(|error| explain_source_error(error, mirror, config))?;
-    let note = exported.open_transaction.map(|name| Notice::ExportedOpenTransaction {
+    let (records, open_transaction) =
+        result.map_err(|error| explain_source_error(error, mirror, config))?;
+    let note = open_transaction.map(|name| Notice::ExportedOpenTransaction {
         topic: name.topic.to_string(),
         partition: name.partition.0,
     });
     Ok(Printout {
-        output: saved_line(exported.records, path),
-        json: serde_json::json!({ "recordsExported": exported.records }),
+        output: saved_line(records, path),
+        json: serde_json::json!({ "recordsExported": records }),
         notes: Messages::of(note),
         ..Printout::default()
     })

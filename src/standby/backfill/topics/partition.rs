@@ -184,10 +184,6 @@ impl Partition {
         (self.is_frozen && self.checkpoint.has_exported()).then_some(first)
     }
 
-    pub fn records_to_export(&self) -> u64 {
-        self.totals.only_at_source
-    }
-
     /// Reads those records at `offsets` that belong to the backfill.
     pub fn chunks(&self, offsets: Range<StandbyOffset>) -> Chunks {
         Chunks::new(&self.standby, offsets, &self.checkpoint, &self.stranded)
