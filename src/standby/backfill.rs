@@ -37,9 +37,9 @@ pub(crate) mod topics;
 use std::cell::RefCell;
 use std::time::Duration;
 
+use client::admin::Admin;
 use client::admin::group::GroupHandles;
 use client::admin::transactions::OpenTransaction;
-use client::admin::{Admin, TIMEOUT};
 use operations::admin::MirrorAdmin;
 use operations::source::check_cluster;
 use operations::staging::Staging;
@@ -131,14 +131,14 @@ impl<'a> Backfill<'a> {
         if !options.accepts_new_cluster {
             check_cluster(admin, &options.mirror, source.client()).await?;
         }
-        let standby = Admin::new(admin.client().clone(), TIMEOUT);
+        let standby = admin.patient();
         let mut partitions =
             Box::pin(topics::open(&standby, &source, &rows, &options, now)).await?;
         let store = Store::new(admin, &options);
         store.load(&mut partitions).await?;
         let mut context = Context {
             options,
-            events: Events::new(on_event),
+            events: Events(on_event),
             admin,
             store,
             standby_groups: GroupHandles::new(&standby),

@@ -14,7 +14,7 @@ pub enum Event<'a> {
     /// A step has begun. Steps never overlap.
     Began(ProgressStep),
     /// The step has succeeded, failed or been cancelled.
-    Ended(ProgressStep),
+    Ended,
     /// More records have been backfilled or counted.
     Progress(Progress),
     /// Backfilling a partition has failed, and is tried again.
@@ -68,35 +68,26 @@ pub struct Progress {
 
 /// Sends events to the caller.
 #[derive(Clone, Copy)]
-pub struct Events<'a> {
-    on_event: &'a dyn Fn(Event<'_>),
-}
+pub struct Events<'a>(pub &'a dyn Fn(Event<'_>));
 
 impl<'a> Events<'a> {
-    pub fn new(on_event: &'a dyn Fn(Event<'_>)) -> Events<'a> {
-        Events { on_event }
-    }
-
     pub fn send(self, event: Event<'_>) {
-        (self.on_event)(event);
+        self.0(event);
     }
 
     /// Reports the start of a step. The step ends when the guard is dropped.
     pub fn begin(self, step: ProgressStep) -> StepGuard<'a> {
         self.send(Event::Began(step));
-        StepGuard { events: self, step }
+        StepGuard(self)
     }
 }
 
 /// Reports the end of a step when it is dropped.
 #[must_use]
-pub struct StepGuard<'a> {
-    events: Events<'a>,
-    step: ProgressStep,
-}
+pub struct StepGuard<'a>(Events<'a>);
 
 impl Drop for StepGuard<'_> {
     fn drop(&mut self) {
-        self.events.send(Event::Ended(self.step));
+        self.0.send(Event::Ended);
     }
 }

@@ -166,7 +166,7 @@ impl PartitionReport {
             has_checkpoint: partition.is_stored,
             totals: partition.totals,
             retries_left_out: checkpoint.retried.iter().map(|run| run.count).sum(),
-            retries_copied: partition.retries.records_copied(),
+            retries_copied: partition.retries.records_copied,
             disagreements: partition.disagreements.clone(),
             divergence: checkpoint.start,
             offsets_expired: checkpoint.expired,

@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use client::Result;
+use client::admin::Admin;
 use client::admin::acls::{ANY, Acl, DENY};
 use client::admin::quotas::{Entity, Quotas};
-use client::admin::{Admin, TIMEOUT};
 use operations::admin::MirrorAdmin;
 use protocol::error_code::ErrorCode;
 
@@ -43,7 +43,7 @@ pub struct AclDifferences {
 impl Access {
     /// Compares the clusters, and changes nothing.
     pub(super) async fn plan(admin: &MirrorAdmin, source: &Admin, mirror: &str) -> Result<Access> {
-        let standby = Admin::new(admin.client().clone(), TIMEOUT);
+        let standby = admin.patient();
         let settings = StoredSettings::of(admin, mirror).await?;
         let users = missing_users(&standby, source).await.ok();
         let mut access = Access { users, ..Access::default() };

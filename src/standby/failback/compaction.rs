@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use client::Result;
+use client::admin::Admin;
 use client::admin::configs::Setting;
-use client::admin::{Admin, TIMEOUT};
 use operations::admin::MirrorAdmin;
 
 use super::blocker::Blocker;
@@ -19,7 +19,7 @@ pub(super) async fn check(
     source: &Admin,
     topics: &[String],
 ) -> Result<Option<Blocker>> {
-    let standby = Admin::new(admin.client().clone(), TIMEOUT);
+    let standby = admin.patient();
     let (ours, theirs) = tokio::try_join!(
         Box::pin(standby.topic_settings_at(None, topics, Some(&[POLICY, LAG]))),
         Box::pin(source.topic_settings_at(None, topics, Some(&[POLICY, LAG])))

@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use client::admin::Admin;
 use client::admin::acls::Operation;
 use client::admin::configs::{MIRROR, Resource, Setting};
 use client::admin::offsets::OffsetSpec;
 use client::admin::topics::{TopicDescription, find, new_topic};
-use client::admin::{Admin, TIMEOUT};
 use client::topic::{Isolation, Topic};
 use client::{Error, Result};
 use config::Properties;
@@ -95,7 +95,7 @@ impl Creation {
         if names.is_empty() {
             return Ok(creation);
         }
-        let standby = Admin::new(admin.client().clone(), TIMEOUT);
+        let standby = admin.patient();
         let mut our_settings = standby.topic_settings(&names).await?;
         let at_source = source.all_topics().await?;
         let intact = topics.mirrored.iter().filter(|name| !names.contains(name));

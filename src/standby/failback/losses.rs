@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 
 use client::Result;
+use client::admin::Admin;
 use client::admin::offsets::OffsetSpec;
 use client::admin::topics::find;
-use client::admin::{Admin, TIMEOUT};
 use client::topic::Isolation;
 use mirror::loss::TopicLoss;
 use mirror::problem::Problem;
@@ -30,7 +30,7 @@ impl LostTopics {
         source: &Admin,
         rows: &[PartitionRow],
     ) -> Result<LostTopics> {
-        let ours = Admin::new(admin.client().clone(), TIMEOUT).all_topics().await?;
+        let ours = admin.patient().all_topics().await?;
         let theirs = source.all_topics().await?;
         let mut lost = LostTopics::default();
         for rows in rows.chunk_by(|a, b| a.topic == b.topic) {

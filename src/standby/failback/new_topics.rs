@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use client::admin::TIMEOUT;
 use client::admin::offsets::topic_names;
 use client::admin::topics::{TopicDescription, find};
-use client::admin::{Admin, TIMEOUT};
 use client::wait::Wait;
 use client::{Error, Result};
 use mirror::MirroringState;
@@ -50,7 +50,7 @@ impl NewTopics {
                 found.returning.insert(rows[0].topic.clone(), true);
             }
         }
-        let destination = Admin::new(admin.client().clone(), TIMEOUT);
+        let destination = admin.patient();
         let mut topics = destination.all_topics().await?;
         if let Some(unknown) = taken_along.iter().find(|name| find(&topics, name).is_none()) {
             return Err(Error::Failed(format!("the standby has no topic {unknown}")));

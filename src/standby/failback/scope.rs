@@ -64,7 +64,6 @@ pub struct Scope {
     pub(super) rows: Vec<PartitionRow>,
     /// The read-only copies of topics that the source has deleted, which a failback leaves out.
     pub deleted_topics: Vec<String>,
-    mirror: String,
     /// The stopped topics with partitions that were neither mirrored nor backfilled so far.
     grown_topics: BTreeSet<String>,
     /// The patterns that Resuming adds to the mirror's exclusions.
@@ -216,7 +215,6 @@ impl Scope {
         let topics = Vec::from_iter(topics);
         let has_begun = rows.iter().any(PartitionRow::is_frozen);
         Ok(Scope {
-            mirror: options.mirror.clone(),
             topics: TopicSelector::names(topics.clone()),
             mirrored_topics: topics,
             has_begun,
@@ -232,7 +230,7 @@ impl Scope {
 
     /// Applies the operator's choice of topics. No I/O.
     fn of(standby: Standby, options: &Options) -> Result<Scope> {
-        let Options { mirror, left_behind, .. } = options;
+        let left_behind = &options.left_behind;
         let selection_error = standby.selection_error(options)?;
         let postponed = standby.postponed_topics(options)?;
         let Standby { rows, exclusions, mut stopped_patterns, mut new_topics, forwarding } =
@@ -264,7 +262,6 @@ impl Scope {
         let abandoned_topics = Vec::from_iter(abandoned.cloned());
         let turns_port = is_last && port_leads_to_standby(&rows);
         Ok(Scope {
-            mirror: mirror.clone(),
             topics: TopicSelector {
                 literals: mirrored_topics.iter().cloned().collect(),
                 patterns: stopped_patterns,
@@ -326,7 +323,7 @@ impl Scope {
     /// The options of the backfill, once Binding has created the new topics.
     pub(super) fn backfill_options(&self, options: &Options) -> backfill::Options {
         backfill::Options {
-            mirror: self.mirror.clone(),
+            mirror: options.mirror.clone(),
             topics: Some(TopicSelector::names(self.returning_topics())),
             are_frozen: false,
             accepts_new_cluster: false,
@@ -344,16 +341,16 @@ impl Scope {
     }
 
     /// The start that makes the cluster a standby again.
-    pub(super) fn start_request(&self) -> TopicRequest<'_> {
+    pub(super) fn start_request<'a>(&'a self, mirror: &'a str) -> TopicRequest<'a> {
         TopicRequest {
             exclude: &self.newly_excluded,
             redirect_clients: self.turns_port,
-            ..TopicRequest::new(&self.mirror, &self.topics)
+            ..TopicRequest::new(mirror, &self.topics)
         }
     }
 
     /// The topics that fail back in this run.
-    pub(super) fn returning_topics(&self) -> Vec<String> {
+    pub fn returning_topics(&self) -> Vec<String> {
         [self.mirrored_topics.clone(), self.new_topics.names()].concat()
     }
 

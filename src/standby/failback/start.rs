@@ -34,7 +34,7 @@ pub(super) async fn check<O: Operator>(
 
 /// Leaves out the topics whose logs the source no longer has.
 async fn preview<O>(run: &Run<'_, O>, lost: &[String]) -> Result<Vec<TopicPreview>, Failure> {
-    let previews = run.admin.preview_start(&run.scope.start_request()).await;
+    let previews = run.admin.preview_start(&run.scope.start_request(&run.options.mirror)).await;
     let mut previews = previews.map_err(Failure::of_preview)?;
     let gone = [lost, &run.scope.deleted_topics].concat();
     previews.retain(|preview| !gone.contains(&preview.outcome.topic));

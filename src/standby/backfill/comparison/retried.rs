@@ -35,7 +35,8 @@ pub struct RetrySearch {
     is_compacted: bool,
     /// The batches of each producer id that has written nothing but retries on the standby so far.
     originals: BTreeMap<i64, VecDeque<OriginalBatch>>,
-    records_copied: i64,
+    /// The number of retries that were found, but cannot be left out.
+    pub records_copied: i64,
 }
 
 struct OriginalBatch {
@@ -52,11 +53,6 @@ impl RetrySearch {
             is_compacted: topic.is_compacted_anywhere(),
             ..RetrySearch::default()
         }
-    }
-
-    /// The number of retries that were found, but cannot be left out.
-    pub fn records_copied(&self) -> i64 {
-        self.records_copied
     }
 
     /// Takes the next batch of the source. A damaged one matches nothing, and fails the export.
@@ -209,7 +205,7 @@ mod tests {
     ) -> i64 {
         theirs.iter().for_each(|batch| search.add_original(&batch.build_batch()));
         ours.iter().for_each(|batch| search.examine(&batch.build_batch(), checkpoint).unwrap());
-        search.records_copied()
+        search.records_copied
     }
 
     fn left_out(theirs: &[BatchBuilder], ours: &[BatchBuilder]) -> Vec<[i64; 3]> {

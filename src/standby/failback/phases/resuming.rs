@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use client::admin::{Admin, TIMEOUT};
+use client::admin::TIMEOUT;
 use client::wait::Wait;
 use mirror::MirroringState;
 use operations::request::{TopicRequest, TopicSelector};
@@ -50,7 +50,7 @@ impl Resuming {
         let (scope, returned) = (run.scope, &self.returned_topics);
         let running = if returned.is_empty() { &scope.running_topics } else { returned };
         let topics = TopicSelector { literals: running.clone(), ..scope.topics.clone() };
-        let request = TopicRequest { topics: &topics, ..scope.start_request() };
+        let request = TopicRequest { topics: &topics, ..scope.start_request(&run.options.mirror) };
         if returned.is_empty() {
             refuse_if_any(scope.staying_topics_in(&run.admin.preview_start(&request).await?))?;
         }
@@ -72,7 +72,7 @@ impl Resuming {
 
 /// Waits until the topics' leaders have opened the swapped logs. Fails after a new failover.
 async fn wait_for_leaders<O: Operator>(run: &Run<'_, O>, topics: &[String]) -> RunResult<O> {
-    let standby = Admin::new(run.admin.client().clone(), TIMEOUT);
+    let standby = run.admin.patient();
     let is_opening = |row: &PartitionRow| {
         row.has_left_source() || row.is_frozen() || row.is(MirroringState::Unknown)
     };

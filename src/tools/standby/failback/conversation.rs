@@ -347,9 +347,7 @@ impl<'a> Conversation<'a> {
         self.route.set(scope.route);
         self.continues_earlier_run.set(scope.has_begun);
         if scope.has_other_topics_at_source {
-            self.own_topics.get_or_init(|| {
-                [scope.mirrored_topics.clone(), scope.new_topics.names()].concat()
-            });
+            self.own_topics.get_or_init(|| scope.returning_topics());
         }
         if !scope.abandoned_topics.is_empty() && self.options.goal == Goal::Mirroring {
             self.dialog.say(&format!(
@@ -482,12 +480,8 @@ impl<'a> Conversation<'a> {
             Ending::Reached(Goal::Mirroring) => {
                 dialog.say("");
                 // The mirror's source may have changed since the command began.
-                let listed = connection
-                    .admin
-                    .list()
-                    .await?
-                    .into_iter()
-                    .find(|row| row.mirror == connection.mirror);
+                let mirrors = connection.admin.list().await?;
+                let listed = mirrors.into_iter().find(|row| row.mirror == connection.mirror);
                 let connection = &Connection { listed, ..connection.clone() };
                 Status::check(connection, CHECK_TIMEOUT).await?.show(dialog, false)?;
             }

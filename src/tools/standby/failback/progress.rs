@@ -74,7 +74,7 @@ impl View {
     pub fn show(&mut self, event: Event<'_>, dialog: &Dialog) {
         match event {
             Event::Began(step) => self.begin_step(step),
-            Event::Ended(_) => self.end_step(),
+            Event::Ended => self.end_step(),
             Event::Progress(progress) => {
                 let backfill::Progress { offsets_done, offsets_total, bytes } = progress;
                 let megabytes = bytes / 1_000_000;
