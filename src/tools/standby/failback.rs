@@ -19,6 +19,7 @@ use standby::failback;
 use standby::failback::options::{Goal, Options};
 use standby::failback::phases::Phase;
 
+use self::arguments::word;
 pub(super) use self::arguments::{CommonArguments, TOPICS};
 use self::conversation::Conversation;
 use super::dialog::Dialog;
@@ -88,18 +89,14 @@ pub struct PhaseLine {
 /// Runs the command.
 pub async fn run(machine: Arc<dyn Machine>, arguments: &Arguments) -> ExitCode {
     let Arguments { topics, leave_behind, take_along, until, common } = arguments;
-    let (goal, until) = match until {
-        Some(Until::Copied) => (Goal::Copied, Some("copied")),
-        None => (Goal::Mirroring, None),
-    };
     let own = [
         ("--topics", topics.clone()),
         ("--leave-behind", leave_behind.clone()),
         ("--take-along", take_along.clone()),
-        ("--until", until.map(str::to_owned)),
+        ("--until", until.and_then(word)),
     ];
     let complete = |options| Options {
-        goal,
+        goal: until.map_or(Goal::Mirroring, |Until::Copied| Goal::Copied),
         topics: topics.as_deref().map(TopicSelector::parse),
         left_behind: split_list(leave_behind.as_deref().unwrap_or_default()),
         taken_along: split_list(take_along.as_deref().unwrap_or_default()),

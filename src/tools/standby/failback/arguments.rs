@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use clap::ValueEnum;
 use config::schema::split_list;
 use standby::backfill::Cluster;
 use standby::failback::options::{AclChoice, Drain, Goal, Options};
@@ -103,19 +104,11 @@ impl CommonArguments {
     /// only this subcommand has.
     pub fn repetition(&self, subcommand: &str, own: &[(&str, Option<String>)]) -> String {
         let duration = |duration| humantime::format_duration(duration).to_string();
-        let acls = self.acls.map(|choice| match choice {
-            Acls::Merge => "merge",
-            Acls::Kafka => "kafka",
-        });
-        let offsets = self.offsets.map(|choice| match choice {
-            Offsets::Kafka => "kafka",
-            Offsets::Standby => "standby",
-        });
         let values = [
             ("--from", self.from.as_ref().map(Endpoint::to_string)),
             ("--cluster-id", self.cluster_id.clone()),
-            ("--acls", acls.map(str::to_owned)),
-            ("--offsets", offsets.map(str::to_owned)),
+            ("--acls", self.acls.and_then(word)),
+            ("--offsets", self.offsets.and_then(word)),
             ("--rate", self.rate.map(|rate| rate.to_string())),
             ("--quiet-period", Some(duration(self.quiet_period)).filter(|it| it != QUIET_PERIOD)),
             ("--timeout", self.timeout.map(duration)),
@@ -173,4 +166,9 @@ impl CommonArguments {
     fn shifted_topics(&self) -> Option<&str> {
         self.shift_offsets.as_deref().filter(|_| !self.shifts_all_topics())
     }
+}
+
+/// How a choice is spelled on the command line.
+pub(super) fn word(choice: impl ValueEnum) -> Option<String> {
+    choice.to_possible_value().map(|value| value.get_name().to_owned())
 }
