@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use client::admin::offsets::by_topic;
 use client::{Error, Result};
-use mirror::positions::Translation;
-use mirror::staging::{RecordDigest, StagingAction, SwapObstacle};
+use mirror::staging::{StagingAction, SwapObstacle};
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicPartition;
 use protocol::messages::describe_staged_topics_request::QueriedTopic;
@@ -42,19 +41,6 @@ pub type StagedLogs = BTreeMap<TopicPartition, DescribedLog>;
 /// One period in which the live topics are sealed. A swap succeeds only within it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seal(i64);
-
-/// What a staging log must have to replace the live one, and where groups resume in it.
-#[derive(Clone, Debug)]
-pub struct SwapPartition {
-    pub checkpoint_version: i32,
-    /// The highest start of the staging log that the operator accepts.
-    pub highest_start: i64,
-    /// The log must be stable up to this offset.
-    pub end: i64,
-    /// The source's last record below `end`, unless it has none.
-    pub last_record: Option<RecordDigest>,
-    pub translation: Translation,
-}
 
 /// Whether a run has lost its staging topics or its seal: to a failover, to another run, or
 /// because it has not renewed them.
@@ -142,13 +128,13 @@ impl<'a> Staging<'a> {
     pub async fn swap(
         &self,
         seal: Seal,
-        partitions: &BTreeMap<TopicPartition, SwapPartition>,
+        partitions: &BTreeMap<TopicPartition, PartitionToSwap>,
     ) -> Result<Vec<(TopicPartition, SwapObstacle)>> {
         let request = SwapMirrorTopicsRequest {
             mirror_name: self.mirror.to_owned(),
             run_id: self.run_id,
             seal_number: seal.0,
-            topics: by_topic(partitions.iter().map(|(id, partition)| (id, partition.to_wire())))
+            topics: by_topic(partitions.iter().map(|(id, partition)| (id, partition.clone())))
                 .map(|(topic_name, partitions)| TopicToSwap { topic_name, partitions })
                 .collect(),
         };
@@ -171,19 +157,5 @@ impl<'a> Staging<'a> {
         let response: StageMirrorTopicsResponse =
             self.admin.send_patiently(request.into()).await?;
         Ok(Seal(response.seal_number))
-    }
-}
-
-impl SwapPartition {
-    fn to_wire(&self) -> PartitionToSwap {
-        PartitionToSwap {
-            checkpoint_version: self.checkpoint_version,
-            highest_start: self.highest_start,
-            end_offset: self.end,
-            last_offset: self.last_record.map_or(-1, |record| record.offset.0),
-            last_digest: self.last_record.map_or(0, |record| record.hash),
-            translation: self.translation.encode(),
-            ..PartitionToSwap::default()
-        }
     }
 }

@@ -7,13 +7,14 @@ use mirror::backfill::BackfillPhase;
 use mirror::positions::Translation;
 use mirror::problem::Problem;
 use operations::admin::MirrorAdmin;
-use operations::staging::{Staging, SwapPartition};
+use operations::staging::Staging;
 use protocol::batch::BatchBuilder;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{PartitionIndex, TimestampMs, TopicId, TopicIdPartition, TopicPartition};
 use protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use protocol::messages::metadata_request::MetadataRequestTopic;
 use protocol::messages::stage_mirror_topics_request::{PartitionToStage, TopicToStage};
+use protocol::messages::swap_mirror_topics_request::PartitionToSwap;
 use protocol::messages::update_backfill_request::{BackfillTopic, BackfillUpdate};
 use protocol::messages::{
     DescribeLogDirsRequest, DescribeLogDirsResponse, FetchRequest, FetchResponse,
@@ -96,12 +97,12 @@ pub(super) async fn swap(standby: &Site, expected: &Records) {
     let admin = MirrorAdmin::new(standby.client.clone());
     let staging = Staging::new(&admin, MIRROR, RUN_ID);
     let seal = staging.seal().await.unwrap();
-    let required = SwapPartition {
+    let required = PartitionToSwap {
         checkpoint_version: 1,
         highest_start: i64::MAX,
-        end: expected.keys().last().map_or(0, |offset| offset + 1),
-        last_record: None,
-        translation: Translation::equal_up_to(0),
+        end_offset: expected.keys().last().map_or(0, |offset| offset + 1),
+        translation: Translation::equal_up_to(0).encode(),
+        ..PartitionToSwap::default()
     };
     let partitions = [(TopicPartition::new(TOPIC, 0), required)].into();
     retry("the swap", async || {

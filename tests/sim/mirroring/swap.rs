@@ -6,7 +6,7 @@ use mirror::positions::Translation;
 use mirror::staging::{RecordDigest, SEAL_LEASE, STAGING_LEASE, SwapObstacle};
 use operations::admin::MirrorAdmin;
 use operations::request::{TopicRequest, TopicSelector};
-use operations::staging::{Staging, SwapPartition, is_fenced};
+use operations::staging::{Staging, is_fenced};
 use protocol::ids::{Offset, PartitionIndex, TopicPartition};
 use protocol::messages::swap_mirror_topics_request::{PartitionToSwap, TopicToSwap, Verification};
 use protocol::messages::{SwapMirrorTopicsRequest, SwapMirrorTopicsResponse};
@@ -48,13 +48,15 @@ fn swap_requires_the_end_the_start_and_the_content_that_the_tool_names() {
             assert!(log.has_enough_replicas && log.lagging_replicas == 0);
             assert!(log.size_bytes > 0 && log.replica_bytes == 0);
 
-            let swap = async |seal, highest_start, end, last| {
-                let required = SwapPartition {
+            let swap = async |seal, highest_start, end_offset, last: RecordDigest| {
+                let required = PartitionToSwap {
                     checkpoint_version: 1,
                     highest_start,
-                    end,
-                    last_record: Some(last),
-                    translation: Translation::equal_up_to(5),
+                    end_offset,
+                    last_offset: last.offset.0,
+                    last_digest: last.hash,
+                    translation: Translation::equal_up_to(5).encode(),
+                    ..PartitionToSwap::default()
                 };
                 let obstacles = staging.swap(seal, &[(id.clone(), required)].into()).await;
                 obstacles.map(|found| found.first().map(|(_, obstacle)| *obstacle))

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use client::wait::Wait;
 use mirror::staging::SwapObstacle;
-use operations::staging::{Seal, SwapPartition, is_fenced};
+use operations::staging::{Seal, is_fenced};
 use protocol::ids::TopicPartition;
+use protocol::messages::swap_mirror_topics_request::PartitionToSwap;
 use tokio::time::Instant;
 
 use super::Phase;
@@ -190,7 +191,7 @@ impl PendingSwap {
         backfill: &Backfill<'_>,
         seal: Seal,
         positions: &Positions,
-        required: &BTreeMap<TopicPartition, SwapPartition>,
+        required: &BTreeMap<TopicPartition, PartitionToSwap>,
     ) -> Result<bool> {
         self.obstacles.clear();
         if !Box::pin(positions::are_current(&backfill.context, positions)).await? {
@@ -223,18 +224,21 @@ impl PendingSwap {
         &self,
         partitions: &[Partition],
         positions: &Positions,
-    ) -> Result<BTreeMap<TopicPartition, SwapPartition>> {
+    ) -> Result<BTreeMap<TopicPartition, PartitionToSwap>> {
         let requirements = partitions.iter().map(async |partition| {
             let id = &partition.id;
             // This record was seen while the source had the whole backfill, so a staging log that
             // has it is complete, whatever has happened to the source since.
             let last_record = losses::last_record(partition, partition.checkpoint.source_end);
-            let required = SwapPartition {
+            let last_record = Box::pin(last_record).await?;
+            let required = PartitionToSwap {
                 checkpoint_version: partition.version,
                 highest_start: self.consents.get(id).source_start.get(),
-                end: required_end(partition, positions).get(),
-                last_record: Box::pin(last_record).await?,
-                translation: positions.partitions[id].translation.clone(),
+                end_offset: required_end(partition, positions).get(),
+                last_offset: last_record.map_or(-1, |record| record.offset.0),
+                last_digest: last_record.map_or(0, |record| record.hash),
+                translation: positions.partitions[id].translation.encode(),
+                ..PartitionToSwap::default()
             };
             Ok((id.clone(), required))
         });
