@@ -112,14 +112,6 @@ pub enum FailbackPermission {
     AbortTransactions,
 }
 
-impl Blocker {
-    /// Returns `None` if there are no such topics.
-    #[must_use]
-    pub fn uncopied_records(topics: &[String]) -> Option<Blocker> {
-        (!topics.is_empty()).then(|| Blocker::UncopiedRecords { topics: topics.to_vec() })
-    }
-}
-
 impl Field for FailbackPermission {
     fn to_json(&self) -> Value {
         json!(self)

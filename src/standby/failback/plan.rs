@@ -1,4 +1,4 @@
-//! The plan of a failback or a restore. Planning builds it once, and the other phases carry it out.
+//! The plan of a failback or a restore. Planning builds it, and the other phases carry it out.
 
 use std::time::Duration;
 

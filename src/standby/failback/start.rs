@@ -27,7 +27,8 @@ pub(super) async fn check<O: Operator>(
     };
     refuse_if_any(scope.staying_topics_in(&previews))?;
     if options.goal == Goal::Mirroring {
-        refuse_if_any(Blocker::uncopied_records(&scope.uncopied_topics(&previews)))?;
+        let topics = scope.uncopied_topics(&previews);
+        refuse_if_any((!topics.is_empty()).then_some(Blocker::UncopiedRecords { topics }))?;
     }
     Ok(previews)
 }

@@ -1,5 +1,5 @@
-//! The phase Resuming: waits until the topics are mirrored again, and undoes the failover's changes
-//! to the mirror's settings.
+//! The phase Resuming: waits until the topics are mirrored again, and undoes the failover's
+//! changes to the mirror's settings.
 
 use std::time::Duration;
 

@@ -59,7 +59,8 @@ pub(super) async fn plan<O: Operator>(run: &Run<'_, O>) -> RunResult<O, AfterPla
 async fn plan_without_stopped_topics<O: Operator>(
     run: &Run<'_, O>,
 ) -> RunResult<O, AfterPlanning> {
-    refuse_if_any(Blocker::uncopied_records(&run.scope.blocked_topics))?;
+    let topics = run.scope.blocked_topics.clone();
+    refuse_if_any((!topics.is_empty()).then_some(Blocker::UncopiedRecords { topics }))?;
     if !run.scope.has_only_settings_left() {
         run.show(Event::NothingFailedOver);
         return Ok(AfterPlanning::CatchUp(CatchingUp::AllTopics));
