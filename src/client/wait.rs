@@ -1,4 +1,4 @@
-//! The one way in which the tools wait for a cluster: poll, pause, and give up after a timeout.
+//! Polls a cluster until a condition holds or a timeout passes.
 
 use std::time::Duration;
 

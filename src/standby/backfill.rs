@@ -11,6 +11,9 @@
 //! - `losses`: rewinds the checkpoints whenever the source has lost records.
 //! - `groups`: translates the groups' offsets by the `rules`, and commits them at the source.
 //! - `staying_topics`: refuses to go on if a changed topic would stay on the standby.
+//!
+//! A *filler* is an abort marker that uses up one offset at the source, so that the next record
+//! keeps its offset. *Padding* is empty records, written and deleted, that move a log's start.
 
 pub(crate) mod checkpoint;
 pub(crate) mod comparison;

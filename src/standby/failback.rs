@@ -1,9 +1,10 @@
 //! The failback: takes the standby's new records and its groups to the source, and makes the
 //! standby mirror the source again. Topics that the source has lost are copied from their first
 //! record. A restore does the same for topics that have not failed over, whose copies are frozen
-//! meanwhile. The two differ only in their [`Plan`].
+//! meanwhile. Each builds its own [`Plan`], and both take the same phases. The backfill has a few
+//! rules of its own for frozen copies, wherever it tests `is_frozen` or `are_frozen`.
 //!
-//! [`run`] is the only way in, and this file has the order of the [`phases`]. The caller is an
+//! [`run`] is the only way to take the [`phases`], and this file has their order. The caller is an
 //! [`Operator`], which answers questions and shows events. A run keeps no state outside the
 //! clusters, so it may be dropped at any point, and a run on any machine continues its work.
 

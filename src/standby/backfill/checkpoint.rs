@@ -1,10 +1,11 @@
 //! How far one partition has been backfilled, and the rules that advance it. No I/O.
 //!
-//! All runs produce with the same producer id and epoch, and a record's sequence is the number of
+//! A run continues with the checkpoint's producer id, and a record's sequence is the number of
 //! records backfilled before it. So the source itself refuses or deduplicates a late request of an
-//! earlier run. The offsets of the next records are stored before they are sent; afterwards the
-//! sequences in the source's log say which of them have arrived, whatever compaction has removed
-//! on the standby meanwhile.
+//! earlier run. The id changes only if the source has deleted or lost the batches written with it.
+//! The offsets of the next records are announced in the stored checkpoint before they are sent.
+//! The sequences in the source's log then say which of them have arrived, whatever compaction has
+//! removed on the standby meanwhile.
 
 pub(super) mod known_offsets;
 pub(super) mod mapping;
@@ -132,8 +133,8 @@ impl From<[i64; 3]> for Retried {
 }
 
 impl From<Retried> for [i64; 3] {
-    fn from(run: Retried) -> [i64; 3] {
-        [run.offset.get(), run.source_offset.get(), run.count]
+    fn from(range: Retried) -> [i64; 3] {
+        [range.offset.get(), range.source_offset.get(), range.count]
     }
 }
 
@@ -179,7 +180,7 @@ pub struct Checkpoint {
     /// The number of records backfilled.
     pub records: i64,
     /// The offset after the last backfilled record on the standby, but at least `start`.
-    pub after_last_at_destination: StandbyOffset,
+    pub after_last_on_standby: StandbyOffset,
     /// The source's end before the first run wrote anything.
     pub origin: SourceOffset,
     /// A wall time at which the source's log did not extend beyond `origin` yet.
@@ -206,7 +207,7 @@ pub struct Checkpoint {
     pub known_offsets: KnownOffsets,
     /// The offsets of the records that may be in flight, as half-open ranges. These are pairs
     /// because the JSON of a `Range` is much longer, and a stored checkpoint has a size limit.
-    pub planned: VecDeque<(StandbyOffset, StandbyOffset)>,
+    pub announced: VecDeque<(StandbyOffset, StandbyOffset)>,
     /// Whether fillers for the end of the log may be in flight.
     pub is_filling_end: bool,
 }
@@ -217,7 +218,7 @@ impl Checkpoint {
         Checkpoint {
             start,
             next: start,
-            after_last_at_destination: start,
+            after_last_on_standby: start,
             origin,
             after_last: origin,
             source_end: start.same_at_source(),
@@ -242,7 +243,7 @@ impl Checkpoint {
     pub fn retried_at_source(&self) -> Vec<Range<i64>> {
         self.retried
             .iter()
-            .map(|run| untyped(run.source_offset..run.source_offset + run.count))
+            .map(|range| untyped(range.source_offset..range.source_offset + range.count))
             .collect()
     }
 
@@ -270,7 +271,7 @@ impl Checkpoint {
 
     /// Whether a request of the run that stored it may still arrive at the source.
     pub fn may_be_writing(&self) -> bool {
-        !self.planned.is_empty() || self.is_filling_end
+        !self.announced.is_empty() || self.is_filling_end
     }
 
     /// Whether every position means the same on both clusters. That includes the log's end, where
@@ -278,7 +279,10 @@ impl Checkpoint {
     pub fn has_equal_offsets(&self) -> bool {
         self.shift.is_none()
             && self.next.same_at_source() == self.source_end
-            && self.retried.iter().all(|run| run.offset.same_at_source() == run.source_offset)
+            && self
+                .retried
+                .iter()
+                .all(|range| range.offset.same_at_source() == range.source_offset)
     }
 
     /// The sequence of the record that follows the unconfirmed ones.
@@ -287,20 +291,20 @@ impl Checkpoint {
         Sequence(i32::try_from(records % SEQUENCES).expect("the remainder has 31 bits"))
     }
 
-    /// Announces the offsets of the next records, by noting them in `planned` before they are
+    /// Announces the offsets of the next records. The checkpoint must be stored before they are
     /// sent. Higher offsets that were announced earlier stay there, because their records may
     /// still be in flight.
-    pub fn plan(&mut self, offsets: impl IntoIterator<Item = StandbyOffset>) {
-        let earlier = std::mem::take(&mut self.planned);
+    pub fn announce(&mut self, offsets: impl IntoIterator<Item = StandbyOffset>) {
+        let earlier = std::mem::take(&mut self.announced);
         for offset in offsets {
-            match self.planned.back_mut() {
+            match self.announced.back_mut() {
                 Some((_, end)) if *end == offset => *end += 1,
-                _ => self.planned.push_back((offset, offset + 1)),
+                _ => self.announced.push_back((offset, offset + 1)),
             }
         }
-        let covered = self.planned.back().map_or(self.next, |(_, end)| *end);
+        let covered = self.announced.back().map_or(self.next, |(_, end)| *end);
         let later = earlier.into_iter().filter(|(_, end)| *end > covered);
-        self.planned.extend(later.map(|(start, end)| (start.max(covered), end)));
+        self.announced.extend(later.map(|(start, end)| (start.max(covered), end)));
     }
 
     /// The number of fillers that give a record its `offset` at the source. If fillers cannot do
@@ -339,26 +343,26 @@ impl Checkpoint {
             .is_some_and(|ids| (ids.fillers + 1..=ids.records).contains(&batch.producer_id.0))
     }
 
-    /// Advances past a batch at the source if it was planned, and returns whether it was.
+    /// Advances past a batch at the source if it was announced, and returns whether it was.
     pub fn confirm(&mut self, batch: &BatchHeader) -> bool {
         // This includes the records of earlier batches that the source has already cleaned up.
         let count = records_between(self.records, batch.last_sequence()) + 1;
-        let planned: i64 = self.planned.iter().map(|&(start, end)| end - start).sum();
-        let is_planned = self.is_backfilled(batch) && count <= planned;
-        if is_planned {
+        let announced: i64 = self.announced.iter().map(|&(start, end)| end - start).sum();
+        let is_announced = self.is_backfilled(batch) && count <= announced;
+        if is_announced {
             self.advance(count, batch.base_offset.into(), batch.next_offset().into());
         }
-        is_planned
+        is_announced
     }
 
-    /// Notes that `count` planned records have arrived, the last ones in a batch from `base` to
+    /// Notes that `count` announced records have arrived, the last ones in a batch from `base` to
     /// below `end`.
     pub fn advance(&mut self, count: i64, base: SourceOffset, end: SourceOffset) {
         let contiguous_from = self.take_planned(count);
         self.records += count;
         self.after_last = end;
         self.source_end = end;
-        self.after_last_at_destination = self.next.max(self.start);
+        self.after_last_on_standby = self.next.max(self.start);
         // The batch has the same offsets on the standby if it has the same end, and spans no gap.
         if self.shift.is_none()
             && self.next.same_at_source() == end
@@ -371,12 +375,12 @@ impl Checkpoint {
         }
     }
 
-    /// Moves `next` past `count` planned records. Returns the offset from which they have no gap.
+    /// Moves `next` past `count` announced records. Returns the offset from which they have no gap.
     fn take_planned(&mut self, count: i64) -> StandbyOffset {
         let mut remaining = count;
         let mut contiguous_from = self.next;
         while remaining > 0
-            && let Some((start, end)) = self.planned.pop_front()
+            && let Some((start, end)) = self.announced.pop_front()
         {
             if start != self.next {
                 contiguous_from = start;
@@ -385,7 +389,7 @@ impl Checkpoint {
             remaining -= self.next - start;
             self.stranded_records += (self.next.min(self.start) - start).max(0);
             if self.next < end {
-                self.planned.push_front((self.next, end));
+                self.announced.push_front((self.next, end));
             }
         }
         contiguous_from
@@ -398,7 +402,7 @@ impl Checkpoint {
             Some(offset.same_at_source())
         } else if offset < self.equal_end {
             Some(offset.same_at_source().max(self.origin))
-        } else if offset >= self.after_last_at_destination || self.records == self.equal_records {
+        } else if offset >= self.after_last_on_standby || self.records == self.equal_records {
             // Between the tail and the source's end there are only markers.
             Some(offset.same_at_source().min(self.source_end).max(self.tail()))
         } else {
@@ -431,11 +435,11 @@ mod tests {
     use super::*;
     use crate::backfill::offsets::{source, standby};
 
-    fn planned(origin: i64, offsets: &[i64]) -> Checkpoint {
+    fn announced(origin: i64, offsets: &[i64]) -> Checkpoint {
         let mut checkpoint = Checkpoint::new(standby(10), source(origin));
         checkpoint.producer_ids = Some(ProducerIds { records: 7, fillers: 6 });
         checkpoint.source_end = source(origin);
-        checkpoint.plan(offsets.iter().copied().map(standby));
+        checkpoint.announce(offsets.iter().copied().map(standby));
         checkpoint
     }
 
@@ -447,28 +451,28 @@ mod tests {
 
     #[test]
     fn sequences_at_the_source_say_which_planned_records_arrived() {
-        let mut checkpoint = planned(10, &[11, 12, 15, 16, 20]);
+        let mut checkpoint = announced(10, &[11, 12, 15, 16, 20]);
         // The source has compacted the first batch away.
         assert!(checkpoint.confirm(&batch(15, 2, 2)));
         assert_eq!((checkpoint.next.get(), checkpoint.records, checkpoint.shift), (17, 4, None));
         assert!(!checkpoint.confirm(&batch(17, 2, 2)), "a duplicate");
-        assert!(!checkpoint.confirm(&batch(20, 4, 2)), "more than was planned");
+        assert!(!checkpoint.confirm(&batch(20, 4, 2)), "more than was announced");
         let foreign = BatchHeader { producer_id: ProducerId(9), ..batch(20, 4, 1) };
         assert!(!checkpoint.confirm(&foreign));
-        assert_eq!(checkpoint.planned, [(standby(20), standby(21))]);
+        assert_eq!(checkpoint.announced, [(standby(20), standby(21))]);
     }
 
     #[test]
     fn late_batch_of_a_longer_earlier_plan_is_recognized() {
-        let mut checkpoint = planned(10, &[10, 11, 12, 13]);
-        checkpoint.plan([10, 11].map(standby));
+        let mut checkpoint = announced(10, &[10, 11, 12, 13]);
+        checkpoint.announce([10, 11].map(standby));
         assert!(checkpoint.confirm(&batch(10, 0, 4)));
         assert_eq!((checkpoint.next.get(), checkpoint.shift), (14, None));
     }
 
     #[test]
     fn batch_that_only_ends_at_the_same_offset_is_shifted() {
-        let mut checkpoint = planned(13, &[11, 14]);
+        let mut checkpoint = announced(13, &[11, 14]);
         assert!(checkpoint.confirm(&batch(13, 0, 2)));
         assert_eq!(
             (checkpoint.shift, checkpoint.translate(standby(12))),
@@ -478,9 +482,9 @@ mod tests {
 
     #[test]
     fn stranded_records_share_the_sequences_of_the_others() {
-        let mut checkpoint = planned(11, &[]);
+        let mut checkpoint = announced(11, &[]);
         checkpoint.begin_with_stranded(standby(4));
-        checkpoint.plan([4, 5, 9, 10, 12].map(standby));
+        checkpoint.announce([4, 5, 9, 10, 12].map(standby));
         assert!(checkpoint.confirm(&batch(11, 0, 1)));
         assert_eq!((checkpoint.next.get(), checkpoint.stranded_records), (5, 1));
         assert_eq!(
@@ -510,7 +514,7 @@ mod tests {
 
     #[test]
     fn sequences_wrap_around() {
-        let mut checkpoint = Checkpoint { records: SEQUENCES - 1, ..planned(10, &[10, 11, 12]) };
+        let mut checkpoint = Checkpoint { records: SEQUENCES - 1, ..announced(10, &[10, 11, 12]) };
         assert!(checkpoint.confirm(&batch(10, i32::MAX, 3)));
         assert_eq!(
             (checkpoint.next.get(), checkpoint.sequence(Unconfirmed::NONE)),
@@ -530,7 +534,7 @@ mod tests {
             (50_012, Fillers::Limited, 0, Some(Shift::LargeGaps)),
         ];
         for (offset, fillers, count, shift) in cases {
-            let mut checkpoint = planned(12, &[]);
+            let mut checkpoint = announced(12, &[]);
             let found = checkpoint.fillers_before(standby(offset), fillers);
             assert_eq!((found, checkpoint.shift), (count, shift), "{offset}");
         }
@@ -538,7 +542,7 @@ mod tests {
 
     #[test]
     fn groups_skip_the_sources_own_records_and_never_pass_its_end() {
-        let mut checkpoint = planned(11, &[11, 12]);
+        let mut checkpoint = announced(11, &[11, 12]);
         assert!(checkpoint.confirm(&batch(11, 0, 2)));
         checkpoint.next = standby(14);
         let translated = [4, 10, 12, 13, 14].map(|offset| checkpoint.translate(standby(offset)));
@@ -547,7 +551,7 @@ mod tests {
 
     #[test]
     fn offsets_are_equal_only_once_the_last_marker_has_its_filler() {
-        let mut checkpoint = planned(10, &[10, 11]);
+        let mut checkpoint = announced(10, &[10, 11]);
         assert!(checkpoint.confirm(&batch(10, 0, 2)));
         checkpoint.next = standby(13);
         assert!(!checkpoint.has_equal_offsets());

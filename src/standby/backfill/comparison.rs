@@ -189,12 +189,12 @@ async fn compare_tails(partition: &mut Partition, hanging: &[OpenTransaction]) -
     let at_source = Box::pin(reading).await?;
     partition.disagreements = Box::pin(outcomes::compare(partition, &at_source, hanging)).await?;
     let end = partition.standby.end(Isolation::Uncommitted).await?;
-    let slot = partition.topic.destination.read_slot();
+    let slot = partition.topic.standby.read_slot();
     Box::pin(retried::search(partition, end, &slot)).await
 }
 
-/// Finds a partition's stranded records, and counts its records to export. The result has its
-/// checkpoint for after the export.
+/// Finds a partition's stranded records, and counts its records to export. The checkpoint in the
+/// result may be stored only after the export.
 async fn scan_partition(partition: &mut Partition, ends: &SourceEnds) -> Result<SourceScan> {
     let source_end = ends.offsets[&partition.id];
     let mut scan = scan::scan_source(partition, source_end, &ends.hanging).await?;
@@ -213,7 +213,7 @@ async fn scan_partition(partition: &mut Partition, ends: &SourceEnds) -> Result<
             .filter(|it| it.same_at_source() < source_start)
             .count();
     }
-    // A later plan of the same run does not see what has been saved or copied since.
+    // A later comparison in the same run does not see what has been saved or copied since.
     let totals = &mut partition.totals;
     totals.stranded = totals.stranded.max(stranded.range(checkpoint.next..).count());
     totals.of_unknown_outcome = totals.of_unknown_outcome.max(deleted);

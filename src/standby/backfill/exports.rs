@@ -75,8 +75,7 @@ impl DivergedLogs {
         let export = export_since_divergence(&self.partitions, &self.ends.offsets, sink.as_mut());
         let mut records = Box::pin(export).await?;
         for topic in topics::of(&self.partitions) {
-            let added =
-                topic.source.listed_partitions().iter().skip(topic.destination_partitions());
+            let added = topic.source.listed_partitions().iter().skip(topic.standby_partitions());
             for &index in added {
                 records += Box::pin(save_from(&topic.source, index, 0, sink.as_mut())).await?;
             }
@@ -106,7 +105,7 @@ pub async fn save_from(topic: &Topic, index: i32, first: i64, sink: &mut dyn Sin
 
 /// Saves the records that the source has lost, and whose transactions are open in a frozen copy.
 pub async fn save_open_transactions(partition: &Partition, sink: &mut dyn Sink) -> Result<u64> {
-    let (topic, index) = (&partition.topic.destination, partition.index());
+    let (topic, index) = (&partition.topic.standby, partition.index());
     let Some(tail) = topic.unstable_tail(index) else { return Ok(0) };
     let offsets =
         StandbyOffset::new(tail.start).max(partition.checkpoint.start)..partition.mirrored_end;
@@ -154,12 +153,11 @@ async fn export_since_divergence(
         });
         for (partition, tail) in chunk.iter().zip(concurrently(tails).await?) {
             let Partition { checkpoint, spanning, .. } = partition;
-            let is_at_destination = |batch: &BatchHeader| {
+            let is_on_standby = |batch: &BatchHeader| {
                 checkpoint.is_backfilled(batch) || spanning.has_committed(batch)
             };
-            records += tail
-                .save(|_, batch| !is_at_destination(batch) && !is_padding(batch), sink)
-                .await?;
+            records +=
+                tail.save(|_, batch| !is_on_standby(batch) && !is_padding(batch), sink).await?;
         }
     }
     Ok(records)

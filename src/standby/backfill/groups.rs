@@ -57,7 +57,7 @@ pub enum Obstacle {
     Excluded,
     /// It is a share group, and the source serves none.
     Unsupported,
-    MembersAtDestination,
+    MembersOnStandby,
     /// It runs at the source, and has not worked on the standby.
     StaysAtSource,
     MembersAtSource,
@@ -83,14 +83,14 @@ impl Group {
             || self.placements.values().any(|placement| placement.repeats_stranded)
     }
 
-    /// Whether it reads records again, because it must resume at a write that both clusters have
-    /// stored. In a dry run, that depends on where the group stops.
+    /// Whether it reads records again, because it must resume at the source's copy of a retried
+    /// write. A dry run reports whether it might.
     pub fn repeats_around_retries(&self) -> bool {
         self.placements.values().any(|placement| placement.repeats_around_retries)
     }
 
     /// Whether its offset on the standby replaces one that the source has forgotten.
-    pub fn is_restored(&self) -> bool {
+    pub fn replaces_forgotten_offset(&self) -> bool {
         self.forgotten.keys().any(|id| !self.left_alone.contains(id))
     }
 
@@ -124,7 +124,7 @@ pub fn blocked_groups(groups: &[Group]) -> Vec<FailbackDetail> {
     let details = by_obstacle.into_iter().map(|(obstacle, groups)| match obstacle {
         Obstacle::Excluded => FailbackDetail::ExcludedGroups { groups },
         Obstacle::Unsupported => FailbackDetail::UnsupportedGroups { groups },
-        Obstacle::MembersAtDestination => FailbackDetail::GroupsActiveOnStandby { groups },
+        Obstacle::MembersOnStandby => FailbackDetail::GroupsActiveOnStandby { groups },
         Obstacle::StaysAtSource => FailbackDetail::GroupsStayingAtSource { groups },
         Obstacle::MembersAtSource => FailbackDetail::GroupsActiveAtSource { groups },
     });

@@ -134,7 +134,7 @@ fn topic_notes(all: &[Rc<TopicPair>]) -> Vec<Note> {
     let others = [
         topics_where(|it| it.has_append_time).map(|topics| Note::TimestampsReplaced { topics }),
         topics_where(TopicPair::has_grown).map(|topics| Note::SourceGetsPartitions { topics }),
-        topics_where(|it| it.destination_partitions() < it.partitions_at_source())
+        topics_where(|it| it.standby_partitions() < it.partitions_at_source())
             .map(|topics| Note::SourceHasMorePartitions { topics }),
     ];
     settings.chain(others.into_iter().flatten()).collect()
@@ -153,7 +153,8 @@ fn group_notes(all: &[Group]) -> Vec<Note> {
         groups_where(Group::repeats_stranded).map(|groups| Note::GroupsRepeatStranded { groups }),
         groups_where(Group::repeats_around_retries)
             .map(|groups| Note::GroupsRepeatAroundRetries { groups }),
-        groups_where(Group::is_restored).map(|groups| Note::GroupsRestored { groups }),
+        groups_where(Group::replaces_forgotten_offset)
+            .map(|groups| Note::GroupsRestored { groups }),
         groups_where(|it| !it.left_alone.is_empty())
             .map(|groups| Note::GroupsKeepSourceOffsets { groups }),
     ];

@@ -21,10 +21,9 @@ pub struct Options {
     /// Whose offsets count for groups that have worked on both clusters, or whose offset at the
     /// source lies before the one that the mirror has copied. The former need a choice.
     pub preferred_offsets: Option<Cluster>,
-    /// Whether to copy schemas although the source has registered some of its own, and to put
-    /// records that it has lost behind newer ones.
+    /// Whether to go on despite the refusals that the operator may overrule.
     pub is_forced: bool,
-    /// Topics that may stay on the standby although they have changed since the stop.
+    /// Topics that may stay on the standby although they have changed since the failover.
     pub left_behind: Vec<String>,
     /// Write limit in MB/s, which must not be zero.
     pub rate_mb: Option<u32>,

@@ -131,7 +131,7 @@ struct PaddingWriter<'a> {
 impl PaddingWriter<'_> {
     async fn run(mut self) -> Result<()> {
         // The slots limit how many partitions have a batch in memory, or waiting at the source.
-        let slot = self.partition.topic.destination.read_slot();
+        let slot = self.partition.topic.standby.read_slot();
         slot.acquire().await;
         let (mut reached, mut wait) = (None, Wait::new(TIMEOUT, RETRY_PAUSE));
         while let Err(error) = Box::pin(self.attempt(&slot)).await {

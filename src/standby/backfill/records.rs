@@ -119,9 +119,9 @@ impl Chunks {
     }
 
     fn is_wanted(&self, offset: StandbyOffset) -> bool {
-        let ended = self.retried.partition_point(|run| run.offset + run.count <= offset);
+        let ended = self.retried.partition_point(|range| range.offset + range.count <= offset);
         self.offsets.contains(&offset)
-            && self.retried.get(ended).is_none_or(|run| offset < run.offset)
+            && self.retried.get(ended).is_none_or(|range| offset < range.offset)
             && (offset >= self.divergence || self.stranded.contains(&offset))
     }
 

@@ -61,7 +61,7 @@ impl Report {
         };
         self.partitions.iter().all(is_complete)
             && self.topics.iter().all(|topic| {
-                !topic.is_lost && topic.destination_partitions() <= topic.partitions_at_source()
+                !topic.is_lost && topic.standby_partitions() <= topic.partitions_at_source()
             })
             && !self.groups.iter().any(|group| group.is_ahead_of_source)
     }
@@ -165,7 +165,7 @@ impl PartitionReport {
             phase: partition.phase,
             has_checkpoint: partition.is_stored,
             totals: partition.totals,
-            retries_left_out: checkpoint.retried.iter().map(|run| run.count).sum(),
+            retries_left_out: checkpoint.retried.iter().map(|range| range.count).sum(),
             retries_copied: partition.retries.records_copied,
             disagreements: partition.disagreements.clone(),
             divergence: checkpoint.start,

@@ -120,7 +120,7 @@ impl StagingTopics {
             self.divergences = Box::pin(StagingTopics::create(backfill)).await?.divergences;
         }
         let (events, ids) = (backfill.context.events, topics::ids(&backfill.partitions));
-        let _step = events.begin(ProgressStep::Staging);
+        let step = events.begin(ProgressStep::Staging);
         let began = Instant::now();
         let mut source_check_at = began;
         let mut backlog = Backlog::default();
@@ -130,6 +130,7 @@ impl StagingTopics {
             if source_check_at <= Instant::now() {
                 let source_ends = backfill.context.source_ends(&ids).await?;
                 if ends.iter().any(|(id, end)| source_ends[id] < *end) {
+                    drop(step);
                     Box::pin(backfill.recheck_source()).await?;
                     return Ok(false);
                 }

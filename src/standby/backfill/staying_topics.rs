@@ -113,7 +113,7 @@ impl StayingTopics {
 /// The partitions of `topics` that were written or created since the earliest of the `stop_times`,
 /// or may have been. Times are in ms since 1970.
 pub async fn changed_since(
-    destination: &Admin,
+    standby: &Admin,
     topics: &[TopicDescription],
     stop_times: impl Iterator<Item = i64>,
 ) -> client::Result<Vec<TopicPartition>> {
@@ -122,7 +122,7 @@ pub async fn changed_since(
         return Ok(ids);
     }
     let stop_ms = stop_times.min().unwrap_or(0);
-    let last_writes = destination.offsets(&ids, OffsetSpec::LastWrite).await?;
+    let last_writes = standby.offsets(&ids, OffsetSpec::LastWrite).await?;
     ids.retain(|id| last_writes.get(id).is_none_or(|&time| time < 0 || time >= stop_ms));
     Ok(ids)
 }

@@ -62,7 +62,7 @@ pub async fn wait_for_source(source: &Admin) -> Result<()> {
 
 /// Opens the partitions of these sorted rows.
 pub async fn open(
-    destination: &Admin,
+    standby: &Admin,
     source: &Admin,
     rows: &[PartitionRow],
     options: &Options,
@@ -70,12 +70,12 @@ pub async fn open(
 ) -> Result<Vec<Partition>> {
     let rows_by_topic = Vec::from_iter(rows.chunk_by(|a, b| a.topic == b.topic));
     let first_rows = Vec::from_iter(rows_by_topic.iter().map(|rows| &rows[0]));
-    let topics = open_pairs(destination, source, &first_rows, now).await?;
+    let topics = open_pairs(standby, source, &first_rows, now).await?;
     let shift = why_no_fillers(options, &topics).await?;
     let mut partitions = Vec::new();
     for (mut topic, rows) in topics.into_iter().zip(rows_by_topic) {
         let mut rows = rows.to_vec();
-        Box::pin(frozen::describe(Rc::make_mut(&mut topic.destination), &mut rows)).await?;
+        Box::pin(frozen::describe(Rc::make_mut(&mut topic.standby), &mut rows)).await?;
         let is_named = options.shifted_topics.iter().any(|name| name == topic.name());
         if let Some(shift) = is_named.then_some(Shift::Requested).or(shift) {
             topic.fillers = Fillers::Never(shift);
@@ -88,16 +88,16 @@ pub async fn open(
 
 /// Opens the topic of each row on both clusters.
 async fn open_pairs(
-    destination: &Admin,
+    standby: &Admin,
     source: &Admin,
     rows: &[&PartitionRow],
     now: TimestampMs,
 ) -> Result<Vec<TopicPair>> {
     let names = Vec::from_iter(rows.iter().map(|row| row.topic.clone()));
     let (our_settings, their_settings, our_topics, their_topics) = tokio::join!(
-        Box::pin(destination.topic_settings(&names)),
+        Box::pin(standby.topic_settings(&names)),
         Box::pin(source.topic_settings(&names)),
-        Box::pin(Topic::open_all(destination.client(), &names)),
+        Box::pin(Topic::open_all(standby.client(), &names)),
         Box::pin(Topic::open_all(source.client(), &names))
     );
     let mut our_settings = our_settings?;
@@ -182,7 +182,7 @@ pub fn ids_at_source(partitions: &[Partition]) -> Vec<TopicPartition> {
 pub async fn grow_source(source: &Admin, partitions: &[Partition]) -> Result<()> {
     let additions = of(partitions).filter(|topic| topic.has_grown()).map(async |topic| {
         let name = topic.name();
-        let count = i32::try_from(topic.destination_partitions())?;
+        let count = i32::try_from(topic.standby_partitions())?;
         let grown = CreatePartitionsTopic { name: name.to_owned(), count, assignments: None };
         let results = source.grow_topics(vec![grown]).await?;
         if let Some(cause) = results.into_iter().find_map(Result::err) {

@@ -42,7 +42,7 @@ pub(super) struct Topics<'a> {
     /// Those that were created during the outage, and that no run has begun to copy.
     pub(super) new: &'a [String],
     pub(super) lost: &'a [String],
-    /// All topics of the mirror.
+    /// The mirror's selected topics, and its running ones.
     pub(super) mirrored: &'a [String],
 }
 

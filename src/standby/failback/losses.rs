@@ -60,7 +60,7 @@ pub(super) fn has_lost_tail(row: &PartitionRow) -> bool {
 
 /// The topics whose logs end earlier at the source. The standby notices that only once it has
 /// fetched them again. The rows are older than the source's ends, so new records do not matter.
-pub(super) async fn shortened_topics(
+pub(super) async fn topics_with_lost_tail(
     source: &Admin,
     rows: &[&PartitionRow],
 ) -> Result<Vec<String>> {

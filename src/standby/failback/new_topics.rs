@@ -50,8 +50,8 @@ impl NewTopics {
                 found.returning.insert(rows[0].topic.clone(), true);
             }
         }
-        let destination = admin.patient();
-        let mut topics = destination.all_topics().await?;
+        let standby = admin.patient();
+        let mut topics = standby.all_topics().await?;
         if let Some(unknown) = taken_along.iter().find(|name| find(&topics, name).is_none()) {
             return Err(Error::Failed(format!("the standby has no topic {unknown}")));
         }
@@ -63,8 +63,7 @@ impl NewTopics {
                 && !left_behind.contains(&topic.name)
         });
         let stop_times = stopped.iter().filter_map(|row| row.stop.failover.time_ms);
-        let changed =
-            topic_names(&Box::pin(changed_since(&destination, &topics, stop_times)).await?);
+        let changed = topic_names(&Box::pin(changed_since(&standby, &topics, stop_times)).await?);
         let mut patterns = settings.list(INCLUDE);
         patterns.extend_from_slice(&stopped[0].mirror_status.stopped_patterns);
         let included = PatternSet::new(&patterns)?;

@@ -63,7 +63,7 @@ pub enum Event<'a> {
     /// The run enters a phase for the first time.
     Entered(Phase),
     /// There is nothing to fail back or restore, perhaps because an earlier run has done it.
-    NothingFailedOver,
+    NothingToDo,
     /// Mirroring could not start now. The run goes on, because its goal does not need that.
     CannotResumeYet(Box<Failure>),
     /// The clusters are compared. The run may still be refused.

@@ -17,7 +17,8 @@ pub struct Options {
     pub cluster_id: Option<String>,
     /// What to do if a source that has lost data has other ACLs than the standby.
     pub acls: Option<AclChoice>,
-    /// Whether the operator only wants to see the plan. Such a run leaves other runs alone.
+    /// Whether the operator only wants to see the plan. Such a run leaves other runs alone, and
+    /// ends when its operator declines the plan.
     pub is_dry_run: bool,
     /// The topics that fail back now; `None` for all. The others can follow in a later run.
     pub topics: Option<TopicSelector>,
@@ -33,7 +34,8 @@ pub struct Options {
     /// Whose offsets count for groups that have worked on both clusters since the failover.
     pub preferred_offsets: Option<Cluster>,
     /// Whether to go on although both clusters have registered schemas since the failover,
-    /// records that the source has lost would follow newer ones, or the source checks no ACLs.
+    /// records that the source has lost would follow newer ones, the source checks no ACLs, or an
+    /// interrupted restore has skipped records that a failover has since committed.
     pub is_forced: bool,
     /// Limit of the writes to the source in MB/s, which must not be zero.
     pub rate_mb: Option<u32>,

@@ -37,8 +37,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Phase {
-    /// Compares the clusters, makes the safety checks, and asks the operator. It changes
-    /// nothing, except that it lifts a seal which a killed run has left on the standby.
+    /// Compares the clusters, makes the safety checks, and asks the operator. It changes no data.
+    /// Unless it is a dry run, it renews an earlier run's staging lease, and lifts any seal.
     Planning,
     /// Starts mirroring again, if nobody has used the standby and the source has lost nothing.
     Following,

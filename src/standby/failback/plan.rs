@@ -31,7 +31,7 @@ pub struct Plan {
     /// The groups that will be moved, and still have members at the source.
     pub groups_at_source: Vec<String>,
     /// The topics with records that the source has deleted, so that the swap needs consent.
-    pub shortened_topics: Vec<String>,
+    pub topics_with_discards: Vec<String>,
     /// For how long applications have been able to write what is now copied. `None` if the copy
     /// includes older records.
     pub time_since_failover: Option<Duration>,

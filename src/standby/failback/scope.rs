@@ -18,7 +18,7 @@ use operations::start::{is_incomparable, needs_consent};
 use protocol::error_code::ErrorCode;
 
 use super::blocker::Blocker;
-use super::losses::{LostTopics, has_lost_tail, shortened_topics};
+use super::losses::{LostTopics, has_lost_tail, topics_with_lost_tail};
 use super::new_topics::{NewTopics, is_only_attached};
 use super::options::{Goal, Options};
 use crate::backfill;
@@ -32,7 +32,7 @@ const POLL_PAUSE: Duration = Duration::from_millis(100);
 #[derive(Debug, Default)]
 pub struct Scope {
     /// The selected topics of the mirror, sorted. They are stopped, unless the run is a restore.
-    pub mirrored_topics: Vec<String>,
+    pub selected_topics: Vec<String>,
     /// The topics that exist only on the standby.
     pub new_topics: NewTopics,
     /// Whether an earlier run has begun to copy these topics.
@@ -60,7 +60,7 @@ pub struct Scope {
     pub(super) may_be_sealed: bool,
     /// What is wrong with the operator's choice of topics.
     pub(super) selection_error: Option<Blocker>,
-    /// The partitions of `mirrored_topics`.
+    /// The partitions of `selected_topics`.
     pub(super) rows: Vec<PartitionRow>,
     /// The read-only copies of topics that the source has deleted, which a failback leaves out.
     pub deleted_topics: Vec<String>,
@@ -210,13 +210,13 @@ impl Scope {
         let mut topics = Box::pin(LostTopics::find(admin, source, &rows)).await?.names;
         topics.extend(topics_where(&rows, |row| row.is_frozen() || has_lost_tail(row)));
         let others = Vec::from_iter(rows.iter().filter(|row| !topics.contains(&row.topic)));
-        topics.extend(Box::pin(shortened_topics(source, &others)).await?);
+        topics.extend(Box::pin(topics_with_lost_tail(source, &others)).await?);
         rows.retain(|row| topics.contains(&row.topic));
         let topics = Vec::from_iter(topics);
         let has_begun = rows.iter().any(PartitionRow::is_frozen);
         Ok(Scope {
             topics: TopicSelector::names(topics.clone()),
-            mirrored_topics: topics,
+            selected_topics: topics,
             has_begun,
             route: forwarding(&settings).unwrap_or(Route::Direct),
             has_other_topics_at_source: true,
@@ -251,7 +251,7 @@ impl Scope {
                 && !new_topics.returning.contains_key(&row.topic)
         });
         let returning = Vec::from_iter(returning.cloned());
-        let mirrored_topics = topics_where(&returning, |_| true);
+        let selected_topics = topics_where(&returning, |_| true);
         let stopped = topics_where(&rows, PartitionRow::has_left_source);
 
         // The patterns and the port concern all topics, so they wait for the last of them.
@@ -263,11 +263,11 @@ impl Scope {
         let turns_port = is_last && port_leads_to_standby(&rows);
         Ok(Scope {
             topics: TopicSelector {
-                literals: mirrored_topics.iter().cloned().collect(),
+                literals: selected_topics.iter().cloned().collect(),
                 patterns: stopped_patterns,
             },
             has_other_topics_at_source: rows.iter().any(|row| !stopped.contains(&row.topic)),
-            mirrored_topics: Vec::from_iter(mirrored_topics),
+            selected_topics: Vec::from_iter(selected_topics),
             running_topics: Vec::from_iter(topics_where(&rows, |row| {
                 row.is(MirroringState::Mirroring)
             })),
@@ -351,7 +351,7 @@ impl Scope {
 
     /// The topics that fail back in this run.
     pub fn returning_topics(&self) -> Vec<String> {
-        [self.mirrored_topics.clone(), self.new_topics.names()].concat()
+        [self.selected_topics.clone(), self.new_topics.names()].concat()
     }
 
     /// The failures that would remain after the backfill, which adds the topics and the partitions

@@ -16,7 +16,7 @@ const ANY_RUN: i64 = -1;
 pub(super) struct StagingLease<'a> {
     admin: &'a MirrorAdmin,
     mirror: &'a str,
-    /// The id under which it is renewed; `None` without staging topics.
+    /// The run id in its renewals: [`ANY_RUN`] for an earlier run's lease, `None` without a lease.
     run_id: Cell<Option<i64>>,
 }
 

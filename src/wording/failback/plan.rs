@@ -51,7 +51,7 @@ fn headline(scope: &Scope, plan: &Plan, options: &Options, kafka: &str) -> Strin
         true => &format!(
             "First stop the producers and consumers of these topics: {}. All other applications \
              can keep running.",
-            some_of(&scope.mirrored_topics)
+            some_of(&scope.selected_topics)
         ),
         false => "Applications can keep running until you are told to stop them.",
     };
@@ -74,19 +74,18 @@ pub fn covers(note: &FailbackNote) -> bool {
 
 /// Announces the question about records that Kafka has deleted.
 pub fn discard_line(plan: &Plan) -> Option<String> {
-    (!plan.shortened_topics.is_empty()).then(|| {
+    (!plan.topics_with_discards.is_empty()).then(|| {
         format!(
             "- Kafka has deleted records that the standby still has, in {}. After the copy, this \
              command asks whether to save them to a file and discard them.",
-            some_of(&plan.shortened_topics)
+            some_of(&plan.topics_with_discards)
         )
     })
 }
 
 /// Names the groups whose consumers wait on a standby that is about to follow Kafka again.
 pub fn idle_consumers(preview: &Report) -> Option<String> {
-    let idle =
-        preview.groups.iter().filter(|it| it.obstacle == Some(Obstacle::MembersAtDestination));
+    let idle = preview.groups.iter().filter(|it| it.obstacle == Some(Obstacle::MembersOnStandby));
     let idle = Vec::from_iter(idle.map(|group| group.id.clone()));
     (!idle.is_empty()).then(|| {
         format!(

@@ -22,7 +22,7 @@ pub struct KnownOffsets {
     moved: BTreeSet<u32>,
     /// In a lost topic, whether a run has finished committing offsets.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    is_restored: bool,
+    are_offsets_replaced: bool,
 }
 
 /// Committed offsets that follow records which the source has lost.
@@ -83,13 +83,13 @@ impl KnownOffsets {
     }
 
     /// Whether the source's offsets in a lost topic count again, because a run has replaced them.
-    pub fn is_restored(&self) -> bool {
-        self.is_restored
+    pub fn are_offsets_replaced(&self) -> bool {
+        self.are_offsets_replaced
     }
 
     /// Notes that a run has committed all of its offsets in a lost topic, if it had any.
-    pub fn note_restored(&mut self) {
-        self.is_restored = !self.moved.is_empty();
+    pub fn note_offsets_replaced(&mut self) {
+        self.are_offsets_replaced = !self.moved.is_empty();
     }
 
     /// Whether a run has committed this offset for the group.

@@ -41,21 +41,21 @@ pub fn ranges(checkpoint: &Checkpoint) -> Vec<MappedRange> {
     if checkpoint.has_equal_offsets() {
         return Vec::new();
     }
-    let &Checkpoint { equal_end, after_last, after_last_at_destination, .. } = checkpoint;
+    let &Checkpoint { equal_end, after_last, after_last_on_standby, .. } = checkpoint;
     let shifted = checkpoint.records - checkpoint.records_below_equal_end();
     let source_first = checkpoint.first_shifted() + checkpoint.stranded_records;
     // Counting back would skip records if the source had anything else between them.
     let counted = if after_last - source_first == shifted { shifted } else { 0 };
-    let first_counted = after_last_at_destination - counted;
+    let first_counted = after_last_on_standby - counted;
     let ranges = [
         MappedRange::collapsed(equal_end, first_counted - 1, source_first),
         MappedRange {
             first: first_counted,
-            last: after_last_at_destination - 1,
+            last: after_last_on_standby - 1,
             source_first,
             source_last: after_last - 1,
         },
-        MappedRange::collapsed(after_last_at_destination, checkpoint.next, checkpoint.source_end),
+        MappedRange::collapsed(after_last_on_standby, checkpoint.next, checkpoint.source_end),
     ];
     let mut ranges = Vec::from(ranges);
     let first_retried = retries::first_unread(checkpoint, checkpoint.start);
@@ -102,7 +102,7 @@ mod tests {
             checkpoint.begin_with_stranded(standby(first));
         }
         for &(destination, offset) in records {
-            checkpoint.plan([destination].map(standby));
+            checkpoint.announce([destination].map(standby));
             checkpoint.advance(1, source(offset), source(offset + 1));
         }
         checkpoint.next = standby(end);
@@ -141,7 +141,7 @@ mod tests {
         let mut checkpoint =
             Checkpoint { source_end: source(12), ..Checkpoint::new(standby(10), source(12)) };
         checkpoint.retried.push([11, 10, 1].into());
-        checkpoint.plan([10, 12].map(standby));
+        checkpoint.announce([10, 12].map(standby));
         checkpoint.advance(2, source(12), source(14));
         let expected = [(10, 11, 10), (12, 12, 13), (13, 13, 14)];
         let expected = expected.map(|(first, last, to)| {

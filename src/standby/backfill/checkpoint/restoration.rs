@@ -76,7 +76,7 @@ mod tests {
         checkpoint.restore_from(standby(BILLION));
         checkpoint.finish_padding();
         assert!(checkpoint.has_sent_only_padding() && checkpoint.has_equal_offsets());
-        checkpoint.plan([BILLION, BILLION + 1].map(standby));
+        checkpoint.announce([BILLION, BILLION + 1].map(standby));
         checkpoint.advance(2, source(BILLION), source(BILLION + 2));
         checkpoint
     }

@@ -71,11 +71,11 @@ impl Checkpoint {
         self.stranded_records = self.stranded_records.min(intact.count);
         self.after_last = intact.source_end;
         self.next = next.max(self.restored_from.unwrap_or_default());
-        self.after_last_at_destination = next.max(self.start);
-        self.planned.clear();
+        self.after_last_on_standby = next.max(self.start);
+        self.announced.clear();
         if intact.count <= self.equal_records {
             self.equal_records = intact.count;
-            self.equal_end = self.equal_end.min(self.after_last_at_destination);
+            self.equal_end = self.equal_end.min(self.after_last_on_standby);
             // Any other reason for a shift is detected again if it still applies.
             self.shift.take_if(|shift| !matches!(shift, Shift::Requested | Shift::Stranded));
         }
@@ -110,7 +110,7 @@ mod tests {
             checkpoint.begin_with_stranded(standby(first));
         }
         for &(offset, source_offset) in records {
-            checkpoint.plan([offset].map(standby));
+            checkpoint.announce([offset].map(standby));
             checkpoint.advance(1, source(source_offset), source(source_offset + 1));
         }
         checkpoint
@@ -124,7 +124,7 @@ mod tests {
             [shifting, stranded].iter().flat_map(|it| [1, 2, 3].map(|n| (it, n)))
         {
             let (mut checkpoint, earlier) = (backfilled(records), backfilled(&records[..count]));
-            checkpoint.plan([30].map(standby));
+            checkpoint.announce([30].map(standby));
             let intact = IntactRecords { count: earlier.records, source_end: earlier.after_last };
             checkpoint.rewind_records(intact, earlier.next);
             checkpoint.rewind_source_end();

@@ -33,7 +33,7 @@ const TAKEOVER_PAUSE: Duration = Duration::from_secs(2);
 const TAKEOVER_PAUSE_EACH: Duration = Duration::from_millis(5);
 /// After the pause, the source's ends must not move for this long.
 const STILL_PERIOD: Duration = Duration::from_secs(1);
-/// Time limit for that wait. With another writer the ends keep moving, and the plan reports it.
+/// Time limit for that wait. Another writer keeps the ends moving, and a comparison finds it.
 const STILL_TIMEOUT: Duration = Duration::from_secs(30);
 /// An attempt to take over fails if a run that is still alive stores its next checkpoint first.
 const TAKEOVER_ATTEMPTS: usize = 100;
@@ -44,7 +44,7 @@ type Update = (TopicPartition, BackfillUpdate);
 pub struct Store<'a> {
     admin: &'a MirrorAdmin,
     mirror: String,
-    /// Makes the controller refuse the updates once somebody has failed over.
+    /// Whether this is a restore. The controller refuses a restore's updates after a failover.
     are_frozen: bool,
     saves: Batcher<Update, StoredBackfill>,
 }
@@ -186,7 +186,7 @@ fn confirm(
     }
     (partition.version, partition.is_stored) = (sent.version, true);
     partition.saved_at = Instant::now();
-    partition.saved_plan.clone_from(&partition.checkpoint.planned);
+    partition.saved_announced.clone_from(&partition.checkpoint.announced);
     Ok(())
 }
 

@@ -91,7 +91,7 @@ pub async fn obstacle_of_newer_records(
     Ok(lacks_history.then_some(obstacle))
 }
 
-/// The refusals for the obstacles that the plan has found.
+/// The refusals for the obstacles that the comparison has found.
 pub fn blockers(partitions: &[Partition], is_forced: bool) -> Vec<Blocker> {
     let obstacles = BTreeSet::from_iter(partitions.iter().filter_map(|it| it.obstacle));
     let blockers = obstacles.into_iter().filter_map(|obstacle| {

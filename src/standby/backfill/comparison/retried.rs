@@ -21,9 +21,10 @@ use crate::backfill::records::content_hash;
 use crate::backfill::topics::partition::Partition;
 use crate::backfill::topics::topic_pair::TopicPair;
 
-/// The most runs of retried records that fit into a checkpoint.
-const RUNS_MAX: usize = 128;
-/// Kafka's clients have at most five batches in flight, so only a producer's last ones count.
+/// The most ranges of retried records that fit into a checkpoint.
+const RANGES_MAX: usize = 128;
+/// Only a producer's last batches can be retried. Kafka's clients have at most five in flight, and
+/// this limit leaves a margin.
 const BATCHES_MAX: usize = 32;
 
 /// The source's records that may yet turn up on the standby.
@@ -153,17 +154,17 @@ fn leave_out(
     source_offset: SourceOffset,
 ) -> bool {
     // Records are numbered once they are announced, so an earlier decision must stand.
-    let announced_end = checkpoint.planned.back().map_or(checkpoint.next, |(_, end)| *end);
+    let announced_end = checkpoint.announced.back().map_or(checkpoint.next, |(_, end)| *end);
     if offset < announced_end || Some(offset) < retries::end(checkpoint) {
         return retries::contains(checkpoint, offset);
     }
-    let has_room = checkpoint.retried.len() < RUNS_MAX;
+    let has_room = checkpoint.retried.len() < RANGES_MAX;
     match checkpoint.retried.last_mut() {
-        Some(run)
-            if (run.offset + run.count, run.source_offset + run.count)
+        Some(range)
+            if (range.offset + range.count, range.source_offset + range.count)
                 == (offset, source_offset) =>
         {
-            run.count += 1;
+            range.count += 1;
         }
         _ if has_room => checkpoint.retried.push(Retried { offset, source_offset, count: 1 }),
         _ => return false,
@@ -251,7 +252,7 @@ mod tests {
         let both = [batch(0, 1, 0, "ab")];
         for (is_compacted, announced) in [(true, 0..0), (false, 0..2)] {
             let mut checkpoint = Checkpoint::default();
-            checkpoint.plan(announced.map(standby));
+            checkpoint.announce(announced.map(standby));
             let search = RetrySearch { is_compacted, ..RetrySearch::default() };
             assert_eq!(compare(search, &mut checkpoint, &both, &both), 2);
             assert_eq!(checkpoint.retried, []);
@@ -264,7 +265,7 @@ mod tests {
         let both = Vec::from_iter((0..200).map(|id| batch(START + 2 * id, id, 0, "a")));
         let mut checkpoint = Checkpoint::new(standby(START), source(START));
         assert_eq!(compare(RetrySearch::default(), &mut checkpoint, &both, &both), 72);
-        checkpoint.plan((0..=128).map(|gap| standby(START + 2 * gap)));
+        checkpoint.announce((0..=128).map(|gap| standby(START + 2 * gap)));
         checkpoint.known_offsets.note_moved((0..1_000).map(|offset| ("group", source(offset))));
         assert!(serde_json::to_string(&checkpoint).unwrap().len() < 15 << 10);
     }

@@ -69,7 +69,7 @@ pub async fn scan_tail(
     // If the source has deleted unconfirmed writes, nothing shows that they arrived, and they are
     // repeated. A staging log that has copied them would then have them twice.
     checkpoint.is_staging_stale |=
-        !checkpoint.planned.is_empty() && tail.has_deleted(checkpoint.source_end.get());
+        !checkpoint.announced.is_empty() && tail.has_deleted(checkpoint.source_end.get());
     let mut records_found = 0;
     let mut newest_foreign_ms = None;
     let is_foreign = |_: &LostRecords, batch: &BatchHeader| {

@@ -49,7 +49,7 @@ impl SpanningTransactions {
         };
         let offsets = untyped(divergence..stop_end);
         let finding =
-            LostRecords::find(&partition.topic.destination, partition.index(), offsets, |_| {});
+            LostRecords::find(&partition.topic.standby, partition.index(), offsets, |_| {});
         let tail = Box::pin(finding).await?;
         let first_read = StandbyOffset::new(tail.range.start);
         let has_deleted_records =
@@ -101,7 +101,7 @@ pub async fn find(
     from: StandbyOffset,
     source_stable_end: SourceOffset,
 ) -> Result<BTreeSet<StandbyOffset>> {
-    let mut stranded = Box::pin(committed_at_destination(partition, from)).await?;
+    let mut stranded = Box::pin(committed_on_standby(partition, from)).await?;
     let (Some(&first), Some(&last)) = (stranded.first(), stranded.last()) else {
         return Ok(stranded);
     };
@@ -121,7 +121,7 @@ pub async fn find(
     Ok(stranded)
 }
 
-async fn committed_at_destination(
+async fn committed_on_standby(
     partition: &Partition,
     from: StandbyOffset,
 ) -> Result<BTreeSet<StandbyOffset>> {

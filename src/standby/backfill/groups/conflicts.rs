@@ -16,7 +16,7 @@ use crate::backfill::error::{Error, Result};
 use crate::backfill::offsets::LogOffset;
 use crate::backfill::report::{Cost, OffsetConflict};
 use crate::backfill::rereading::despite_deletions;
-use crate::backfill::rules::choice::Position;
+use crate::backfill::rules::choice::OffsetPair;
 use crate::backfill::topics::log::Log;
 use crate::backfill::topics::partition::Partition;
 
@@ -96,9 +96,9 @@ fn parse_commit_key(key: &[u8]) -> Option<Reader> {
 }
 
 /// Counts what each choice costs a group in one partition.
-pub async fn describe(partition: &Partition, position: &Position<'_>) -> Result<OffsetConflict> {
+pub async fn describe(partition: &Partition, pair: &OffsetPair<'_>) -> Result<OffsetConflict> {
     let Partition { id, standby, source, checkpoint, .. } = partition;
-    let &Position { group, on_standby, at_source, divergence, .. } = position;
+    let &OffsetPair { group, on_standby, at_source, divergence, .. } = pair;
     let own_end = checkpoint.exported_end.max(divergence.same_at_source());
     // The next two counts both begin at the first record that was written to the standby: one in
     // the standby's log, the other among the backfilled copies at the source.

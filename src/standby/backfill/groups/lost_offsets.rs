@@ -1,8 +1,8 @@
 //! Lowers the offsets that lie beyond the end of a log in which the source has lost records.
 //!
 //! Once the backfill has put other records in front of such an offset, it looks valid, and its
-//! group would skip those records. The hand-over replaces it, but that is too late if the run is
-//! interrupted, or if another crash of the source loses the commits of the hand-over.
+//! group would skip those records. MovingGroups replaces it, but that is too late if the run is
+//! interrupted, or if another crash of the source loses the commits of that phase.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -84,7 +84,7 @@ impl GroupsBeyondEnd {
         Ok(())
     }
 
-    /// Names the groups that were lowered, and those that not even the hand-over could move.
+    /// Names the groups that were lowered, and those that not even MovingGroups could move.
     pub fn warnings(&self, groups: &[Group]) -> Vec<FailbackNote> {
         let GroupsBeyondEnd { lowered, refused } = self;
         let is_moved = |id: &str| groups.iter().any(|it| it.id == id && !it.moved.is_empty());

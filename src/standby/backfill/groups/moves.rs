@@ -14,7 +14,7 @@ use crate::backfill::context::Context;
 use crate::backfill::error::{Error, Result};
 use crate::backfill::event::ProgressStep;
 use crate::backfill::offsets::StandbyOffset;
-use crate::backfill::rules::placement::{LogStarts, Translation, place};
+use crate::backfill::rules::placement::{LogStarts, TranslatedOffset, place};
 use crate::backfill::topics;
 use crate::backfill::topics::partition::Partition;
 
@@ -24,7 +24,7 @@ struct TranslatedPartition<'a> {
     starts: LogStarts,
     has_lost_records: bool,
     /// The translation of each offset that a group has committed on the standby.
-    offsets: BTreeMap<StandbyOffset, Translation>,
+    offsets: BTreeMap<StandbyOffset, TranslatedOffset>,
 }
 
 type Translations<'a> = BTreeMap<&'a TopicPartition, TranslatedPartition<'a>>;
@@ -38,7 +38,7 @@ pub async fn preview_moves(
 ) -> Result<()> {
     let groups = groups
         .iter_mut()
-        .filter(|group| matches!(group.obstacle, None | Some(Obstacle::MembersAtDestination)));
+        .filter(|group| matches!(group.obstacle, None | Some(Obstacle::MembersOnStandby)));
     let groups = Vec::from_iter(groups);
     let translations =
         translate_commits(context, partitions, &groups, ShiftedOffsets::Estimate).await?;
@@ -77,7 +77,7 @@ pub async fn move_groups(
     concurrently(moves).await?;
     if partitions.iter().any(|partition| partition.topic.is_lost) {
         for partition in partitions.iter_mut().filter(|it| it.topic.is_lost) {
-            partition.checkpoint.known_offsets.note_restored();
+            partition.checkpoint.known_offsets.note_offsets_replaced();
         }
         context.store.save(partitions).await?;
     }
@@ -187,7 +187,7 @@ fn place_group(group: &mut Group, theirs: &Commits, translations: &Translations<
             // The source's own offset must be inside its log too, or consumers reset it.
             group.left_alone.remove(id);
             group.forgotten.remove(id);
-            Translation::exact(offset)
+            TranslatedOffset::exact(offset)
         } else {
             continue;
         };

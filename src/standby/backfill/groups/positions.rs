@@ -25,7 +25,7 @@ use crate::backfill::topics::partition::Partition;
 #[derive(Debug)]
 pub struct Positions {
     pub partitions: BTreeMap<TopicPartition, PartitionPositions>,
-    /// The offsets that were translated; `None` if the hand-over must be repeated.
+    /// The offsets that were translated; `None` if the groups must be moved again.
     translated: Option<GroupOffsets>,
     /// The groups that the source does not serve.
     unsupported: BTreeSet<String>,
@@ -43,11 +43,11 @@ pub struct PartitionPositions {
 type GroupOffsets = BTreeMap<String, StoredOffsets>;
 
 /// A group's offsets on both clusters.
-struct Reader<'a> {
+struct GroupAtSwap<'a> {
     group: &'a Group,
     stored: &'a StoredOffsets,
-    /// The same group as this run's hand-over has left it.
-    handed_over: Option<&'a Group>,
+    /// The same group as this run's MovingGroups has left it.
+    after_move: Option<&'a Group>,
     /// The group's offsets at the source; empty if the mirror does not copy this group's offsets.
     at_source: Commits,
 }
@@ -58,7 +58,7 @@ pub async fn locate(partitions: &[Partition], groups: &[Group]) -> Result<()> {
     let lookups = partitions.iter().map(async |partition| {
         // A group that has caught up for now may still stop in front of its last records.
         let last_record =
-            (partition.checkpoint.after_last_at_destination - 1).max(StandbyOffset::ZERO);
+            (partition.checkpoint.after_last_on_standby - 1).max(StandbyOffset::ZERO);
         let offsets = groups.iter().filter_map(|group| group.offset_in(&partition.id));
         let offsets = offsets.map(|offset| offset.min(last_record)).collect();
         let translated = translate(partition, offsets, ShiftedOffsets::LookUp).await;
@@ -95,16 +95,16 @@ pub async fn find(
         (id.clone(), PartitionPositions { translation, required_end })
     });
     let unsupported = groups.iter().filter(|group| group.obstacle == Some(Obstacle::Unsupported));
-    let is_handed_over = readers.iter().all(|reader| reader.is_handed_over(partitions));
+    let is_moved = readers.iter().all(|reader| reader.is_moved(partitions));
     Ok(Positions {
         partitions: positions.collect(),
         unsupported: unsupported.map(|group| group.id.clone()).collect(),
-        translated: is_handed_over.then_some(stored),
+        translated: is_moved.then_some(stored),
     })
 }
 
-/// Whether no group has committed since the hand-over. It works while the topics are sealed,
-/// and without the source. Groups that cannot move are ignored, because they need not stop.
+/// Whether no group has committed since its move. It works while the topics are sealed, and
+/// without the source. Groups that cannot move are ignored, because they need not stop.
 pub async fn are_current(context: &Context<'_>, positions: &Positions) -> Result<bool> {
     let Some(before) = &positions.translated else { return Ok(false) };
     let patterns = group_patterns(&context.standby, &context.options.mirror).await?;
@@ -135,17 +135,17 @@ async fn readers<'a>(
     groups: &'a [Group],
     moved: &'a [Group],
     stored: &'a GroupOffsets,
-) -> Result<Vec<Reader<'a>>> {
-    let handed_over = BTreeMap::from_iter(moved.iter().map(|group| (&group.id, group)));
+) -> Result<Vec<GroupAtSwap<'a>>> {
+    let after_move = BTreeMap::from_iter(moved.iter().map(|group| (&group.id, group)));
     let readers = groups.iter().map(async |group| {
         let Some(stored) = stored.get(&group.id) else { return Ok(None) };
-        let handed_over = handed_over.get(&group.id).copied();
+        let after_move = after_move.get(&group.id).copied();
         let at_source = if group.is_local() {
             Commits::new()
         } else {
             context.commits_at_source(group).await?
         };
-        Ok(Some(Reader { group, stored, handed_over, at_source }))
+        Ok(Some(GroupAtSwap { group, stored, after_move, at_source }))
     });
     Ok(concurrently(readers).await?.into_iter().flatten().collect())
 }
@@ -154,7 +154,7 @@ async fn readers<'a>(
 /// standby.
 async fn translation(
     partition: &Partition,
-    readers: &[Reader<'_>],
+    readers: &[GroupAtSwap<'_>],
     source_end: SourceOffset,
     preferred: Option<Cluster>,
 ) -> Result<(Translation, bool)> {
@@ -162,7 +162,7 @@ async fn translation(
     let commits = readers.iter().filter_map(|reader| reader.group.offset_in(id));
     // The ends are translated too, because a group that keeps running will probably commit one
     // of them next.
-    let ends = [checkpoint.after_last_at_destination, checkpoint.next];
+    let ends = [checkpoint.after_last_on_standby, checkpoint.next];
     let offsets = commits.chain(ends).collect();
     let translated = translate(partition, offsets, ShiftedOffsets::LookUp).await?;
     // The staging log keeps the records that the source deletes.
@@ -175,7 +175,7 @@ async fn translation(
                 on_standby: StandbyOffset::new(stored.offset),
                 origin: stored.origin,
                 translated: in_staging_log(offset),
-                moved: reader.handed_over.and_then(|group| source_offset_in(&group.moved, id)),
+                moved: reader.after_move.and_then(|group| source_offset_in(&group.moved, id)),
                 at_source: source_offset_in(&reader.at_source, id),
                 source_end,
             };
@@ -192,12 +192,12 @@ async fn translation(
     Ok((Translation::new(equal_end.get(), points, groups), has_gone_on))
 }
 
-impl Reader<'_> {
-    /// Whether the hand-over has dealt with the group's current offsets in these partitions, and
+impl GroupAtSwap<'_> {
+    /// Whether MovingGroups has dealt with the group's current offsets in these partitions, and
     /// the source still has the result.
-    fn is_handed_over(&self, partitions: &[Partition]) -> bool {
+    fn is_moved(&self, partitions: &[Partition]) -> bool {
         let movable =
-            self.handed_over.filter(|group| group.obstacle.is_none() || group.is_left_out());
+            self.after_move.filter(|group| group.obstacle.is_none() || group.is_left_out());
         self.group.is_left_out()
             || partitions.iter().all(|Partition { id, .. }| {
                 !movable.is_some_and(|group| group.is_move_lost(id, &self.at_source))

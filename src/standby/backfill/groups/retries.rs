@@ -9,20 +9,20 @@ use crate::backfill::offsets::{SourceOffset, StandbyOffset};
 /// Whether the record at this offset on the standby was left out, because the source already had
 /// it.
 pub fn contains(checkpoint: &Checkpoint, offset: StandbyOffset) -> bool {
-    let runs = &checkpoint.retried;
-    let begun = &runs[..runs.partition_point(|run| run.offset <= offset)];
-    begun.last().is_some_and(|run| offset < run.offset + run.count)
+    let ranges = &checkpoint.retried;
+    let begun = &ranges[..ranges.partition_point(|range| range.offset <= offset)];
+    begun.last().is_some_and(|range| offset < range.offset + range.count)
 }
 
 /// The offset after the last retried record on the standby.
 pub fn end(checkpoint: &Checkpoint) -> Option<StandbyOffset> {
-    checkpoint.retried.last().map(|run| run.offset + run.count)
+    checkpoint.retried.last().map(|range| range.offset + range.count)
 }
 
 /// The lowest offset at the source of any retried record that a group at `offset` has not read.
 pub fn first_unread(checkpoint: &Checkpoint, offset: StandbyOffset) -> Option<SourceOffset> {
-    let unread = checkpoint.retried.iter().filter(|run| offset < run.offset + run.count);
-    unread.map(|run| run.source_offset + (offset - run.offset).max(0)).min()
+    let unread = checkpoint.retried.iter().filter(|range| offset < range.offset + range.count);
+    unread.map(|range| range.source_offset + (offset - range.offset).max(0)).min()
 }
 
 /// Whether a group at `offset` reads a record again if it resumes at `resumed`. `first_backfilled`
@@ -33,8 +33,8 @@ pub fn repeats(
     offset: StandbyOffset,
     resumed: SourceOffset,
 ) -> bool {
-    let mut begun = checkpoint.retried.iter().filter(|run| run.offset < offset);
-    begun.any(|run| resumed < run.source_offset + run.count.min(offset - run.offset))
+    let mut begun = checkpoint.retried.iter().filter(|range| range.offset < offset);
+    begun.any(|range| resumed < range.source_offset + range.count.min(offset - range.offset))
         || (first_backfilled < offset && first_unread(checkpoint, offset) == Some(resumed))
 }
 
@@ -44,7 +44,7 @@ pub fn may_repeat(
     first_backfilled: StandbyOffset,
     offset: StandbyOffset,
 ) -> bool {
-    let last_records = checkpoint.retried.iter().map(|run| run.offset + run.count - 1);
+    let last_records = checkpoint.retried.iter().map(|range| range.offset + range.count - 1);
     last_records.filter(|last| offset <= *last).any(|last| {
         let resumed = first_unread(checkpoint, last);
         resumed.is_some_and(|resumed| repeats(checkpoint, first_backfilled, last, resumed))
@@ -58,11 +58,11 @@ mod tests {
     use crate::backfill::offsets::{source, standby};
 
     /// Each pair is where two retried records begin on the standby and at the source.
-    fn with_runs(runs: &[(i64, i64)]) -> Checkpoint {
-        let run =
+    fn with_ranges(ranges: &[(i64, i64)]) -> Checkpoint {
+        let range =
             |&(offset, source_offset): &(i64, i64)| Retried::from([offset, source_offset, 2]);
         Checkpoint {
-            retried: runs.iter().map(run).collect(),
+            retried: ranges.iter().map(range).collect(),
             ..Checkpoint::new(standby(10), source(20))
         }
     }
@@ -75,7 +75,7 @@ mod tests {
 
     #[test]
     fn retries_in_the_sources_order_make_no_group_repeat() {
-        let checkpoint = with_runs(&[(11, 10), (13, 15)]);
+        let checkpoint = with_ranges(&[(11, 10), (13, 15)]);
         let found = [10, 12, 13, 15].map(|offset| resumes(&checkpoint, 15, offset));
         assert_eq!(found, [10, 11, 15, 20].map(|resumed| (resumed, false)));
         assert!(!may_repeat(&checkpoint, standby(15), standby(0)));
@@ -87,7 +87,7 @@ mod tests {
 
     #[test]
     fn group_between_a_new_record_and_a_retry_repeats_instead_of_skipping() {
-        let checkpoint = with_runs(&[(11, 10)]);
+        let checkpoint = with_ranges(&[(11, 10)]);
         let found = [10, 11, 13].map(|offset| resumes(&checkpoint, 10, offset));
         assert_eq!(found, [(10, false), (10, true), (20, false)]);
         assert_eq!(
@@ -98,7 +98,7 @@ mod tests {
 
     #[test]
     fn group_among_reordered_retries_resumes_at_the_lowest_unread_one() {
-        let checkpoint = with_runs(&[(10, 12), (12, 10)]);
+        let checkpoint = with_ranges(&[(10, 12), (12, 10)]);
         let found = [10, 11, 13, 14].map(|offset| resumes(&checkpoint, 14, offset));
         assert_eq!(found, [(10, false), (10, true), (11, true), (20, false)]);
     }

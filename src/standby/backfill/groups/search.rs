@@ -102,7 +102,7 @@ async fn examine_group(
     } else if is_unsupported {
         Some(Obstacle::Unsupported)
     } else if is_reading_on_standby {
-        Some(Obstacle::MembersAtDestination)
+        Some(Obstacle::MembersOnStandby)
     } else if stays_at_source {
         Some(Obstacle::StaysAtSource)
     } else if is_active_at_source {

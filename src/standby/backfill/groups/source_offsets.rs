@@ -17,7 +17,7 @@ use crate::backfill::event::ProgressStep;
 use crate::backfill::offsets::{SourceOffset, SourceOffsets, StandbyOffset};
 use crate::backfill::options::Cluster;
 use crate::backfill::report::OffsetConflict;
-use crate::backfill::rules::choice::{self, CommitTime, Finding, Position};
+use crate::backfill::rules::choice::{self, CommitTime, Finding, OffsetPair};
 use crate::backfill::topics;
 use crate::backfill::topics::partition::Partition;
 use crate::codes::FailbackNote;
@@ -35,14 +35,14 @@ struct BothOffsets {
 /// A group's offsets in a partition where both clusters have one.
 struct Compared<'a> {
     partition: &'a Partition,
-    position: Position<'a>,
+    pair: OffsetPair<'a>,
     finding: Finding,
     has_worked_on_both: bool,
 }
 
 impl Compared<'_> {
     fn reader(&self) -> Reader {
-        (self.position.group.to_owned(), self.partition.id.clone())
+        (self.pair.group.to_owned(), self.partition.id.clone())
     }
 }
 
@@ -52,7 +52,7 @@ impl BothOffsets {
         let Partition { id, topic, checkpoint, .. } = partition;
         let known = &checkpoint.known_offsets;
         let at_source = source_offset_in(&self.at_source, id)?;
-        let position = Position {
+        let pair = OffsetPair {
             group: &group.id,
             is_share: group.is_share_group(),
             on_standby: group.offset_in(id)?,
@@ -66,9 +66,9 @@ impl BothOffsets {
             is_source_in_use: checkpoint.was_source_in_use,
             first_stranded: checkpoint.first_stranded,
         };
-        let finding = choice::compare(&position, known);
-        let compared = Compared { partition, position, finding, has_worked_on_both: false };
-        (!topic.is_lost || known.is_restored()).then_some(compared)
+        let finding = choice::compare(&pair, known);
+        let compared = Compared { partition, pair, finding, has_worked_on_both: false };
+        (!topic.is_lost || known.are_offsets_replaced()).then_some(compared)
     }
 
     /// Notes the offsets that the source lacks. They are always committed there, or a consumer
@@ -80,7 +80,7 @@ impl BothOffsets {
             group.is_ahead_of_source |= is_missing;
             if is_missing
                 && self.origins.get(id).is_some_and(|origin| origin.is_copy())
-                && (!topic.is_lost || checkpoint.known_offsets.is_restored())
+                && (!topic.is_lost || checkpoint.known_offsets.are_offsets_replaced())
             {
                 group.forgotten.insert(id.clone(), ours.same_at_source());
             }
@@ -123,7 +123,7 @@ pub async fn compare_offsets(
     }
 
     let on_both = all.iter().flatten().filter(|it| it.has_worked_on_both);
-    Box::pin(concurrently(on_both.map(|it| conflicts::describe(it.partition, &it.position)))).await
+    Box::pin(concurrently(on_both.map(|it| conflicts::describe(it.partition, &it.pair)))).await
 }
 
 /// Among the offsets that have moved on both clusters, marks those that have moved at the
@@ -142,12 +142,12 @@ async fn find_work_on_both<'c, 'p: 'c>(
     let recent = Box::pin(conflicts::committed_since(&context.source, &readers, time_ms)).await?;
     for compared in moved {
         // The start offsets of share groups are not in the offsets topic.
-        let time = match recent.as_ref().filter(|_| !compared.position.is_share) {
+        let time = match recent.as_ref().filter(|_| !compared.pair.is_share) {
             None => CommitTime::Unknown,
             Some(recent) if recent.contains(&compared.reader()) => CommitTime::SinceFailover,
             Some(_) => CommitTime::BeforeFailover,
         };
-        compared.has_worked_on_both = choice::has_worked_on_both(&compared.position, time);
+        compared.has_worked_on_both = choice::has_worked_on_both(&compared.pair, time);
     }
     Ok(())
 }
@@ -196,7 +196,7 @@ pub async fn wait_for_pending_offsets(
     let unstable = Some(ErrorCode::UnstableOffsetCommit);
     let moving = groups
         .iter()
-        .filter(|group| matches!(group.obstacle, None | Some(Obstacle::MembersAtDestination)));
+        .filter(|group| matches!(group.obstacle, None | Some(Obstacle::MembersOnStandby)));
     let waits = moving.map(async |group| {
         loop {
             // Each call retries for a while by itself.
@@ -254,8 +254,8 @@ async fn note_offsets_before_first_backfill(
 
 /// Notes in a group what follows from the finding in one of its partitions.
 fn apply(group: &mut Group, compared: &Compared<'_>, cluster: Cluster) {
-    let Compared { partition: Partition { id, checkpoint, .. }, position, finding, .. } = compared;
-    let &Position { on_standby, at_source, .. } = position;
+    let Compared { partition: Partition { id, checkpoint, .. }, pair, finding, .. } = compared;
+    let &OffsetPair { on_standby, at_source, .. } = pair;
     if cluster == Cluster::Source {
         group.left_alone.insert(id.clone());
         group.stays_before_second_copies |= checkpoint.first_stranded.is_some_and(|first| {
@@ -272,10 +272,10 @@ fn apply(group: &mut Group, compared: &Compared<'_>, cluster: Cluster) {
 /// Whether a group that runs at the source must leave it after all, because its offset there is
 /// wrong. A restarted source lists even dead members for a while.
 fn must_leave_source(compared: &Compared<'_>, cluster: Cluster) -> bool {
-    let Compared { partition, position, finding, .. } = compared;
+    let Compared { partition, pair, finding, .. } = compared;
     // Once records are backfilled, a running group passes through the lost offsets.
     let is_lost =
-        !partition.is_stored && partition.checkpoint.known_offsets.is_lost(position.at_source);
+        !partition.is_stored && partition.checkpoint.known_offsets.is_lost(pair.at_source);
     let is_behind = matches!(finding, Finding::Forgotten(_) | Finding::CommittedOnlyOnStandby);
     is_lost || (is_behind && cluster == Cluster::Standby)
 }

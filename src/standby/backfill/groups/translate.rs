@@ -18,7 +18,7 @@ use crate::backfill::concurrency::concurrently;
 use crate::backfill::error::Result;
 use crate::backfill::offsets::{SourceOffset, StandbyOffset};
 use crate::backfill::rereading::despite_deletions;
-use crate::backfill::rules::placement::Translation;
+use crate::backfill::rules::placement::TranslatedOffset;
 use crate::backfill::topics::partition::Partition;
 use crate::codes::FailbackFailure;
 
@@ -42,7 +42,7 @@ pub struct Lookups {
     /// The highest offset that is known to have a record between it and the divergence.
     highest_behind: Option<StandbyOffset>,
     counts: Counts,
-    found: BTreeMap<StandbyOffset, Translation>,
+    found: BTreeMap<StandbyOffset, TranslatedOffset>,
 }
 
 impl Lookups {
@@ -63,7 +63,7 @@ impl Lookups {
 struct BackfilledRecord {
     /// How many records were backfilled before it.
     number: i64,
-    translation: Translation,
+    translation: TranslatedOffset,
 }
 
 /// The result of searching the source's log for a record.
@@ -80,7 +80,7 @@ pub async fn translate(
     partition: &Partition,
     offsets: BTreeSet<StandbyOffset>,
     shifted: ShiftedOffsets,
-) -> Result<BTreeMap<StandbyOffset, Translation>> {
+) -> Result<BTreeMap<StandbyOffset, TranslatedOffset>> {
     despite_deletions(async || try_translate(partition, offsets.clone(), shifted).await).await
 }
 
@@ -88,13 +88,13 @@ async fn try_translate(
     partition: &Partition,
     offsets: BTreeSet<StandbyOffset>,
     shifted: ShiftedOffsets,
-) -> Result<BTreeMap<StandbyOffset, Translation>> {
+) -> Result<BTreeMap<StandbyOffset, TranslatedOffset>> {
     let checkpoint = &partition.checkpoint;
     let highest = partition.newer_records_start().unwrap_or(SourceOffset::MAX);
     if highest == checkpoint.start.same_at_source() {
         // No offset shows whether a group has read those records, or the lost ones in their place.
         let before_both = |offset: StandbyOffset| {
-            (offset, Translation::exact(offset.min(checkpoint.start).same_at_source()))
+            (offset, TranslatedOffset::exact(offset.min(checkpoint.start).same_at_source()))
         };
         return Ok(offsets.into_iter().map(before_both).collect());
     }
@@ -108,7 +108,7 @@ async fn try_translate(
     let mut to_look_up = BTreeSet::new();
     for offset in offsets.iter().copied().map(effective) {
         if let Some(translated) = checkpoint.translate(offset).or(estimate) {
-            translations.insert(offset, Translation::exact(translated));
+            translations.insert(offset, TranslatedOffset::exact(translated));
         } else if let Some(found) = lookups.found.get(&offset) {
             translations.insert(offset, *found);
         } else {
@@ -129,7 +129,7 @@ async fn try_translate(
 /// Moves each group in front of the source's copies of the retried records that it has not read.
 async fn lower_to_retries(
     partition: &Partition,
-    translations: &mut BTreeMap<StandbyOffset, Translation>,
+    translations: &mut BTreeMap<StandbyOffset, TranslatedOffset>,
     shifted: ShiftedOffsets,
 ) -> Result<()> {
     let checkpoint = &partition.checkpoint;
@@ -139,7 +139,7 @@ async fn lower_to_retries(
     for (&offset, translation) in translations {
         let unread = retries::first_unread(checkpoint, offset);
         if let Some(unread) = unread.filter(|unread| *unread < translation.offset) {
-            *translation = Translation::exact(unread);
+            *translation = TranslatedOffset::exact(unread);
         }
         translation.repeats_around_retries = match shifted {
             ShiftedOffsets::LookUp => {
@@ -199,7 +199,7 @@ async fn look_up(
     partition: &Partition,
     offsets: BTreeSet<StandbyOffset>,
     counts: &mut Counts,
-) -> Result<Vec<(StandbyOffset, Translation)>> {
+) -> Result<Vec<(StandbyOffset, TranslatedOffset)>> {
     let topic = &partition.topic;
     let Some(&lowest) = offsets.first() else { return Ok(Vec::new()) };
     // Only a count of all shifted records shows whether compaction has removed some since.
@@ -251,7 +251,7 @@ impl SourceSearch<'_> {
         let checkpoint = &self.partition.checkpoint;
         let highest = checkpoint.records - position.unread;
         let Some(record) = position.next_record.as_deref() else {
-            let translation = Translation::exact(checkpoint.tail());
+            let translation = TranslatedOffset::exact(checkpoint.tail());
             return Ok(BackfilledRecord { number: highest, translation });
         };
         let lowest = if self.partition.topic.is_compacted {
@@ -268,22 +268,26 @@ impl SourceSearch<'_> {
     /// Between a position and its next record, the standby may have removed records that it had
     /// backfilled, and that the source still holds. The group has not read them, so it goes back
     /// by one record for each offset that is empty on the standby.
-    async fn step_back(&self, position: &Position, next: BackfilledRecord) -> Result<Translation> {
+    async fn step_back(
+        &self,
+        position: &Position,
+        next: BackfilledRecord,
+    ) -> Result<TranslatedOffset> {
         let checkpoint = &self.partition.checkpoint;
         let lowest = checkpoint.records_below_equal_end() + position.records_before;
         if next.number <= lowest {
             return Ok(next.translation);
         }
         let next_record = position.next_record.as_ref();
-        let end = next_record
-            .map_or(checkpoint.after_last_at_destination, |record| record.offset.into());
+        let end =
+            next_record.map_or(checkpoint.after_last_on_standby, |record| record.offset.into());
         let removed = removed_offsets(self.partition, position.offset..end).await?;
         if removed == 0 {
             return Ok(next.translation);
         }
         let number = (next.number - removed).max(lowest);
         let found = self.find(number..=number, None).await?;
-        Ok(Translation { is_exact: false, ..found.translation })
+        Ok(TranslatedOffset { is_exact: false, ..found.translation })
     }
 
     /// Finds the copy of `wanted` among the backfilled records with these numbers. If `wanted` is
@@ -301,7 +305,10 @@ impl SourceSearch<'_> {
         // If the source has nothing else among the backfilled records, there is no need to search.
         let is_dense = checkpoint.after_last - from == checkpoint.records - lowest;
         if is_dense && is_number_known && from >= self.log_start {
-            return Ok(BackfilledRecord { number: lowest, translation: Translation::exact(from) });
+            return Ok(BackfilledRecord {
+                number: lowest,
+                translation: TranslatedOffset::exact(from),
+            });
         }
 
         let offsets = from.max(self.log_start)..checkpoint.after_last;
@@ -314,14 +321,14 @@ impl SourceSearch<'_> {
             Some(first) => first,
             None if may_be_gone => BackfilledRecord {
                 number: checkpoint.records,
-                translation: Translation::exact(checkpoint.after_last),
+                translation: TranslatedOffset::exact(checkpoint.after_last),
             },
             None => {
                 let offset = from.get();
                 return Err(FailbackFailure::BackfilledRecordsMissing { offset }.into());
             }
         };
-        let translation = Translation {
+        let translation = TranslatedOffset {
             is_exact: is_number_known,
             deleted: if from < self.log_start { first.number - lowest } else { 0 },
             ..first.translation
@@ -351,7 +358,7 @@ impl SourceSearch<'_> {
             for record in batch.records()? {
                 let record = record?;
                 let number = base_number + (record.offset.0 - header.base_offset.0);
-                let translation = Translation::exact(record.offset.into());
+                let translation = TranslatedOffset::exact(record.offset.into());
                 if number >= *numbers.start() {
                     candidates.first.get_or_insert(BackfilledRecord { number, translation });
                 }

@@ -58,7 +58,7 @@ pub fn extrapolate(
         totals.filler_requests += u64::try_from(scaled(totals.filler_requests.try_into()?)?)?;
     }
     totals.is_estimate = true;
-    checkpoint.planned = [(end - records, end)].into();
+    checkpoint.announced = [(end - records, end)].into();
     partition.advance_past(size, meter)
 }
 

@@ -143,7 +143,7 @@ impl Steps {
         for local in &chunk {
             partition.topic.check_acceptable(&local.record)?;
         }
-        partition.checkpoint.plan(chunk.iter().map(LocalRecord::offset));
+        partition.checkpoint.announce(chunk.iter().map(LocalRecord::offset));
         self.chunk = chunk;
         Ok(WriteStep::SaveCheckpoint)
     }
@@ -189,7 +189,7 @@ pub async fn count(
     end: StandbyOffset,
     meter: &Meter<'_>,
 ) -> Result<()> {
-    let slot = partition.topic.destination.read_slot();
+    let slot = partition.topic.standby.read_slot();
     let mut steps = Steps::open(partition, end, &slot).await?;
     let first = partition.checkpoint.next;
     while let Some(step) = steps.next(partition, Unconfirmed::NONE).await? {

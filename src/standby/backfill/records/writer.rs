@@ -46,7 +46,7 @@ impl Writer<'_> {
     async fn backfill_with_retries(&mut self, end: StandbyOffset) -> Result<()> {
         // The slot is kept across retries. That cannot deadlock: readers of the source have their
         // own slots, and never wait for one of the standby's while they hold one.
-        let slot = self.partition.topic.destination.read_slot();
+        let slot = self.partition.topic.standby.read_slot();
         let mut last_failure = None;
         let mut stuck_since = Instant::now();
         while let Err(error) = Box::pin(self.attempt(end, &slot)).await {

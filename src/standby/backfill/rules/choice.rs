@@ -12,15 +12,15 @@ use crate::backfill::options::Cluster;
 
 /// A group's offsets in one partition, and what is known about the two logs.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Position<'a> {
+pub struct OffsetPair<'a> {
     pub group: &'a str,
     pub is_share: bool,
     pub on_standby: StandbyOffset,
     /// Who has stored the offset on the standby.
     pub origin: OffsetOrigin,
     pub at_source: SourceOffset,
-    /// How far the group has read at the source. For a share group, that includes its last
-    /// acknowledgement, which the start offset that Kafka reports does not.
+    /// How far the group has read at the source. For a share group this can exceed `at_source`,
+    /// which omits the last acknowledgement.
     pub read_at_source: SourceOffset,
     /// Where the standby's log began at the failover.
     pub copy_start: StandbyOffset,
@@ -84,12 +84,12 @@ fn is_forwarded_transaction(origin: OffsetOrigin) -> bool {
 }
 
 /// Compares a group's offsets. `known` has what earlier runs have found out, and committed.
-pub fn compare(position: &Position<'_>, known: &KnownOffsets) -> Finding {
-    let &Position { group, is_share, on_standby, origin, at_source, divergence, .. } = position;
+pub fn compare(pair: &OffsetPair<'_>, known: &KnownOffsets) -> Finding {
+    let &OffsetPair { group, is_share, on_standby, origin, at_source, divergence, .. } = pair;
     if known.is_lost(at_source) || known.has_moved(group, at_source) {
         return Finding::OutdatedAtSource;
     }
-    if let Some(copied) = forgotten_offset(position) {
+    if let Some(copied) = forgotten_offset(pair) {
         return Finding::Forgotten(copied);
     }
     if is_forwarded_transaction(origin)
@@ -101,8 +101,8 @@ pub fn compare(position: &Position<'_>, known: &KnownOffsets) -> Finding {
     if !is_progress(origin, on_standby.get()) {
         // Even an idle group must move past the second copies of the records that it has read.
         // One that has gone on at the source may have skipped them there as aborted.
-        let is_idle = (at_source..=position.read_at_source).contains(&on_standby.same_at_source());
-        let must_move = is_idle && position.first_stranded.is_some_and(|at| at < on_standby);
+        let is_idle = (at_source..=pair.read_at_source).contains(&on_standby.same_at_source());
+        let must_move = is_idle && pair.first_stranded.is_some_and(|at| at < on_standby);
         return if must_move { Finding::OutdatedAtSource } else { Finding::IdleOnStandby };
     }
     // A share group's copy can be ahead: it includes the last acknowledgement, which the start
@@ -117,23 +117,23 @@ pub fn compare(position: &Position<'_>, known: &KnownOffsets) -> Finding {
 }
 
 /// The offset that the mirror has copied, if the source has fallen back behind it.
-fn forgotten_offset(position: &Position<'_>) -> Option<SourceOffset> {
-    let copy_start = position.copy_start.same_at_source();
-    let mut copied = SourceOffset::new(position.origin.copied_offset);
+fn forgotten_offset(pair: &OffsetPair<'_>) -> Option<SourceOffset> {
+    let copy_start = pair.copy_start.same_at_source();
+    let mut copied = SourceOffset::new(pair.origin.copied_offset);
     // The copied offset of a transactional or share group that ran on the standby is outdated. The
     // group has read what both clusters had deleted, and what a restored source has again.
-    if position.origin.has_run_here() && position.has_source_lost_records {
+    if pair.origin.has_run_here() && pair.has_source_lost_records {
         copied = copied.max(copy_start);
     }
-    let copied = copied.min(position.on_standby.same_at_source());
-    let may_be_raised = position.origin.may_be_raised && copied <= copy_start;
-    (position.read_at_source < copied && !may_be_raised).then_some(copied)
+    let copied = copied.min(pair.on_standby.same_at_source());
+    let may_be_raised = pair.origin.may_be_raised && copied <= copy_start;
+    (pair.read_at_source < copied && !may_be_raised).then_some(copied)
 }
 
 /// For [`Finding::MovedOnBoth`], whether the group has worked at the source since the failover.
 /// Otherwise the source has only taken a last commit that the mirror could no longer copy.
-pub fn has_worked_on_both(position: &Position<'_>, time: CommitTime) -> bool {
-    let &Position { on_standby, at_source, divergence, is_source_in_use, .. } = position;
+pub fn has_worked_on_both(pair: &OffsetPair<'_>, time: CommitTime) -> bool {
+    let &OffsetPair { on_standby, at_source, divergence, is_source_in_use, .. } = pair;
     match time {
         CommitTime::BeforeFailover => false,
         CommitTime::SinceFailover => true,

@@ -9,7 +9,7 @@ use crate::backfill::offsets::{SourceOffset, StandbyOffset};
 
 /// The offset at the source that matches a group's position on the standby.
 #[derive(Clone, Copy, Debug)]
-pub struct Translation {
+pub struct TranslatedOffset {
     pub offset: SourceOffset,
     /// False if the group may read some records again, because those around its next one have been
     /// compacted or deleted on the standby since they were backfilled.
@@ -20,9 +20,9 @@ pub struct Translation {
     pub repeats_around_retries: bool,
 }
 
-impl Translation {
-    pub fn exact(offset: SourceOffset) -> Translation {
-        Translation { offset, is_exact: true, deleted: 0, repeats_around_retries: false }
+impl TranslatedOffset {
+    pub fn exact(offset: SourceOffset) -> TranslatedOffset {
+        TranslatedOffset { offset, is_exact: true, deleted: 0, repeats_around_retries: false }
     }
 }
 
@@ -57,7 +57,7 @@ pub struct Placement {
 pub fn place(
     checkpoint: &Checkpoint,
     starts: LogStarts,
-    translation: Translation,
+    translation: TranslatedOffset,
     theirs: Option<SourceOffset>,
 ) -> Placement {
     let translated = translation.offset.max(starts.source);

@@ -4,9 +4,9 @@ use golden::Golden;
 use protocol::ids::TimestampMs;
 use protocol::offset_origin::OffsetOrigin;
 
-use super::choice::{CommitTime, Finding, Position, compare, has_worked_on_both};
+use super::choice::{CommitTime, Finding, OffsetPair, compare, has_worked_on_both};
 use super::lowering::lowered;
-use super::placement::{LogStarts, Translation, place};
+use super::placement::{LogStarts, TranslatedOffset, place};
 use super::resumption::{Offsets, after_swap};
 use crate::backfill::checkpoint::known_offsets::KnownOffsets;
 use crate::backfill::checkpoint::{Checkpoint, Fillers, Shift};
@@ -23,10 +23,10 @@ fn words(command: &str) -> impl Iterator<Item = (&str, i64)> {
 }
 
 /// The group's coordinator on the standby stores an offset.
-fn store(position: &mut Position<'_>, how: &str, offset: i64) -> bool {
-    let (origin, never) = (position.origin, TimestampMs::NONE);
+fn store(pair: &mut OffsetPair<'_>, how: &str, offset: i64) -> bool {
+    let (origin, never) = (pair.origin, TimestampMs::NONE);
     let copy = OffsetOrigin::of_copy(offset, never);
-    position.origin = match how {
+    pair.origin = match how {
         "copied" => copy,
         "raised" => OffsetOrigin { may_be_raised: true, ..copy },
         "forwarded" => OffsetOrigin { is_forwarded: true, ..copy },
@@ -40,34 +40,34 @@ fn store(position: &mut Position<'_>, how: &str, offset: i64) -> bool {
         }
         _ => return false,
     };
-    position.on_standby = standby(offset);
+    pair.on_standby = standby(offset);
     true
 }
 
 /// A command is the history of the offset on the standby, followed by the source's offset and any
 /// special circumstances. The output has the finding, and whose offset counts with each option.
 fn choose(command: &str) -> String {
-    let mut position = Position { group: "g", divergence: standby(100), ..Position::default() };
+    let mut pair = OffsetPair { group: "g", divergence: standby(100), ..OffsetPair::default() };
     let (mut known, mut time) = (KnownOffsets::default(), CommitTime::Unknown);
     for (name, number) in words(command) {
         match name {
-            _ if store(&mut position, name, number) => {}
-            "kafka" => [position.at_source, position.read_at_source] = [source(number); 2],
-            "acknowledged" => position.read_at_source = source(number),
+            _ if store(&mut pair, name, number) => {}
+            "kafka" => [pair.at_source, pair.read_at_source] = [source(number); 2],
+            "acknowledged" => pair.read_at_source = source(number),
             "before-failover" => time = CommitTime::BeforeFailover,
             "since-failover" => time = CommitTime::SinceFailover,
-            "share" => position.is_share = true,
-            "copy-start" => position.copy_start = standby(number),
-            "stranded" => position.first_stranded = Some(standby(number)),
-            "kafka-in-use" => position.is_source_in_use = true,
-            "kafka-lost-records" => position.has_source_lost_records = true,
-            "kafka-ends" => known.note_first_seen(position.at_source, source(number)),
-            "moved" => known.note_moved([("g", source(number))].into_iter()),
+            "share" => pair.is_share = true,
+            "copy-start" => pair.copy_start = standby(number),
+            "stranded" => pair.first_stranded = Some(standby(number)),
+            "kafka-in-use" => pair.is_source_in_use = true,
+            "kafka-lost-records" => pair.has_source_lost_records = true,
+            "intact-to" => known.note_first_seen(pair.at_source, source(number)),
+            "moved-earlier" => known.note_moved([("g", source(number))].into_iter()),
             _ => panic!("unknown word {name}"),
         }
     }
-    let finding = compare(&position, &known);
-    let on_both = finding == Finding::MovedOnBoth && has_worked_on_both(&position, time);
+    let finding = compare(&pair, &known);
+    let on_both = finding == Finding::MovedOnBoth && has_worked_on_both(&pair, time);
     let name = |preferred| match finding.cluster(on_both, preferred) {
         Cluster::Source => "Kafka's",
         Cluster::Standby => "the standby's",
@@ -119,7 +119,7 @@ fn place_group(command: &str) -> String {
     let mut checkpoint =
         Checkpoint { after_last: source(120), ..Checkpoint::new(standby(100), source(100)) };
     let mut starts = LogStarts { source: source(0), copy: Some(standby(0)) };
-    let (mut translation, mut at_source) = (Translation::exact(source(0)), None);
+    let (mut translation, mut at_source) = (TranslatedOffset::exact(source(0)), None);
     for (name, number) in words(command) {
         match name {
             "translated" => translation.offset = source(number),
@@ -151,11 +151,11 @@ fn group_resumes_inside_the_sources_log_and_skips_only_exported_records() {
 
 fn resume(command: &str) -> String {
     let mut offsets = Offsets { group: "g", source_end: source(200), ..Offsets::default() };
-    let (mut position, mut known, mut preferred) =
-        (Position::default(), KnownOffsets::default(), None);
+    let (mut pair, mut known, mut preferred) =
+        (OffsetPair::default(), KnownOffsets::default(), None);
     for (name, number) in words(command) {
         match name {
-            _ if store(&mut position, name, number) => offsets.translated = source(number),
+            _ if store(&mut pair, name, number) => offsets.translated = source(number),
             "translated" => offsets.translated = source(number),
             "kafka" => offsets.at_source = Some(source(number)),
             "moved" => offsets.moved = Some(source(number)),
@@ -164,7 +164,7 @@ fn resume(command: &str) -> String {
             _ => panic!("unknown word {name}"),
         }
     }
-    (offsets.on_standby, offsets.origin) = (position.on_standby, position.origin);
+    (offsets.on_standby, offsets.origin) = (pair.on_standby, pair.origin);
     format!("resumes at {}\n", after_swap(&offsets, &known, preferred))
 }
 

@@ -150,8 +150,9 @@ async fn deleted_end(
     source_start: SourceOffset,
 ) -> Result<StandbyOffset> {
     let checkpoint = &partition.checkpoint;
-    let retried = checkpoint.retried.iter().filter(|run| run.source_offset < source_start);
-    let ends = retried.map(|run| run.offset + run.count.min(source_start - run.source_offset));
+    let retried = checkpoint.retried.iter().filter(|range| range.source_offset < source_start);
+    let ends =
+        retried.map(|range| range.offset + range.count.min(source_start - range.source_offset));
     let unshifted_end =
         ends.fold(source_start.same_on_standby().min(checkpoint.equal_end), Ord::max);
     let Some((mut count, limit)) = deleted_shifted_records(checkpoint, source_start) else {
@@ -183,12 +184,12 @@ fn deleted_shifted_records(
     checkpoint: &Checkpoint,
     source_start: SourceOffset,
 ) -> Option<(i64, StandbyOffset)> {
-    let &Checkpoint { after_last, after_last_at_destination, .. } = checkpoint;
+    let &Checkpoint { after_last, after_last_on_standby, .. } = checkpoint;
     let first_shifted = checkpoint.first_shifted() + checkpoint.stranded_records;
     let shifted = checkpoint.records - checkpoint.records_below_equal_end();
     // In both logs, each record takes at least one offset.
     let count = (source_start.min(after_last) - first_shifted).min(shifted);
-    (count > 0).then_some((count, after_last_at_destination - (shifted - count)))
+    (count > 0).then_some((count, after_last_on_standby - (shifted - count)))
 }
 
 /// Returns the number of saved records. Those that retention deletes meanwhile are left out.
@@ -232,7 +233,7 @@ mod tests {
     fn deleted_records_are_counted_from_the_end_of_the_sources_own_records() {
         let mut checkpoint =
             Checkpoint { source_end: source(60), ..Checkpoint::new(standby(10), source(60)) };
-        checkpoint.plan([11, 12, 15].map(standby));
+        checkpoint.announce([11, 12, 15].map(standby));
         checkpoint.advance(3, source(60), source(63));
         let found =
             [60, 61, 63, 99].map(|start| deleted_shifted_records(&checkpoint, source(start)));

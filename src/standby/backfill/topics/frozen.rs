@@ -54,7 +54,7 @@ async fn describe_partition(
 
 /// The value for [`Checkpoint::unstable_tail`]. A stopped partition has none.
 pub fn unstable_tail(partition: &Partition) -> Option<(StandbyOffset, StandbyOffset)> {
-    let tail = partition.topic.destination.unstable_tail(partition.index())?;
+    let tail = partition.topic.standby.unstable_tail(partition.index())?;
     Some((StandbyOffset::new(tail.start), partition.mirrored_end))
 }
 
@@ -62,9 +62,9 @@ pub fn unstable_tail(partition: &Partition) -> Option<(StandbyOffset, StandbyOff
 /// since. A checkpoint cannot go back to them.
 pub async fn has_skipped_commits(partition: &Partition, checkpoint: &Checkpoint) -> Result<bool> {
     let Some((start, end)) = checkpoint.unstable_tail else { return Ok(false) };
-    let (topic, index) = (&partition.topic.destination, partition.index());
+    let (topic, index) = (&partition.topic.standby, partition.index());
     let start = start.max(checkpoint.start).max(partition.standby.start().await?);
-    let passed = checkpoint.planned.back().map_or(checkpoint.next, |(_, end)| *end).min(end);
+    let passed = checkpoint.announced.back().map_or(checkpoint.next, |(_, end)| *end).min(end);
     if passed <= start {
         return Ok(false);
     }

@@ -77,7 +77,7 @@ pub struct Partition {
     pub is_frozen: bool,
     /// Whether the log lacks records that the source deleted before they were mirrored.
     has_gaps: bool,
-    /// Why the lost records cannot be restored, according to the last plan.
+    /// Why the lost records cannot be restored, according to the last comparison.
     pub obstacle: Option<RestorationObstacle>,
     /// The leader epoch of the last mirrored batch, if there is one.
     pub last_mirrored_epoch: Option<i32>,
@@ -102,8 +102,8 @@ pub struct Partition {
     pub phase: BackfillPhase,
     /// When this run last stored the checkpoint.
     pub saved_at: Instant,
-    /// The value of [`Checkpoint::planned`] that it stored then.
-    pub saved_plan: VecDeque<(StandbyOffset, StandbyOffset)>,
+    /// The value of [`Checkpoint::announced`] that it stored then.
+    pub saved_announced: VecDeque<(StandbyOffset, StandbyOffset)>,
     pub totals: Totals,
     pub lookups: Cell<Lookups>,
 }
@@ -115,7 +115,7 @@ impl Partition {
         let is_frozen = !row.has_left_source();
         Partition {
             id: TopicPartition::new(&row.topic, row.partition),
-            standby: StandbyLog { topic: Rc::clone(&topic.destination), index: row.partition },
+            standby: StandbyLog { topic: Rc::clone(&topic.standby), index: row.partition },
             source: SourceLog { topic: Rc::clone(&topic.source), index: row.partition },
             topic,
             is_frozen,
@@ -139,7 +139,7 @@ impl Partition {
             version: 0,
             phase: if is_frozen { BackfillPhase::ReadOnly } else { BackfillPhase::Writable },
             saved_at: Instant::now(),
-            saved_plan: VecDeque::new(),
+            saved_announced: VecDeque::new(),
             totals: Totals::default(),
             lookups: Cell::default(),
         }
@@ -152,7 +152,7 @@ impl Partition {
     /// Whether the stored checkpoint announces the record at `offset`, so that a later run would
     /// recognize it at the source.
     pub fn has_announced(&self, offset: StandbyOffset) -> bool {
-        self.saved_plan.iter().any(|&(start, end)| (start..end).contains(&offset))
+        self.saved_announced.iter().any(|&(start, end)| (start..end).contains(&offset))
     }
 
     /// Where the standby's log began at the failover; `None` for a partition that was added later.
@@ -239,6 +239,6 @@ impl Partition {
     pub fn skip_to(&mut self, end: StandbyOffset, meter: &Meter<'_>) {
         meter.add(self.backlog(end), 0);
         self.checkpoint.next = self.checkpoint.next.max(end);
-        self.checkpoint.planned.clear();
+        self.checkpoint.announced.clear();
     }
 }

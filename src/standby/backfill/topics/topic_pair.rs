@@ -26,7 +26,7 @@ const COMPARED_KEYS: [&str; 4] =
 /// A topic on both clusters.
 #[derive(Debug)]
 pub struct TopicPair {
-    pub destination: Rc<Topic>,
+    pub standby: Rc<Topic>,
     pub source: Rc<Topic>,
     pub source_identity: SourceIdentity,
     /// Whether the source's topic is missing, or is not the one that was mirrored. That stays so
@@ -61,7 +61,7 @@ pub struct Side {
 
 impl TopicPair {
     pub fn new(
-        destination: Side,
+        standby: Side,
         mut source: Side,
         cluster_id: String,
         is_lost: bool,
@@ -70,20 +70,20 @@ impl TopicPair {
         let mut batch_bytes_max = source.batch_bytes_max();
         if is_lost {
             // An earlier run may have lifted the limit that the topic will have in the end.
-            batch_bytes_max = batch_bytes_max.min(destination.batch_bytes_max());
-            // The settings that could refuse or change records are relaxed before the copy.
+            batch_bytes_max = batch_bytes_max.min(standby.batch_bytes_max());
+            // Ignore the source's other settings: `settings::relax` lifts them before the copy.
             source.settings.retain(|key, _| key == "delete.retention.ms");
         }
         let age_max = source.value("message.timestamp.before.max.ms").parse().unwrap_or(i64::MAX);
         let lead_max = source.value("message.timestamp.after.max.ms").parse().unwrap_or(i64::MAX);
-        let differs = |key: &&str| !is_lost && destination.value(key) != source.value(key);
+        let differs = |key: &&str| !is_lost && standby.value(key) != source.value(key);
         TopicPair {
             source_identity: SourceIdentity { cluster_id, topic_id: source.topic.id() },
             is_lost,
-            is_compacted: destination.is_compacted(),
+            is_compacted: standby.is_compacted(),
             has_append_time: source.value("message.timestamp.type") == "LogAppendTime",
             batch_bytes_max,
-            fillers: if destination.is_compacted() { Fillers::Limited } else { Fillers::Always },
+            fillers: if standby.is_compacted() { Fillers::Limited } else { Fillers::Always },
             different_settings: COMPARED_KEYS.into_iter().filter(differs).collect(),
             timestamp_min: now.0.saturating_sub(age_max),
             timestamp_max: now.0.saturating_add(lead_max),
@@ -91,13 +91,13 @@ impl TopicPair {
             opened_ms: now.0,
             tombstone_retention_ms: source.value("delete.retention.ms").parse().unwrap_or(0),
             requires_keys: source.is_compacted(),
-            destination: Rc::new(destination.topic),
+            standby: Rc::new(standby.topic),
             source: Rc::new(source.topic),
         }
     }
 
     pub fn name(&self) -> &str {
-        self.destination.name()
+        self.standby.name()
     }
 
     /// Fails if the source would refuse the record. With this check, a dry run finds such a record
@@ -151,12 +151,12 @@ impl TopicPair {
 
     /// Whether partitions were added on the standby.
     pub fn has_grown(&self) -> bool {
-        !self.is_missing() && self.destination_partitions() > self.partitions_at_source()
+        !self.is_missing() && self.standby_partitions() > self.partitions_at_source()
     }
 
     /// The number of partitions on the standby when the topic was opened.
-    pub fn destination_partitions(&self) -> usize {
-        self.destination.listed_partitions().len()
+    pub fn standby_partitions(&self) -> usize {
+        self.standby.listed_partitions().len()
     }
 
     /// The number of partitions at the source when the topic was opened.

@@ -97,11 +97,11 @@ pub(super) async fn plan_creation<O>(
     source: &Admin,
     lost: &[String],
 ) -> client::Result<Creation> {
-    let Scope { mirrored_topics, running_topics, new_topics, .. } = run.scope;
+    let Scope { selected_topics, running_topics, new_topics, .. } = run.scope;
     let topics = Topics {
         new: &new_topics.names(),
         lost,
-        mirrored: &[&mirrored_topics[..], running_topics].concat(),
+        mirrored: &[&selected_topics[..], running_topics].concat(),
     };
     Box::pin(Creation::plan(run.admin, &run.options.mirror, source, topics)).await
 }

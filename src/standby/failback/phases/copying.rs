@@ -128,7 +128,7 @@ impl Copying {
         if !Box::pin(self.swap.staging_topics.wait_for(backfill, &ends)).await? {
             return Ok(false);
         }
-        // This writes the staging logs to disk.
+        // With a sync now, the one before the swap has little to write.
         staging::describe(backfill, true).await?;
         let Backfill { context, partitions, .. } = backfill;
         let groups = Box::pin(find_groups(context, partitions, PendingOffsets::Ignore)).await?;

@@ -18,7 +18,7 @@ use crate::failback::options::Options;
 use crate::failback::run::{Run, RunResult};
 use crate::failback::scope::Scope;
 
-/// The first phase, and the only one that knows which command the operator has given.
+/// The first phase. Later phases follow its plan, and do not ask which command is running.
 pub(in crate::failback) enum Planning {
     Failback,
     Restore,

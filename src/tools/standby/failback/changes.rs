@@ -49,7 +49,7 @@ pub async fn show(
     scope: &Scope,
     plan: &Plan,
 ) {
-    let mut topics = scope.mirrored_topics.clone();
+    let mut topics = scope.selected_topics.clone();
     topics.retain(|topic| !plan.lost_topics.contains(topic));
     let stays =
         |change: &&Change| !plan.access.as_ref().is_some_and(|it| change.is_covered_by(it));

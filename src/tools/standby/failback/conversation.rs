@@ -121,7 +121,7 @@ impl Operator for Conversation<'_> {
         match event {
             Event::Found(scope) => self.show_scope(scope),
             Event::Entered(phase) => self.show_phase(phase),
-            Event::NothingFailedOver => {
+            Event::NothingToDo => {
                 self.has_nothing_to_do.set(true);
                 self.continues_earlier_run.set(false);
                 self.dialog.say(match self.options.is_restore {

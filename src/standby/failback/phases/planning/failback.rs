@@ -42,7 +42,7 @@ pub(super) async fn plan<O: Operator>(run: &Run<'_, O>) -> RunResult<O, AfterPla
             && !previews.iter().any(needs_consent)
             && Box::pin(usage::is_unused(admin, &options.mirror)).await?;
         let shortened = previews.into_iter().filter(|it| it.deleted_at_source.minimum() > 0);
-        plan.shortened_topics = shortened.map(|preview| preview.outcome.topic).collect();
+        plan.topics_with_discards = shortened.map(|preview| preview.outcome.topic).collect();
     }
     plan.is_source_in_use = is_source_in_use(run, &plan.preview).await?;
     plan.groups_at_source = groups_with_members(&plan.source, &plan.preview).await?;
@@ -62,7 +62,7 @@ async fn plan_without_stopped_topics<O: Operator>(
     let topics = run.scope.blocked_topics.clone();
     refuse_if_any((!topics.is_empty()).then_some(Blocker::UncopiedRecords { topics }))?;
     if !run.scope.has_only_settings_left() {
-        run.show(Event::NothingFailedOver);
+        run.show(Event::NothingToDo);
         return Ok(AfterPlanning::CatchUp(CatchingUp::AllTopics));
     }
     refuse_if_any(run.scope.settings_blocker(run.options.goal))?;

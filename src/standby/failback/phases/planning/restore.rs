@@ -31,13 +31,13 @@ pub(super) async fn find_scope<O: Operator>(
 
 pub(super) async fn plan<O: Operator>(run: &Run<'_, O>) -> RunResult<O, AfterPlanning> {
     let Run { admin, options, scope, .. } = *run;
-    if scope.mirrored_topics.is_empty() {
-        run.show(Event::NothingFailedOver);
+    if scope.selected_topics.is_empty() {
+        run.show(Event::NothingToDo);
         return Ok(AfterPlanning::CatchUp(CatchingUp::Topics(Vec::new())));
     }
     steps::check_shifted_topics(run)?;
     let stuck = Box::pin(stuck_commits::affected_topics(admin)).await?;
-    let mut topics = scope.mirrored_topics.clone();
+    let mut topics = scope.selected_topics.clone();
     topics.retain(|topic| stuck.contains(topic));
     refuse_if_any((!topics.is_empty()).then_some(Blocker::CommitInFlight { topics }))?;
 
@@ -45,7 +45,7 @@ pub(super) async fn plan<O: Operator>(run: &Run<'_, O>) -> RunResult<O, AfterPla
     let backfill_options =
         backfill::Options { are_frozen: true, ..scope.backfill_options(options) };
     let mut plan = Box::pin(steps::compare(run, source, backfill_options)).await?;
-    plan.topics_to_freeze.clone_from(&scope.mirrored_topics);
+    plan.topics_to_freeze.clone_from(&scope.selected_topics);
     let has_followed_acls = plan.rebinding.is_none() && is_mere_deletion(run).await?;
     if plan.has_lost_data && !has_followed_acls {
         plan.access = Some(Box::pin(steps::plan_access(run, &plan.source)).await?);

@@ -95,7 +95,7 @@ pub(super) async fn compare<O: Operator>(
         questions: Vec::new(),
         is_source_in_use: false,
         groups_at_source: Vec::new(),
-        shortened_topics: Vec::new(),
+        topics_with_discards: Vec::new(),
         is_standby_unused: false,
         topics_to_freeze: Vec::new(),
         restarts_mirror: false,
@@ -107,10 +107,10 @@ async fn preview_backfill<O: Operator>(
     source: &Source,
     options: &backfill::Options,
 ) -> backfill::Result<Report> {
-    let Scope { mirrored_topics, new_topics, left_behind, .. } = run.scope;
+    let Scope { selected_topics, new_topics, left_behind, .. } = run.scope;
     let options = backfill::Options {
         // The new topics cannot be opened, because they are not in the mirror yet.
-        topics: Some(TopicSelector::names(mirrored_topics.clone())),
+        topics: Some(TopicSelector::names(selected_topics.clone())),
         left_behind: [left_behind.clone(), new_topics.names()].concat(),
         accepts_new_cluster: source.rebinding.is_some(),
         ..options.clone()
@@ -143,7 +143,7 @@ pub(super) async fn find_blockers<O: Operator>(
     let Run { admin, options, scope, .. } = *run;
     let mut blockers =
         blocker::of_plan(&plan.preview, &scope.new_topics, &plan.creation, options.is_forced);
-    let mut intact = scope.mirrored_topics.clone();
+    let mut intact = scope.selected_topics.clone();
     intact.retain(|topic| !plan.lost_topics.contains(topic));
     blockers.extend(Box::pin(compaction::check(admin, &plan.source, &intact)).await?);
     if options.goal == Goal::Mirroring {
