@@ -104,3 +104,39 @@ impl KnownOffsets {
         self.moved = moved.chain(self.moved.iter().copied()).take(MOVED_MAX).collect();
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backfill::offsets::source;
+
+    #[test]
+    fn only_offsets_after_the_last_intact_record_are_lost() {
+        let mut known = KnownOffsets::default();
+        known.note_first_seen(source(50), source(50));
+        assert!(!known.has_lost_offsets());
+        known.note_first_seen(source(60), source(50));
+        assert!(known.has_lost_offsets());
+        let is_lost = [50, 51, 60, 61].map(|offset| known.is_lost(source(offset)));
+        assert_eq!(is_lost, [false, true, true, false]);
+    }
+
+    #[test]
+    fn each_loss_is_counted_and_widens_the_lost_offsets() {
+        let mut known = KnownOffsets::default();
+        known.note_loss(source(50), source(70));
+        known.note_loss(source(40), source(60));
+        assert_eq!((known.losses(), known.start_of_loss(source(70))), (2, Some(source(40))));
+    }
+
+    #[test]
+    fn offsets_in_a_lost_topic_count_only_after_a_run_has_committed_some() {
+        let mut known = KnownOffsets::default();
+        known.note_offsets_replaced();
+        assert!(!known.are_offsets_replaced());
+        known.note_moved([("g", source(7))].into_iter());
+        assert!(!known.are_offsets_replaced(), "the commit may not have arrived");
+        known.note_offsets_replaced();
+        assert!(known.are_offsets_replaced());
+    }
+}
