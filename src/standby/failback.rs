@@ -33,6 +33,7 @@ use operations::admin::MirrorAdmin;
 use self::error::Error;
 use self::operator::{Event, Operator};
 use self::options::{Goal, Options};
+use self::phases::Phase;
 use self::phases::exporting::{AfterExport, Exporting};
 use self::phases::planning::{AfterPlanning, Planning};
 use self::phases::resuming::Resuming;
@@ -54,7 +55,7 @@ pub enum Ending {
 ///
 /// # Errors
 /// A safety check refuses to go on, the operator declines, or a request fails. It is always safe
-/// to repeat the run. No data was changed if the run was still in [`phases::Phase::Planning`].
+/// to repeat the run. No data was changed if the run was still in [`Phase::Planning`].
 pub async fn run<O: Operator>(
     admin: &MirrorAdmin,
     options: &Options,
@@ -68,10 +69,11 @@ pub async fn run<O: Operator>(
             ending = Box::pin(take_phases(run, planning)) => ending?,
             never = Box::pin(run.staging_lease.keep_renewing()) => match never {},
         };
-        match ending {
-            Some(ending) => return Ok(ending),
-            None => operator.show(Event::StandbyInUse),
+        if let Some(ending) = ending {
+            run.enter(Phase::Done);
+            return Ok(ending);
         }
+        operator.show(Event::StandbyInUse);
     }
 }
 

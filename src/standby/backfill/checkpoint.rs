@@ -375,7 +375,7 @@ impl Checkpoint {
         }
     }
 
-    /// Moves `next` past `count` announced records. Returns the offset from which they have no gap.
+    /// Moves `next` past `count` announced records. Returns the offset after their last gap.
     fn take_planned(&mut self, count: i64) -> StandbyOffset {
         let mut remaining = count;
         let mut contiguous_from = self.next;

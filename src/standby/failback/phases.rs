@@ -11,10 +11,10 @@
 //! | Staging      | Copying                                                                 |
 //! | Copying      | Draining; MovingGroups if the goal is only to copy                      |
 //! | Draining     | MovingGroups                                                            |
-//! | MovingGroups | Swapping; none if the goal is only to copy                              |
+//! | MovingGroups | Swapping; Done if the goal is only to copy                              |
 //! | Swapping     | Resuming; Draining again if a log or a group's offset has changed       |
 //! | Resuming     | CatchingUp                                                              |
-//! | CatchingUp   | none                                                                    |
+//! | CatchingUp   | Done                                                                    |
 //!
 //! An error ends the run in any phase. The next run begins with Planning again, so that it repeats
 //! every check, and each phase skips the work that the clusters show to be done.
@@ -61,6 +61,8 @@ pub enum Phase {
     Resuming,
     /// Waits until the standby has the source's records and offsets.
     CatchingUp,
+    /// The run has ended without an error.
+    Done,
 }
 
 impl Phase {

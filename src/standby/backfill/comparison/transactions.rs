@@ -104,7 +104,7 @@ pub async fn wait_for_transactions(
         if !ends.hanging.iter().all(|transaction| confirmed.contains(transaction)) {
             return Err(FailbackFailure::NewHangingTransactions.into());
         }
-        let open = ends.open_transaction();
+        let open = ends.open_transaction().filter(|_| !wait.is_over());
         if let Some(partition) = open.as_ref().filter(|_| began.elapsed() >= next_notice) {
             context.events.send(Event::WaitingForTransaction { partition, waited: next_notice });
             next_notice += NOTICE_PERIOD;

@@ -61,7 +61,7 @@ impl View {
             | Phase::Draining
             | Phase::MovingGroups
             | Phase::Swapping
-            | Phase::CatchingUp => None,
+            | Phase::CatchingUp | Phase::Done => None,
         };
         self.spinner = label.map(Spinner::start);
     }
