@@ -13,7 +13,8 @@
 //! - `staying_topics`: refuses to go on if a changed topic would stay on the standby.
 //!
 //! A *filler* is an abort marker that uses up one offset at the source, so that the next record
-//! keeps its offset. *Padding* is empty records, written and deleted, that move a log's start.
+//! keeps its offset. *Padding* consists of empty records that are written and then deleted, to
+//! move a log's start.
 
 pub(crate) mod checkpoint;
 pub(crate) mod comparison;

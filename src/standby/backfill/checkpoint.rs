@@ -2,7 +2,7 @@
 //!
 //! A run continues with the checkpoint's producer id, and a record's sequence is the number of
 //! records backfilled before it. So the source itself refuses or deduplicates a late request of an
-//! earlier run. The id changes only if the source has deleted or lost the batches written with it.
+//! earlier run. The id changes only if the source has none of the batches written with it.
 //! The offsets of the next records are announced in the stored checkpoint before they are sent.
 //! The sequences in the source's log then say which of them have arrived, whatever compaction has
 //! removed on the standby meanwhile.
@@ -358,7 +358,7 @@ impl Checkpoint {
     /// Notes that `count` announced records have arrived, the last ones in a batch from `base` to
     /// below `end`.
     pub fn advance(&mut self, count: i64, base: SourceOffset, end: SourceOffset) {
-        let contiguous_from = self.take_planned(count);
+        let contiguous_from = self.take_announced(count);
         self.records += count;
         self.after_last = end;
         self.source_end = end;
@@ -376,7 +376,7 @@ impl Checkpoint {
     }
 
     /// Moves `next` past `count` announced records. Returns the offset after their last gap.
-    fn take_planned(&mut self, count: i64) -> StandbyOffset {
+    fn take_announced(&mut self, count: i64) -> StandbyOffset {
         let mut remaining = count;
         let mut contiguous_from = self.next;
         while remaining > 0
@@ -450,7 +450,7 @@ mod tests {
     }
 
     #[test]
-    fn sequences_at_the_source_say_which_planned_records_arrived() {
+    fn sequences_at_the_source_say_which_announced_records_arrived() {
         let mut checkpoint = announced(10, &[11, 12, 15, 16, 20]);
         // The source has compacted the first batch away.
         assert!(checkpoint.confirm(&batch(15, 2, 2)));
@@ -463,7 +463,7 @@ mod tests {
     }
 
     #[test]
-    fn late_batch_of_a_longer_earlier_plan_is_recognized() {
+    fn late_batch_of_a_longer_earlier_announcement_is_recognized() {
         let mut checkpoint = announced(10, &[10, 11, 12, 13]);
         checkpoint.announce([10, 11].map(standby));
         assert!(checkpoint.confirm(&batch(10, 0, 4)));

@@ -21,7 +21,8 @@ pub struct Options {
     /// Whose offsets count for groups that have worked on both clusters, or whose offset at the
     /// source lies before the one that the mirror has copied. The former need a choice.
     pub preferred_offsets: Option<Cluster>,
-    /// Whether to go on despite the refusals that the operator may overrule.
+    /// Whether to go on despite conflicting schemas, lost records that would follow newer ones,
+    /// or commits that a restore has skipped.
     pub is_forced: bool,
     /// Topics that may stay on the standby although they have changed since the failover.
     pub left_behind: Vec<String>,

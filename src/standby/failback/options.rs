@@ -18,7 +18,7 @@ pub struct Options {
     /// What to do if a source that has lost data has other ACLs than the standby.
     pub acls: Option<AclChoice>,
     /// Whether the operator only wants to see the plan. Such a run leaves other runs alone, and
-    /// ends when its operator declines the plan.
+    /// relies on its operator to decline every question.
     pub is_dry_run: bool,
     /// The topics that fail back now; `None` for all. The others can follow in a later run.
     pub topics: Option<TopicSelector>,

@@ -38,7 +38,8 @@ use serde::{Deserialize, Serialize};
 #[serde(rename_all = "kebab-case")]
 pub enum Phase {
     /// Compares the clusters, makes the safety checks, and asks the operator. It changes no data.
-    /// Unless it is a dry run, it renews an earlier run's staging lease, and lifts any seal.
+    /// Unless it is a dry run, it lifts any seal. If the run will swap, it also renews the staging
+    /// lease of an earlier run.
     Planning,
     /// Starts mirroring again, if nobody has used the standby and the source has lost nothing.
     Following,

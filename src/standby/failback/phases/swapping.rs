@@ -1,8 +1,8 @@
 //! The phase Swapping: seals the drained topics, and replaces their logs with the staging logs.
 //! This is the only step of a failback that removes anything on the standby.
 //!
-//! A *seal* blocks reads of the read-only topics, so that no group can get further. A swap
-//! succeeds only under the seal that it names.
+//! A *seal* keeps clients from reading the topics, and from committing or fetching offsets in
+//! them. A swap succeeds only under the seal that it names.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -61,7 +61,8 @@ impl View {
             | Phase::Draining
             | Phase::MovingGroups
             | Phase::Swapping
-            | Phase::CatchingUp | Phase::Done => None,
+            | Phase::CatchingUp
+            | Phase::Done => None,
         };
         self.spinner = label.map(Spinner::start);
     }

@@ -41,8 +41,8 @@ pub(super) async fn plan<O: Operator>(run: &Run<'_, O>) -> RunResult<O, AfterPla
             && plan.preview.is_source_complete()
             && !previews.iter().any(needs_consent)
             && Box::pin(usage::is_unused(admin, &options.mirror)).await?;
-        let shortened = previews.into_iter().filter(|it| it.deleted_at_source.minimum() > 0);
-        plan.topics_with_discards = shortened.map(|preview| preview.outcome.topic).collect();
+        let affected = previews.into_iter().filter(|it| it.deleted_at_source.minimum() > 0);
+        plan.topics_with_discards = affected.map(|preview| preview.outcome.topic).collect();
     }
     plan.is_source_in_use = is_source_in_use(run, &plan.preview).await?;
     plan.groups_at_source = groups_with_members(&plan.source, &plan.preview).await?;
