@@ -83,6 +83,7 @@ fn conflicting_schema_registered_during_the_drain_is_copied_only_with_force() {
 async fn fail_back(trip: &mut RoundTrip<'_>, options: &str) {
     let result = trip.run_once(&format!("failback --yes {options}")).await.unwrap();
     assert_eq!(result["result"], "done", "{options}: {result}");
+    assert_eq!(result["phase"], "done", "scripts wait for this phase");
 }
 
 async fn check_only_schemas_are_stopped(trip: &RoundTrip<'_>, port: BootstrapTarget) {
