@@ -7,6 +7,7 @@ use storage::disk::Disk;
 
 use super::applications::{COMPACTED, Clients, SHARE};
 use super::story::Story;
+use super::users::UNUSED;
 use crate::harness::mirroring::site::{records, retry};
 use crate::harness::simulation::log_directory;
 
@@ -14,6 +15,18 @@ impl Story {
     /// The values in the export files of all runs.
     fn exported(&self) -> BTreeSet<u64> {
         self.laptops.iter().flat_map(|laptop| laptop.exported()).collect()
+    }
+
+    /// Kafka's own records that an unused standby went on to mirror. No group was moved past them,
+    /// so they needed no export.
+    fn followed(&self) -> BTreeSet<u64> {
+        let runs = self.laptops.iter().zip(&self.only_on_kafka_before);
+        let following = runs.filter(|(laptop, _)| {
+            laptop.has_shown(UNUSED)
+                && !laptop.has_shown("1/4")
+                && laptop.has_shown("follows Kafka again")
+        });
+        following.flat_map(|(_, values)| values).copied().collect()
     }
 
     /// The standby has every record once and in order, and the positions that belong to them.
@@ -27,7 +40,8 @@ impl Story {
         let expired = self.applications.ledger.expired.clone();
         let values = self.check("Kafka", &self.kafka.clone(), &expired).await;
         let ledger = &self.applications.ledger;
-        let unsaved = &(&values & &ledger.only_on_kafka) - &(&self.exported() | &ledger.deleted);
+        let excused = &(&self.exported() | &self.followed()) | &ledger.deleted;
+        let unsaved = &(&values & &ledger.only_on_kafka) - &excused;
         assert!(unsaved.is_empty(), "these records of Kafka are in no export file: {unsaved:?}");
     }
 

@@ -1,5 +1,6 @@
 //! The two clusters of a story, the operator's commands, and the outage before a failback.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -42,6 +43,8 @@ pub struct Story {
     pub link: Arc<RequestFaults>,
     /// One for each run of a command.
     pub laptops: Vec<Arc<Laptop>>,
+    /// For each of those runs, the values that had reached only Kafka before it began.
+    pub only_on_kafka_before: Vec<BTreeSet<u64>>,
     pub kafka: Clients,
     pub standby: Clients,
     pub applications: Applications,
@@ -89,6 +92,7 @@ impl Story {
             tool: Arc::new(Tool::new(&pair)),
             link,
             laptops: Vec::new(),
+            only_on_kafka_before: Vec::new(),
             standby: Clients::new(&pair.standby),
             applications: Applications::new(kafka.clone(), pair.random.clone()),
             kafka,
@@ -134,6 +138,7 @@ impl Story {
     pub fn command(&mut self, command: &str) -> impl Future<Output = Value> + Unpin + use<> {
         let laptop = Laptop::new(&self.pair, &self.tool);
         self.laptops.push(Arc::clone(&laptop));
+        self.only_on_kafka_before.push(self.applications.ledger.only_on_kafka.clone());
         let consent = if command.starts_with("status") { "" } else { "--yes" };
         let line = format!("{command} {consent} --on {STANDBY}");
         Box::pin(async move {

@@ -25,7 +25,7 @@ use crate::harness::mirroring::site::{TOPIC, retry};
 use crate::harness::seeds::{check_seeds, seeds};
 
 /// The status and the plan both say this.
-const UNUSED: &str = "Nobody has used the standby";
+pub const UNUSED: &str = "Nobody has used the standby";
 /// A group that the ledger does not know, so that it may repeat and skip records.
 const SPLIT: &str = "split";
 
