@@ -5,6 +5,7 @@ mod cluster_metadata;
 mod commands;
 mod consumer;
 mod dispatch;
+mod disruption;
 mod forwarding;
 mod group;
 mod join;
@@ -12,6 +13,7 @@ mod listing;
 mod membership;
 mod mirrored;
 mod modern;
+mod observers;
 mod offset_access;
 pub mod offset_fetch;
 mod offset_store;
@@ -34,6 +36,7 @@ use protocol::error_code::ErrorCode;
 use protocol::ids::{ProducerId, TimestampMs};
 use protocol::messages::{JoinGroupResponse, LeaveGroupResponse};
 
+use crate::events::Events;
 use crate::forwarding_call::ForwardingResult;
 use crate::machine::{
     CoordinatorRecord, Effect, Effects, Machine, RequestId, Token, UnreadableRecord,
@@ -45,12 +48,14 @@ pub use commands::{
 };
 pub use consumer::{Assignor, ConsumerLimits};
 use consumer::{Consumer, ConsumerGroup};
+pub use disruption::{Disruption, STREAMS_ASSIGNOR};
 use forwarding::{Forwarding, Versions};
 use group::{Group, GroupState, Member};
 pub use listing::GroupFilter;
 pub use mirrored::MirroredPartitions;
 pub use modern::GroupKind;
 use modern::journal::Journal;
+use observers::Observers;
 use offset_store::OffsetStore;
 use offsets::Commit;
 pub use records::GroupRecord;
@@ -202,6 +207,7 @@ pub struct GroupMachine {
     groups: Groups,
     offsets: OffsetStore,
     forwarding: Forwarding,
+    observers: Observers,
     pending: BTreeMap<Token, Pending>,
     last_token: u64,
 }
@@ -268,6 +274,8 @@ struct Context<'a> {
     offsets: &'a mut OffsetStore,
     pending: &'a mut BTreeMap<Token, Pending>,
     last_token: &'a mut u64,
+    observers: &'a mut Observers,
+    has_reported_cause: bool,
     out: Vec<Effect<GroupResponse, GroupTimer>>,
 }
 
@@ -329,6 +337,7 @@ impl GroupMachine {
             groups: Groups::default(),
             offsets: OffsetStore::default(),
             forwarding: Forwarding::default(),
+            observers: Observers::default(),
             pending: BTreeMap::new(),
             last_token: 0,
         }
@@ -336,11 +345,19 @@ impl GroupMachine {
 
     /// Splits the shard's state, so that a group and the rest can change together.
     fn split(&mut self, now: TimestampMs) -> (&mut Groups, Context<'_>) {
-        let GroupMachine {
-            config, mirrored, metadata, groups, offsets, pending, last_token, ..
-        } = self;
-        let (mirrored, metadata, out) = (&**mirrored, &**metadata, Vec::new());
-        (groups, Context { now, config, mirrored, metadata, offsets, pending, last_token, out })
+        let cx = Context {
+            now,
+            config: &self.config,
+            mirrored: &*self.mirrored,
+            metadata: &*self.metadata,
+            offsets: &mut self.offsets,
+            pending: &mut self.pending,
+            last_token: &mut self.last_token,
+            observers: &mut self.observers,
+            has_reported_cause: false,
+            out: Vec::new(),
+        };
+        (&mut self.groups, cx)
     }
 
     /// The committed offsets of a group: topic, partition, offset. For tests and diagnosis.
@@ -428,6 +445,10 @@ impl Machine for GroupMachine {
         self.on_call_ended(now, token, &result)
     }
 
+    fn events(&mut self) -> Option<&mut Events> {
+        Some(&mut self.observers.events)
+    }
+
     fn on_timer(&mut self, now: TimestampMs, timer: GroupTimer) -> Effects<Self> {
         let (groups, mut cx) = self.split(now);
         let group_id = match timer {
@@ -469,8 +490,13 @@ impl Machine for GroupMachine {
     fn on_resigned(&mut self) -> Effects<Self> {
         let pending = std::mem::take(&mut self.pending);
         let forwarding = std::mem::take(&mut self.forwarding);
+        let revocations = std::mem::take(&mut self.observers.revocations);
         let (groups, mut cx) = self.split(TimestampMs(0));
         let code = ErrorCode::NotCoordinator;
+        for revocation in revocations.into_values() {
+            let why = "its coordinator has moved in the middle of the rebalance".to_owned();
+            cx.reply(revocation.to, GroupResponse::Refused(code, why));
+        }
         for to in forwarding.into_requests() {
             cx.reply(to, GroupResponse::NotForwarded(code));
         }

@@ -35,6 +35,7 @@
 
 #[cfg(test)]
 const GOLDEN: golden::Golden = golden::Golden::of(env!("CARGO_MANIFEST_DIR"));
+pub mod events;
 pub mod forwarding_call;
 pub mod groups;
 pub mod internal_topics;

@@ -9,6 +9,7 @@ use protocol::error_code::ErrorCode;
 use protocol::ids::{ProducerEpoch, ProducerId, TimestampMs, TopicPartition};
 use protocol::transaction::TransactionGuard;
 
+use crate::events::Events;
 use crate::forwarding_call::{ForwardingCall, ForwardingResult};
 use crate::offset_call::OffsetCall;
 
@@ -219,6 +220,11 @@ pub trait Machine: Sized {
         _result: ForwardingResult,
     ) -> Effects<Self> {
         Vec::new()
+    }
+
+    /// What it has to report to the journal, if it is a machine that ever reports anything.
+    fn events(&mut self) -> Option<&mut Events> {
+        None
     }
 
     /// Called when a timer fires.

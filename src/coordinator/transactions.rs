@@ -26,6 +26,7 @@ use bytes::Bytes;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{TimestampMs, TopicPartition};
 
+use crate::events::{Event, Events};
 use crate::forwarding_call::{ForwardingResult, ForwardingStep};
 use crate::machine::{Effect, Effects, Machine, RequestId, Token, UnreadableRecord, client_code};
 use crate::record_form::KEY_STRING_BYTES_MAX;
@@ -130,6 +131,7 @@ pub struct TransactionMachine {
     last_token: u64,
     /// The effects of the current event.
     effects: Effects<TransactionMachine>,
+    events: Events,
 }
 
 impl TransactionMachine {
@@ -147,6 +149,7 @@ impl TransactionMachine {
             held: BTreeMap::new(),
             last_token: 0,
             effects: Vec::new(),
+            events: Events::default(),
         }
     }
 
@@ -317,6 +320,14 @@ impl TransactionMachine {
             self.reply(to, next.response());
         }
         let (phase, timeout_ms) = (next.phase, next.timeout_ms);
+        if let Phase::Prepare(end) = phase {
+            self.events.add(|| Event::TransactionOutcome {
+                transactional_id: id.to_owned(),
+                end,
+                is_requested: transition.to.is_some(),
+                partitions: next.partitions.iter().cloned().collect(),
+            });
+        }
         let is_overtaken = self.is_overtaken_by_mirror(&next);
         let before = self.transactions.insert(id.to_owned(), next);
         let was_open = before.is_some_and(|before| before.phase == Phase::Ongoing);
@@ -508,6 +519,10 @@ impl Machine for TransactionMachine {
     ) -> Effects<Self> {
         self.on_result(now, token, result);
         std::mem::take(&mut self.effects)
+    }
+
+    fn events(&mut self) -> Option<&mut Events> {
+        Some(&mut self.events)
     }
 
     fn on_timer(&mut self, now: TimestampMs, timer: TransactionTimer) -> Effects<Self> {

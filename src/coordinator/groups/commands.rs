@@ -24,6 +24,7 @@ use protocol::messages::{
 use protocol::transaction::TransactionGuard;
 use uuid::Uuid;
 
+use super::disruption::Disruption;
 use super::listing::GroupFilter;
 use crate::machine::TransactionalProducer;
 
@@ -128,6 +129,8 @@ pub enum GroupCommand {
     },
     /// Evicts all members, and deletes all groups with their offsets.
     DeleteAll,
+    /// A test's fault for the group with this id.
+    Disrupt(String, Disruption),
     /// Topics were deleted: their offsets are removed.
     TopicsDeleted {
         /// Their names and ids.
@@ -160,7 +163,8 @@ pub enum GroupResponse {
     ResolveRegex(String),
     /// To DescribeConsumerGroup.
     DescribeConsumerGroup(consumer_group_describe_response::DescribedGroup),
-    /// To any request for a share group or a streams group: an error and its message.
+    /// To Disrupt, and to any request for a share group or a streams group: an error and its
+    /// message.
     Refused(ErrorCode, String),
     /// To a share group's heartbeat. The caller sends the request to the share coordinators, and
     /// reports with [`ShareCommand::Initialized`].
@@ -197,6 +201,8 @@ pub enum GroupResponse {
     DeleteOffsets(OffsetDeleteResponse),
     /// To ExpireOffsets and DeleteAll: the groups that were deleted or have lost offsets.
     Removed(Result<BTreeSet<String>, ErrorCode>),
+    /// To Disrupt: the client ids of the members that were affected.
+    Disrupted(Vec<String>),
     /// To TopicsDeleted: the tombstones are committed, or none were needed. On an error the caller
     /// retries.
     TopicsDeleted(ErrorCode),

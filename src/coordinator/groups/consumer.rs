@@ -12,7 +12,7 @@ mod target;
 
 pub use assignor::Assignor;
 
-pub(super) use classic_members::parse_subscription;
+pub(super) use classic_members::{parse, parse_subscription};
 pub(super) use group::{Consumer, ConsumerGroup};
 
 /// The protocol type of consumers, in classic and consumer groups.

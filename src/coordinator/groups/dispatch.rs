@@ -7,7 +7,7 @@ use protocol::ids::TimestampMs;
 
 use super::join::{self, Join};
 use super::offsets::{self, Sender};
-use super::{GroupCommand, GroupMachine, GroupResponse, Pending, removal};
+use super::{GroupCommand, GroupMachine, GroupResponse, Pending, disruption, removal};
 use crate::machine::{Effect, Effects, RequestId, Token};
 
 impl GroupMachine {
@@ -70,6 +70,7 @@ impl GroupMachine {
                 self.on_expire_offsets(now, request, group_id.as_deref())
             }
             GroupCommand::DeleteAll => self.on_delete_all(now, request),
+            GroupCommand::Disrupt(id, what) => disruption::disrupt(self, now, request, &id, what),
             GroupCommand::TopicsDeleted { topics, until } => {
                 self.on_topics_deleted(now, request, &topics, until)
             }

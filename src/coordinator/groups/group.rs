@@ -8,7 +8,7 @@ use protocol::error_code::ErrorCode;
 use protocol::ids::TimestampMs;
 
 use super::refusals::{join_refusal, sync_refusal};
-use super::{Context, GroupTimer};
+use super::{Context, GroupTimer, observers};
 use crate::machine::RequestId;
 
 /// The state of a group in the classic protocol. Kafka's Dead is a group that does not exist.
@@ -162,6 +162,21 @@ impl Group {
 
     pub(super) fn sync_timer(&self) -> GroupTimer {
         GroupTimer::Sync { group_id: self.id.clone() }
+    }
+
+    /// Reports that a member's `action` is the cause of a rebalance.
+    pub(super) fn report_member(
+        &self,
+        cx: &mut Context<'_>,
+        member_id: &str,
+        action: &str,
+        reason: Option<&str>,
+    ) {
+        if let Some(member) = self.members.get(member_id) {
+            cx.report_cause(&self.id, || {
+                observers::with_reason(&member.client_id, action, reason)
+            });
+        }
     }
 
     /// Restarts a member's session timeout.

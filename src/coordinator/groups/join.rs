@@ -210,6 +210,7 @@ impl Group {
                 cx.reply(join.to, GroupResponse::JoinGroup(response));
             }
             GroupState::CompletingRebalance { .. } | GroupState::Stable { .. } => {
+                self.report_member(cx, &member_id, "rejoined", join.request.reason.as_deref());
                 self.update_member(cx, &join, &member_id);
                 self.rebalance(cx);
             }
@@ -224,7 +225,8 @@ impl Group {
         // The member cannot heartbeat before it knows its id, but must still time out if it is
         // gone.
         cx.set_timer(self.member_timer(&member_id), cx.config.new_member_timeout_ms);
-        self.add_member(join.member(member_id), &join.request.protocol_type);
+        self.add_member(join.member(member_id.clone()), &join.request.protocol_type);
+        self.report_member(cx, &member_id, "joined", None);
         self.rebalance(cx);
     }
 
@@ -250,6 +252,7 @@ impl Group {
                 self.reply_to_static(cx, join, old, new_id, old_leader);
             }
             GroupState::Stable { .. } | GroupState::CompletingRebalance { .. } => {
+                self.report_member(cx, &new_id, "returned as a static member", None);
                 self.prepare_rebalance(cx);
             }
             GroupState::PreparingRebalance { .. } | GroupState::Empty => self.rebalance(cx),

@@ -10,7 +10,7 @@ use protocol::messages::{
 };
 
 use super::group::{Group, GroupState, Waiting};
-use super::{Context, GroupMachine, GroupResponse, LeaveReply};
+use super::{Context, GroupMachine, GroupResponse, LeaveReply, disruption};
 use crate::machine::{Effects, RequestId};
 
 /// The first version that can remove several members (KIP-345).
@@ -27,7 +27,7 @@ impl GroupMachine {
         let result = if request.group_id.is_empty() {
             Err(ErrorCode::InvalidGroupId)
         } else {
-            match groups.classic.get(&request.group_id) {
+            match groups.classic.get_mut(&request.group_id) {
                 None => groups.heartbeat_in_consumer_group(&mut cx, request),
                 Some(group) => group.on_heartbeat(&mut cx, request),
             }
@@ -93,12 +93,13 @@ pub(super) fn member_response(identity: &MemberIdentity, code: ErrorCode) -> Mem
 
 impl Group {
     fn on_heartbeat(
-        &self,
+        &mut self,
         cx: &mut Context<'_>,
         request: &HeartbeatRequest,
     ) -> Result<(), ErrorCode> {
         let instance_id = request.group_instance_id.as_deref();
         self.check_generation(&request.member_id, instance_id, request.generation_id)?;
+        disruption::end_empty_generation(cx, self);
         match self.state {
             GroupState::Empty => Err(ErrorCode::UnknownMemberId),
             GroupState::PreparingRebalance { .. } => {
@@ -151,6 +152,7 @@ impl Group {
             return Ok(());
         }
         self.check_member(&member_id, instance_id)?;
+        self.report_member(cx, &member_id, "left", identity.reason.as_deref());
         self.remove_member(cx, &member_id, ErrorCode::UnknownMemberId);
         Ok(())
     }
@@ -172,6 +174,7 @@ impl Group {
         if !member.is_new && member.waiting != Waiting::Nothing {
             return;
         }
+        self.report_member(cx, member_id, "sent no heartbeat within its session timeout", None);
         self.remove_member(cx, member_id, ErrorCode::UnknownMemberId);
         self.rebalance_after_loss(cx);
     }

@@ -25,6 +25,7 @@ use protocol::ids::TimestampMs;
 use protocol::messages::Message;
 
 use super::{Context, GroupTiming, Groups};
+use crate::events::MemberAssignment;
 use crate::machine::UnreadableRecord;
 pub use kinds::GroupKind;
 use member::{Member, Progress};
@@ -42,6 +43,11 @@ pub(super) trait Protocol: Debug + Default {
 
     /// Whether at most one member may hold this item at a time.
     fn is_exclusive(item: &Self::Item) -> bool;
+
+    fn client_id(profile: &Self::Profile) -> &str;
+
+    /// The name of the item's topic or subtopology, and its index there.
+    fn name_of(cx: &Context<'_>, item: &Self::Item) -> (String, i32);
 
     fn instance_id(_profile: &Self::Profile) -> Option<&String> {
         None
@@ -121,6 +127,9 @@ pub(super) struct ModernGroup<P: Protocol> {
     static_members: BTreeMap<String, String>,
     /// How many members hold each partition.
     holders: BTreeMap<P::Item, usize>,
+    /// Whether the next assignment waits until no member holds a partition. Only a test's fault
+    /// sets it. It is not stored, so a new coordinator assigns at once.
+    is_revoking_all: bool,
 }
 
 impl<P: Protocol> ModernGroup<P> {
@@ -139,6 +148,7 @@ impl<P: Protocol> ModernGroup<P> {
             members: BTreeMap::new(),
             static_members: BTreeMap::new(),
             holders: BTreeMap::new(),
+            is_revoking_all: false,
         }
     }
 
@@ -266,6 +276,7 @@ impl<P: Protocol> ModernGroup<P> {
     /// interval lets changes in quick succession share one assignment (KIP-1263).
     pub(super) fn is_assignment_due(&self, cx: &Context<'_>) -> bool {
         self.epoch != self.assignment_epoch
+            && (!self.is_revoking_all || self.holders.is_empty())
             && (self.assigned_at.0 == 0
                 || !cx.is_within(self.assigned_at, self.timing(cx).assignment_interval_ms))
     }
@@ -274,6 +285,46 @@ impl<P: Protocol> ModernGroup<P> {
     pub(super) fn on_assigned(&mut self, at: TimestampMs) {
         self.assignment_epoch = self.epoch;
         self.assigned_at = at;
+        self.is_revoking_all = false;
         self.changed.extend([Key::Epoch, Key::AssignmentEpoch]);
+    }
+
+    /// Gives all members an empty target, which is outdated at once.
+    fn assign_nothing(&mut self) {
+        for id in Vec::from_iter(self.members.keys().cloned()) {
+            self.set_target(&id, BTreeSet::new());
+        }
+        self.raise_epoch();
+        self.on_assigned(TimestampMs(0));
+        self.raise_epoch();
+        self.is_revoking_all = true;
+    }
+
+    /// Raises the epoch, because the target assignment no longer fits.
+    pub(super) fn on_outdated(&mut self, cx: &mut Context<'_>) {
+        cx.report_cause(&self.id, || "its subscriptions or their topics have changed".to_owned());
+        self.raise_epoch();
+    }
+
+    /// Reports that a member's `action` is the cause of a rebalance.
+    pub(super) fn report_member(&self, cx: &mut Context<'_>, id: &str, action: &str) {
+        if let Some(member) = self.members.get(id) {
+            cx.report_cause(&self.id, || format!("{} {action}", P::client_id(&member.profile)));
+        }
+    }
+
+    /// Reports the result of a rebalance, if the group is stable or empty.
+    fn report_if_settled(&self, cx: &mut Context<'_>) {
+        if !cx.is_observed(&self.id) || !(self.is_empty() || self.is_stable()) {
+            return;
+        }
+        let describe = |member: &MemberOf<P>| {
+            let assigned = member.progress.assigned.keys();
+            let mut items = Vec::from_iter(assigned.map(|item| P::name_of(cx, item)));
+            items.sort();
+            MemberAssignment { client_id: P::client_id(&member.profile).to_owned(), items }
+        };
+        let members = self.members.values().map(describe).collect();
+        cx.report_result(&self.id, self.epoch, members);
     }
 }

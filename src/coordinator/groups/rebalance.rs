@@ -9,7 +9,7 @@ use protocol::messages::JoinGroupResponse;
 use protocol::messages::join_group_response::JoinGroupResponseMember;
 
 use super::group::{FirstRebalance, Group, GroupState, Waiting};
-use super::{Context, GroupResponse, Pending, records};
+use super::{Context, GroupResponse, Pending, observers, records};
 
 impl Group {
     /// Starts a rebalance, or completes one that was only waiting for this.
@@ -34,6 +34,7 @@ impl Group {
             }
             GroupState::PreparingRebalance { .. } => return,
         };
+        cx.report_cause(&self.id, || "the coordinator needs a new assignment".to_owned());
         let delay = cx.config.initial_rebalance_delay_ms;
         if was_empty && delay > 0 {
             let remaining_ms = (self.rebalance_timeout_ms() - delay).max(0);
@@ -105,6 +106,7 @@ impl Group {
             .map(|member| member.id.clone())
             .collect();
         for member_id in missing {
+            self.report_member(cx, &member_id, "did not rejoin in time", None);
             self.remove_member(cx, &member_id, ErrorCode::UnknownMemberId);
         }
         if !self.members.is_empty() && !self.elect_joined_leader() {
@@ -121,7 +123,7 @@ impl Group {
             self.go(GroupState::Empty, cx.now);
             let record = records::group(self, &std::collections::BTreeMap::new());
             cx.append(vec![record], Pending::EmptyGeneration { leave: None });
-            return;
+            return observers::report_generation(cx, self);
         }
         self.protocol = self.select_protocol();
         let unsynced: BTreeSet<String> = self.members.keys().cloned().collect();
@@ -210,6 +212,7 @@ impl Group {
             return;
         }
         for member_id in late {
+            self.report_member(cx, &member_id, "did not request its assignment in time", None);
             self.remove_member(cx, &member_id, ErrorCode::UnknownMemberId);
         }
         self.prepare_rebalance(cx);

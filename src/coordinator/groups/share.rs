@@ -47,6 +47,14 @@ impl Protocol for Share {
         &mut all.share
     }
 
+    fn client_id(profile: &Profile) -> &str {
+        &profile.client_id
+    }
+
+    fn name_of(cx: &Context<'_>, (topic_id, index): &Partition) -> (String, i32) {
+        (cx.metadata.topic_name(*topic_id).unwrap_or_default(), *index)
+    }
+
     fn is_exclusive(_: &Partition) -> bool {
         false
     }
@@ -139,8 +147,8 @@ impl Groups {
         let group_id = &request.group_id;
         let id = &request.member_id;
         let epoch = request.member_epoch;
-        let sender =
-            Sender { group_id, id, instance_id: None, rack_id: request.rack_id.as_deref(), epoch };
+        let (client_id, rack_id) = (&client.id.clone(), request.rack_id.as_deref());
+        let sender = Sender { group_id, id, client_id, instance_id: None, rack_id, epoch };
         let names = request.subscribed_topic_names.as_deref();
         let lacks_topics = epoch == JOIN_EPOCH && names.is_none_or(<[String]>::is_empty);
         sender.validate()?;
@@ -245,7 +253,7 @@ impl ShareGroup {
 
     /// Raises the group epoch if `is_outdated` is set or the partitions have changed. Then
     /// computes the target assignment if that is due.
-    fn refresh(&mut self, cx: &Context<'_>, mut is_outdated: bool) {
+    fn refresh(&mut self, cx: &mut Context<'_>, mut is_outdated: bool) {
         if self.must_check_topics(cx) || is_outdated {
             let topics = self.topics(cx);
             let mut ready = Partitions::new();
@@ -257,7 +265,7 @@ impl ShareGroup {
             self.protocol.is_initialized = false;
         }
         if is_outdated {
-            self.raise_epoch();
+            self.on_outdated(cx);
         }
         if self.is_assignment_due(cx) {
             self.assign(cx);

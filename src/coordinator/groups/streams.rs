@@ -148,6 +148,15 @@ impl Protocol for Streams {
         &mut all.streams
     }
 
+    fn client_id(profile: &Profile) -> &str {
+        &profile.client_id
+    }
+
+    fn name_of(_: &Context<'_>, task: &Task) -> (String, i32) {
+        let role = if task.role == Role::Active { "task" } else { "standby task" };
+        (format!("{role} {}", task.subtopology), task.partition)
+    }
+
     fn is_exclusive(task: &Task) -> bool {
         task.role == Role::Active
     }
@@ -226,7 +235,12 @@ impl StreamsGroup {
 
     /// Raises the group epoch if the topics or the settings have changed, or if the caller already
     /// knows that the target assignment `is_outdated`.
-    fn refresh(&mut self, cx: &Context<'_>, settings: &StreamsSettings, mut is_outdated: bool) {
+    fn refresh(
+        &mut self,
+        cx: &mut Context<'_>,
+        settings: &StreamsSettings,
+        mut is_outdated: bool,
+    ) {
         let is_first_check = self.hashed_version.is_none();
         if self.must_check_topics(cx) {
             let topics = existing(cx, topology::required_topics(&self.protocol.topology));
@@ -240,7 +254,7 @@ impl StreamsGroup {
         let configs = assignment_configs(settings);
         if is_outdated || configs != self.protocol.assignment_configs {
             self.protocol.assignment_configs = configs;
-            self.raise_epoch();
+            self.on_outdated(cx);
         }
     }
 

@@ -11,7 +11,7 @@ use protocol::messages::{SyncGroupRequest, SyncGroupResponse};
 
 use super::group::{Group, GroupState, Waiting};
 use super::refusals::sync_refusal;
-use super::{Context, GroupMachine, GroupResponse, Pending, records};
+use super::{Context, GroupMachine, GroupResponse, Pending, disruption, observers, records};
 use crate::machine::{Effects, RequestId, client_code};
 
 impl GroupMachine {
@@ -90,6 +90,7 @@ impl Group {
                 *assignment = Bytes::copy_from_slice(&given.assignment);
             }
         }
+        disruption::withhold_partitions(cx, self, &mut assignments);
         if let GroupState::CompletingRebalance { assigning, .. } = &mut self.state {
             *assigning = true;
         }
@@ -134,6 +135,7 @@ impl Group {
                 self.touch(cx, &id);
             }
         }
+        observers::report_generation(cx, self);
     }
 
     fn sync_response(&self, member_id: &str) -> SyncGroupResponse {

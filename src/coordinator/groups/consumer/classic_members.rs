@@ -44,7 +44,7 @@ impl From<GroupRefusal> for ErrorCode {
 }
 
 /// Decodes what classic consumers exchange: a version, then fields. Newer versions only add some.
-pub(super) fn parse<M: Message>(bytes: &Bytes) -> Option<M> {
+pub(in crate::groups) fn parse<M: Message>(bytes: &Bytes) -> Option<M> {
     let (version, fields) = record_form::split(bytes);
     let version = Some(version.min(*M::VERSIONS.end())).filter(|version| *version >= 0)?;
     M::decode(&mut Reader::new(fields).with_entries_max(EMBEDDED_ENTRIES_MAX), version).ok()
@@ -208,7 +208,11 @@ impl ConsumerGroup {
         } else if let Some(old_id) = self.static_member(instance_id).cloned() {
             self.replace_member(cx, &old_id, id);
         }
+        let is_new = !self.members().contains_key(id);
         let is_outdated = self.update_member(cx, id, profile);
+        if is_new {
+            self.report_member(cx, id, "joined");
+        }
         self.refresh(cx, is_outdated);
         let owned = owned(cx, &subscription);
         self.reconcile(cx, id, Some(&owned));

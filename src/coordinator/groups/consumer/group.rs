@@ -38,6 +38,14 @@ impl Protocol for Consumer {
         &mut all.consumer
     }
 
+    fn client_id(profile: &Profile) -> &str {
+        &profile.client_id
+    }
+
+    fn name_of(cx: &Context<'_>, (topic_id, index): &Partition) -> (String, i32) {
+        (cx.metadata.topic_name(*topic_id).unwrap_or_default(), *index)
+    }
+
     fn is_exclusive(_: &Partition) -> bool {
         true
     }

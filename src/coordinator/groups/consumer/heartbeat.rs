@@ -32,6 +32,7 @@ impl ConsumerHeartbeat {
         Sender {
             group_id: &request.group_id,
             id: &request.member_id,
+            client_id: &self.client.id,
             instance_id: request.instance_id.as_deref(),
             rack_id: request.rack_id.as_deref(),
             epoch: request.member_epoch,

@@ -67,12 +67,12 @@ impl ConsumerGroup {
 
     /// Raises the epoch if the target `is_outdated` or the topics have changed, and computes the
     /// target if it is due.
-    pub(super) fn refresh(&mut self, cx: &Context<'_>, mut is_outdated: bool) {
+    pub(super) fn refresh(&mut self, cx: &mut Context<'_>, mut is_outdated: bool) {
         if self.must_check_topics(cx) {
             is_outdated |= self.set_hash(hash(&self.topics(cx)));
         }
         if is_outdated {
-            self.raise_epoch();
+            self.on_outdated(cx);
         }
         if self.is_assignment_due(cx) {
             self.assign(cx);

@@ -41,6 +41,10 @@ pub(in crate::groups) trait AnyGroup {
     fn has_members(&self) -> bool;
     /// Whether a member's rebalance timeout is running.
     fn has_rebalance_timer(&self, member_id: &str) -> bool;
+    /// The id and the client id of each member.
+    fn client_ids(&self) -> Vec<(String, String)>;
+    /// Makes the members revoke everything, before they get a new assignment.
+    fn revoke_all(&mut self);
     /// Removes a member. Returns whether the group had that member.
     fn expel(&mut self, cx: &mut Context<'_>, member_id: &str) -> bool;
     /// Removes all members. Returns whether the group had any.
@@ -71,9 +75,23 @@ impl<P: Protocol> AnyGroup for ModernGroup<P> {
         self.duties.contains_key(member_id)
     }
 
+    fn client_ids(&self) -> Vec<(String, String)> {
+        let members = self.members.iter();
+        members.map(|(id, it)| (id.clone(), P::client_id(&it.profile).to_owned())).collect()
+    }
+
+    fn revoke_all(&mut self) {
+        self.assign_nothing();
+    }
+
     fn expel(&mut self, cx: &mut Context<'_>, member_id: &str) -> bool {
         let is_member = self.members.contains_key(member_id);
         if is_member {
+            let action = match self.has_rebalance_timer(member_id) {
+                true => "timed out in the middle of a rebalance",
+                false => "sent no heartbeat within its session timeout",
+            };
+            self.report_member(cx, member_id, action);
             self.remove_member(cx, member_id);
         }
         is_member
@@ -115,7 +133,7 @@ impl Groups {
         consumer.or_else(|| Some(self.share.get(id)?)).or_else(|| Some(self.streams.get(id)?))
     }
 
-    pub(super) fn modern_mut(&mut self, id: &str) -> Option<&mut dyn AnyGroup> {
+    pub(in crate::groups) fn modern_mut(&mut self, id: &str) -> Option<&mut dyn AnyGroup> {
         Some(match self.modern(id)?.kind() {
             GroupKind::Consumer => self.consumer.get_mut(id)?,
             GroupKind::Share => self.share.get_mut(id)?,

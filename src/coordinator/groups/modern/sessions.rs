@@ -17,6 +17,7 @@ const MEMBER_EPOCH_VERSION: i16 = 9;
 pub(in crate::groups) struct Sender<'a> {
     pub group_id: &'a str,
     pub id: &'a str,
+    pub client_id: &'a str,
     pub instance_id: Option<&'a str>,
     pub rack_id: Option<&'a str>,
     pub epoch: i32,
@@ -84,11 +85,15 @@ impl<P: Protocol> ModernGroup<P> {
     pub(in crate::groups) fn identify(
         &mut self,
         cx: &mut Context<'_>,
-        Sender { id, instance_id, epoch, .. }: Sender<'_>,
+        Sender { id, client_id, instance_id, epoch, .. }: Sender<'_>,
         owned: Option<&BTreeSet<P::Item>>,
     ) -> Result<(), GroupRefusal> {
         if epoch == JOIN_EPOCH {
-            return self.take_over(cx, id, instance_id);
+            self.take_over(cx, id, instance_id)?;
+            if !self.members.contains_key(id) {
+                cx.report_cause(&self.id, || format!("{client_id} joined"));
+            }
+            return Ok(());
         }
         let known = &self.member(id, instance_id)?.progress;
         let is_held = |partition| known.assignment_epoch(partition).is_some();
@@ -147,8 +152,12 @@ impl<P: Protocol> ModernGroup<P> {
                 .all(|item| !self.is_held(item)),
             "a partition or active task is assigned only after its previous owner has given it up"
         );
+        let has_moved = *before != next;
         self.set_progress(id, next);
         self.set_duty(cx, id, must_revoke.then_some(Duty::Revoke));
+        if has_moved {
+            self.report_if_settled(cx);
+        }
     }
 
     /// Renews a member's session, and returns whether the response must contain its assignment.
@@ -227,9 +236,11 @@ impl<P: Protocol> ModernGroup<P> {
     /// Removes a member without calling [`Protocol::on_member_removed`]. That hook visits every
     /// remaining member, so a caller that removes several members calls it once, at the end.
     pub(in crate::groups) fn detach_member(&mut self, cx: &mut Context<'_>, id: &str) {
+        self.report_member(cx, id, "left");
         self.cancel_timers(cx, id);
         self.take_member(id);
         self.raise_epoch();
+        self.report_if_settled(cx);
     }
 
     /// Gives the place and the partitions of a static member to its successor.

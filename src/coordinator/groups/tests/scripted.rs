@@ -161,6 +161,11 @@ impl Script {
             }
             "appended" => self.appended(&words.at(0)),
             "reload" => self.reload(),
+            "events" => {
+                let events = self.machine.events().expect("groups report events");
+                events.enable();
+                events.take().iter().map(|event| format!("{event:?}\n")).collect()
+            }
             "timer" => {
                 let timer = timer(&words);
                 let effects = self.machine.on_timer(self.now, timer);
@@ -323,6 +328,14 @@ impl Script {
                 api_version: words.version(6),
             },
             "delete" => GroupCommand::DeleteGroup { group_id: words.at(0) },
+            "revoke" => GroupCommand::Disrupt(words.at(0), Disruption::Rebalance),
+            "expire" => GroupCommand::Disrupt(words.at(0), Disruption::Expire(words.text("id"))),
+            "rewind" => {
+                let GroupCommand::CommitOffsets { request, .. } = commit(words) else {
+                    panic!("a rewind has no producer")
+                };
+                GroupCommand::Disrupt(words.at(0), Disruption::Rewind(request))
+            }
             "delete-all" => GroupCommand::DeleteAll,
             "delete-offsets" => delete_offsets(words),
             "topic-deleted" => GroupCommand::TopicsDeleted {
@@ -516,10 +529,11 @@ fn show(response: GroupResponse) -> String {
             format!("delete offsets {} [{}]", code(deleted.error_code), codes.join(", "))
         }
         GroupResponse::Removed(groups) => format!("removed {groups:?}"),
+        GroupResponse::Disrupted(clients) => format!("disrupted {clients:?}"),
         GroupResponse::TopicsDeleted(ErrorCode::None) => "topics deleted".into(),
         GroupResponse::TopicsDeleted(code) => format!("topics not deleted: {code:?}"),
-        other @ (GroupResponse::Refused(..)
-        | GroupResponse::Sealed
+        GroupResponse::Refused(code, why) => format!("refused {code:?}: {why}"),
+        other @ (GroupResponse::Sealed
         | GroupResponse::NotForwarded(_)
         | GroupResponse::ShareHeartbeat(..)
         | GroupResponse::DescribeShareGroup(_)

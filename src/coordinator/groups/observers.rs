@@ -1,0 +1,101 @@
+//! Reports the causes and results of rebalances: to the journal, and to a test that waits for a
+//! rebalance that it has caused.
+
+use std::collections::BTreeMap;
+
+use protocol::error_code::ErrorCode;
+use protocol::messages::ConsumerProtocolAssignment;
+
+use super::consumer::{PROTOCOL_TYPE, parse};
+use super::group::{Group, Member};
+use super::{Context, GroupResponse};
+use crate::events::{Event, Events, MemberAssignment};
+use crate::machine::RequestId;
+
+/// Who wants to know about rebalances. Not stored, so a new coordinator starts without any.
+#[derive(Debug, Default)]
+pub(super) struct Observers {
+    pub events: Events,
+    /// By group id.
+    pub revocations: BTreeMap<String, Revocation>,
+}
+
+/// A [`Disruption::Rebalance`](super::Disruption::Rebalance) in progress.
+#[derive(Debug)]
+pub(super) struct Revocation {
+    pub to: RequestId,
+    /// The generations of a classic group in which no member got a partition.
+    pub empty_generations: Vec<i32>,
+}
+
+impl Context<'_> {
+    /// Whether anybody wants to know the result of this group's rebalance.
+    pub(super) fn is_observed(&self, group_id: &str) -> bool {
+        self.observers.events.is_enabled() || self.observers.revocations.contains_key(group_id)
+    }
+
+    /// Reports why a group rebalances. Only the first cause counts for each request or timer, so
+    /// general code can give a cause in case its caller has not given a more exact one.
+    pub(super) fn report_cause(&mut self, group_id: &str, cause: impl FnOnce() -> String) {
+        if !std::mem::replace(&mut self.has_reported_cause, true) {
+            let group_id = || group_id.to_owned();
+            let event = || Event::RebalanceCause { group_id: group_id(), cause: cause() };
+            self.observers.events.add(event);
+        }
+    }
+
+    /// Reports that a group is stable or empty.
+    pub(super) fn report_result(
+        &mut self,
+        group_id: &str,
+        generation: i32,
+        members: Vec<MemberAssignment>,
+    ) {
+        let revocations = &mut self.observers.revocations;
+        let is_over = |waiting: &Revocation| !waiting.empty_generations.contains(&generation);
+        if revocations.get(group_id).is_some_and(is_over)
+            && let Some(Revocation { to, .. }) = revocations.remove(group_id)
+        {
+            let response = if members.is_empty() {
+                let why = "all its members have left instead of rejoining";
+                GroupResponse::Refused(ErrorCode::UnknownMemberId, why.to_owned())
+            } else {
+                GroupResponse::Disrupted(members.iter().map(|it| it.client_id.clone()).collect())
+            };
+            self.reply(to, response);
+        }
+        let group_id = || group_id.to_owned();
+        let event = || Event::RebalanceResult { group_id: group_id(), generation, members };
+        self.observers.events.add(event);
+    }
+}
+
+/// Reports that a classic group is stable or empty.
+pub(super) fn report_generation(cx: &mut Context<'_>, group: &Group) {
+    if !cx.is_observed(&group.id) {
+        return;
+    }
+    let has_consumers = group.protocol_type.as_deref() == Some(PROTOCOL_TYPE);
+    let describe = |member: &Member| {
+        let assignment = parse::<ConsumerProtocolAssignment>(&member.assignment);
+        let topics = assignment.filter(|_| has_consumers).unwrap_or_default().assigned_partitions;
+        // No broker checks a classic assignment, so it may name any number of long topics.
+        let known = topics.iter().filter(|topic| cx.metadata.topic(&topic.topic).is_some());
+        let mut items = Vec::new();
+        for topic in known {
+            items.extend(topic.partitions.iter().map(|index| (topic.topic.clone(), *index)));
+        }
+        items.sort();
+        MemberAssignment { client_id: member.client_id.clone(), items }
+    };
+    let members = group.members.values().map(describe).collect();
+    cx.report_result(&group.id, group.generation, members);
+}
+
+/// Such as "billing-1 left (the consumer is being closed)". Clients give reasons since KIP-800.
+pub(super) fn with_reason(client_id: &str, action: &str, reason: Option<&str>) -> String {
+    match reason.filter(|reason| !reason.is_empty()) {
+        Some(reason) => format!("{client_id} {action} ({reason})"),
+        None => format!("{client_id} {action}"),
+    }
+}
