@@ -4,6 +4,7 @@
 //! single APIs here.
 
 pub(crate) mod injection;
+pub(crate) mod observation;
 mod sasl;
 
 mod cost;

@@ -198,12 +198,13 @@ impl Host {
         for voter in &parts.config.voters {
             parts.peers.set_controller_address(NodeId(voter.node_id), voter.address.clone());
         }
-        let tree = Arc::new(ActorTree::new(parts.identity.node_id));
+        let journal = parts.peers.neighbours().journal().cloned();
         let security = NodeSecurity::new(Arc::clone(&parts.config));
         let to_controllers = security.link(&parts.config.security.to_controllers);
         let to_brokers = security.link(&parts.config.security.to_brokers);
         let host = Host {
             replica_reports: ReplicaReports::new(parts.identity.node_id),
+            tree: Arc::new(ActorTree::new(parts.identity.node_id, journal)),
             set_aside: Arc::default(),
             is_unreachable: AtomicBool::new(false),
             identity: parts.identity,
@@ -224,7 +225,6 @@ impl Host {
             follower_rate: ThrottledRate::new(settings.broker().follower_throttled_rate),
             client_connections: net::AcceptLimits::new(settings.broker().max_connections),
             demotions: Demotions::default(),
-            tree,
             log_limits: LogLimits::default(),
             last_heartbeat_response: SharedMoment::default(),
             settings: ArcSwap::from_pointee(settings),
@@ -294,8 +294,12 @@ impl Host {
             || !delta.removed_topics.is_empty()
             || !Arc::ptr_eq(&image.acls, &self.image.load().acls);
         // A starting broker replays old changes, and has served no client yet.
-        if self.was_unfenced.load(Ordering::Acquire) {
+        let is_starting = !self.was_unfenced.load(Ordering::Acquire);
+        if !is_starting {
             self.demotions.update(&self.image.load(), &image, delta, self.clock.now());
+        }
+        if let Some(journal) = self.peers.neighbours().journal() {
+            journal.on_metadata((version, &image), delta, is_starting);
         }
         // Store settings and addresses first: tasks woken by the new image must see them.
         self.image.store(image);
@@ -341,7 +345,9 @@ impl Host {
                 own.name
             );
         }
-        registered.into_iter().for_each(|broker| warn_of_shared_address(image, broker));
+        registered
+            .into_iter()
+            .for_each(|broker| reachability::warn_of_shared_address(image, broker));
         let address = listener.map(|at| HostPort::new(at.host.clone(), at.port));
         self.peers.set_broker_address(broker, address);
     }
@@ -576,22 +582,5 @@ async fn wait_until(changes: &Notify, holds: impl Fn() -> bool) {
             return;
         }
         changed.await;
-    }
-}
-
-/// Reports a settings file that was copied without changing its addresses. It is not refused: the
-/// other broker may have just died, and left its port to this one.
-fn warn_of_shared_address(image: &MetadataImage, broker: &raft::BrokerRegistration) {
-    for other in image.cluster.unfenced().filter(|other| other.id != broker.id && !broker.fenced) {
-        if let Some(shared) = other.listeners.iter().find(|at| broker.listeners.contains(at)) {
-            tracing::warn!(
-                "brokers {} and {} both advertise {}:{}, so one of them is unreachable: give each \
-                 its own 'advertised.listeners'",
-                other.id,
-                broker.id,
-                shared.host,
-                shared.port
-            );
-        }
     }
 }

@@ -38,6 +38,8 @@ pub mod host;
 
 pub mod supervision;
 
+pub mod journal;
+
 pub mod limits;
 
 pub mod runtime;

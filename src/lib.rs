@@ -86,7 +86,8 @@
 
 pub use chaos::{
     ActorInfo, Command, DiskFault, Effect, Endpoint, Error as ChaosError,
-    ErrorKind as ChaosErrorKind, NodeInfo, NodeRef, NodeState, Report, Rule, RuleInfo, Status,
+    ErrorKind as ChaosErrorKind, Event, EventFilter, EventKind, NodeInfo, NodeRef, NodeState,
+    Page, PartitionEntry, Report, RequestEntry, RequestFilter, Rule, RuleInfo, Status, Story,
 };
 pub use embedded::builder::ClusterBuilder;
 pub use embedded::client_files::ClientFiles;

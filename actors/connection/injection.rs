@@ -16,6 +16,7 @@ use raft::MetadataImage;
 use tokio::time::{Instant, sleep};
 
 use super::Error;
+use super::observation::Observation;
 use crate::api;
 use crate::api::special::Split;
 use crate::host::faults::Party;
@@ -61,6 +62,16 @@ pub(super) async fn identify(
 /// here, so that the connection's later requests cannot overtake this one.
 pub(super) async fn begin(context: RequestContext, request: Request) -> StartedRequest {
     let is_of_node = context.peer.or(context.claimed_node).is_some();
+    let observation = if is_of_node { None } else { Observation::begin(&context, &request) };
+    let started = begin_with_rules(context, request, is_of_node).await;
+    if let Some(observation) = observation { observation.wrap(started) } else { started }
+}
+
+async fn begin_with_rules(
+    context: RequestContext,
+    request: Request,
+    is_of_node: bool,
+) -> StartedRequest {
     // Coordinators send nearly all markers, so a rule for those would otherwise never hit.
     let is_exposed = !is_of_node || request.api_key() == ApiKey::WriteTxnMarkers;
     if !is_exposed || !context.broker.host.peers.injected().rules.are_armed() {

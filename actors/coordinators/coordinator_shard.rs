@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use coordinator::events::Events;
 use coordinator::forwarding_call::ForwardingResult;
 use coordinator::{Effect, Machine, Markers, RequestId, Token};
 use futures_util::future::BoxFuture;
@@ -276,9 +277,12 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
         self.execute(effects);
     }
 
-    fn on_loaded(&mut self, generation: u64, machine: M) {
+    fn on_loaded(&mut self, generation: u64, mut machine: M) {
         if generation != self.generation {
             return;
+        }
+        if self.host.peers.neighbours().journal().is_some() {
+            machine.events().into_iter().for_each(Events::enable);
         }
         let mut serving = Box::new(Serving {
             machine,
@@ -431,6 +435,13 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
     }
 
     fn execute(&mut self, effects: Vec<Effect<M::Response, M::Timer>>) {
+        // Before the replies, so that an event precedes the requests that follow from it.
+        if let Some(journal) = self.host.peers.neighbours().journal()
+            && let Phase::Serving(serving) = &mut self.phase
+            && let Some(events) = serving.machine.events()
+        {
+            journal.add_coordinator_events(self.host.node_id(), events.take());
+        }
         for effect in effects {
             match effect {
                 Effect::Append { records, token } => {

@@ -25,6 +25,7 @@ use crate::host::faults::{InjectedFaults, Party};
 use crate::host::kafka_release::KafkaRelease;
 use crate::host::ports::Ports;
 use crate::host::security::LinkSecurity;
+use crate::journal::Journal;
 use crate::runtime::runtimes::RuntimeHandles;
 use protocol::error_code::ErrorCode;
 
@@ -88,6 +89,8 @@ pub struct Neighbours {
     pub injected: InjectedFaults,
     /// The release that a development cluster presents to clients, if one was chosen.
     pub kafka_release: OnceLock<KafkaRelease>,
+    /// Only if chaos is enabled.
+    journal: OnceLock<Arc<Journal>>,
     /// The nodes that belong to this process, whether or not they run.
     hosted: Mutex<BTreeSet<NodeId>>,
     source_connector: Mutex<Option<Arc<dyn net::Connector>>>,
@@ -106,6 +109,16 @@ impl Neighbours {
     /// Declares that a node belongs to this process. Must precede the first link to it.
     pub(crate) fn host(&self, node: NodeId) {
         self.hosted.lock().insert(node);
+    }
+
+    /// Begins to keep a journal, unless there is one. Must precede the start of the nodes.
+    pub(crate) fn keep_journal(&self) {
+        self.journal.get_or_init(Arc::default);
+    }
+
+    /// The journal, if chaos is enabled.
+    pub fn journal(&self) -> Option<&Arc<Journal>> {
+        self.journal.get()
     }
 
     /// Makes a node reachable; it stays so until it is dropped or leaves.

@@ -139,3 +139,23 @@ pub async fn warn_while_unreachable(host: Arc<Host>, plane: Plane) {
         }
     }
 }
+
+/// Reports a settings file that was copied without changing its addresses. It is not refused: the
+/// other broker may have just died, and left its port to this one.
+pub(super) fn warn_of_shared_address(
+    image: &raft::MetadataImage,
+    broker: &raft::BrokerRegistration,
+) {
+    for other in image.cluster.unfenced().filter(|other| other.id != broker.id && !broker.fenced) {
+        if let Some(shared) = other.listeners.iter().find(|at| broker.listeners.contains(at)) {
+            tracing::warn!(
+                "brokers {} and {} both advertise {}:{}, so one of them is unreachable: give each \
+                 its own 'advertised.listeners'",
+                other.id,
+                broker.id,
+                shared.host,
+                shared.port
+            );
+        }
+    }
+}

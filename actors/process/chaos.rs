@@ -6,6 +6,7 @@ mod controls;
 mod disks;
 mod links;
 mod nodes;
+mod queries;
 mod recovery;
 mod resolve;
 mod rules;
@@ -19,6 +20,7 @@ use protocol::ids::NodeId;
 use raft::MetadataImage;
 use storage::CleaningKind;
 
+use crate::journal;
 use crate::process::cluster::ClusterHandle;
 use controls::Controls;
 use links::LinkAction;
@@ -56,7 +58,12 @@ impl Chaos {
     /// See [`ErrorKind`].
     pub fn execute(&self, command: Command) -> BoxFuture<'_, Result<Report, Error>> {
         // An async function is compiled again by each crate that awaits it.
-        Box::pin(self.carry_out(command))
+        Box::pin(async move {
+            let began_ms = journal::now_ms();
+            let report = self.carry_out(command.clone()).await?;
+            self.add_to_journal(began_ms, &command, &report);
+            Ok(report)
+        })
     }
 
     async fn carry_out(&self, command: Command) -> Result<Report, Error> {

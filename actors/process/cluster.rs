@@ -217,6 +217,9 @@ impl ClusterHandle {
     fn describe_node(&self, args: NodeArgs) {
         let (id, config) = (NodeId(args.config.node_id), Arc::clone(&args.config));
         self.neighbours.host(id);
+        if config.chaos.enable {
+            self.neighbours.keep_journal();
+        }
         let member = Member { config, address: None, starts: 0, broker: Weak::new() };
         self.members.lock().insert(id, member);
         if self.actor.cast(ClusterMsg::Describe(Box::new(args))).is_err() {

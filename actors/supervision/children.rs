@@ -305,6 +305,9 @@ impl<K: Ord + Clone + Debug + Send + 'static> Children<K> {
         entry.offline = verdict == Verdict::GiveUp;
         let child = self.branch.path_of(&entry.incarnation);
         log_ending(&child, &ending, &verdict, self.stopped.is_cancelled());
+        if verdict != Verdict::Stop && !self.stopped.is_cancelled() {
+            self.branch.report_restart(&entry.incarnation, ending.why());
+        }
         let start = entry.start;
         match verdict {
             Verdict::Restart(pause) => self.pause(key.clone(), start, pause),
@@ -507,7 +510,7 @@ mod tests {
         ) -> Result<ParentState, ActorProcessingErr> {
             let children = Children::new(
                 &myself,
-                Arc::new(ActorTree::new(NodeId(1))).root(),
+                Arc::new(ActorTree::new(NodeId(1), None)).root(),
                 CancellationToken::new(),
                 |_| RestartPolicy::ThenOffline,
                 ParentMsg::Child,

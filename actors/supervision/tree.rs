@@ -9,11 +9,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use chaos::{Event, EventKind};
 use parking_lot::Mutex;
 use protocol::ids::NodeId;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use crate::journal::{self, Frequency, Journal};
 pub use incarnation::Incarnation;
 
 /// How long the children of a supervisor that has ended stay listed, as down. Its successor
@@ -28,6 +30,7 @@ pub struct ActorTree {
     actors: Mutex<BTreeMap<Arc<str>, Arc<Incarnation>>>,
     backoffs_ended: Arc<Notify>,
     resets: AtomicU64,
+    journal: Option<Arc<Journal>>,
 }
 
 /// The place in a tree where one supervisor lists its children.
@@ -44,13 +47,14 @@ pub fn path(node: NodeId, name: &str) -> String {
 
 impl ActorTree {
     /// The empty tree of a node that starts now.
-    pub(crate) fn new(node: NodeId) -> ActorTree {
+    pub(crate) fn new(node: NodeId, journal: Option<Arc<Journal>>) -> ActorTree {
         ActorTree {
             node,
             started: Instant::now(),
             actors: Mutex::default(),
             backoffs_ended: Arc::default(),
             resets: AtomicU64::new(0),
+            journal,
         }
     }
 
@@ -108,6 +112,16 @@ impl Branch {
     /// The path of one of its actors.
     pub fn path_of(&self, actor: &Incarnation) -> String {
         path(self.tree.node, &actor.name)
+    }
+
+    /// Tells the journal that an actor has ended, and will be restarted.
+    pub fn report_restart(&self, actor: &Incarnation, why: &str) {
+        if let Some(journal) = &self.tree.journal {
+            let text = format!("{}: {why}", self.path_of(actor));
+            let event = Event::new(journal::now_ms(), EventKind::Restart, text);
+            journal
+                .add_event(Event { node: Some(self.tree.node.0), ..event }, Frequency::Frequent);
+        }
     }
 
     /// Waits for `pause`, or until [`ActorTree::end_backoffs`].

@@ -6,12 +6,19 @@
 
 mod command;
 mod error;
+mod journal;
 mod report;
 mod rule;
+mod story;
 mod target;
+mod wording;
 
 pub use command::{Command, DiskFault};
 pub use error::{Error, ErrorKind};
+pub use journal::{
+    Event, EventFilter, EventKind, Page, PartitionEntry, RequestEntry, RequestFilter,
+};
 pub use report::{ActorInfo, NodeInfo, NodeState, Report, RuleInfo, Status};
 pub use rule::{Effect, Rule};
+pub use story::{RecordRef, Story};
 pub use target::{Endpoint, NodeRef, actor_path};

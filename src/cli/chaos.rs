@@ -1,6 +1,7 @@
 //! `heliograph chaos`: breaks a running cluster on purpose, through its HTTP API.
 
 mod action;
+mod events;
 mod help;
 mod processes;
 mod render;
@@ -12,7 +13,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Result;
-use chaos::ErrorKind;
+use chaos::{ErrorKind, RecordRef};
 use net::JsonApi;
 use serde::Serialize;
 use terminal::Term;
@@ -65,6 +66,16 @@ enum Subcommand {
     },
     /// List the rules of `inject` with their hit counts
     Rules,
+    /// Print the journal: clients' requests, faults, rebalances
+    #[command(after_help = help::EVENTS)]
+    Events(Box<events::Arguments>),
+    /// Tell who wrote, received and committed one record
+    #[command(after_help = help::WHY)]
+    Why {
+        /// Such as orders-0@42
+        #[arg(value_name = "TOPIC-PARTITION@OFFSET")]
+        record: RecordRef,
+    },
     #[command(flatten)]
     Action(Action),
     /// Apply random or planned faults, and check for data loss
@@ -107,6 +118,11 @@ async fn execute(arguments: Arguments, output: Output) -> Result<ExitCode> {
                 true => watch_tree(&processes, pattern, output).await?,
                 false => output.print(&actors, &render::tree(&actors, terminal_width())),
             }
+        }
+        Subcommand::Events(arguments) => events::print(&processes, &arguments, output).await?,
+        Subcommand::Why { record } => {
+            let story = with_spinner("waiting", events::why(&processes, &record)).await?;
+            output.print(&story, &(story.lines.join("\n") + "\n"));
         }
         Subcommand::Action(action) => {
             let command = action.into_command();

@@ -4,7 +4,10 @@ use std::fmt::Display;
 use std::str::FromStr;
 use std::time::Duration;
 
-use chaos::{ActorInfo, Command, DiskFault, ErrorKind, NodeRef, Report, Rule, Status};
+use chaos::{
+    ActorInfo, Command, DiskFault, ErrorKind, Event, EventFilter, NodeRef, Page, Report,
+    RequestEntry, RequestFilter, Rule, Status, Story,
+};
 
 use crate::cluster::Cluster;
 use crate::error::Result;
@@ -253,6 +256,37 @@ impl Cluster {
             [id] => Ok(id.0),
             _ => Err(ErrorKind::Invalid.because(format!("'{node}' is not a single node")).into()),
         }
+    }
+}
+
+/// # The journal
+///
+/// It has the requests of clients, and the events that explain them. Each query returns
+/// `Forbidden` if the setting `chaos.enable` is false.
+impl Cluster {
+    /// The faults, restarts, changes of leaders, rebalances and outcomes of transactions.
+    ///
+    /// # Errors
+    /// `Invalid` if the filter names an unknown kind of event.
+    pub fn events(&self, filter: &EventFilter) -> Result<Page<Event>> {
+        Ok(self.nodes.chaos().events(filter)?)
+    }
+
+    /// The requests of clients that have ended.
+    ///
+    /// # Errors
+    /// `Invalid` if the filter names an unknown API.
+    pub fn requests(&self, filter: &RequestFilter) -> Result<Page<RequestEntry>> {
+        Ok(self.nodes.chaos().requests(filter)?)
+    }
+
+    /// Who has written a record such as `"orders-0@42"`, to whom it was delivered, and who has
+    /// committed past it.
+    ///
+    /// # Errors
+    /// `NoMatch` if the journal has no request for the record.
+    pub fn why(&self, record: impl Display) -> Result<Story> {
+        Ok(self.nodes.chaos().why(&parse(record)?)?)
     }
 }
 

@@ -38,7 +38,17 @@ const DIRECTION: [(&str, &[&str]); 19] = [
     ("raft", &["protocol", "config", "storage", "mirror", "coordinator"]),
     (
         "actors",
-        &["protocol", "config", "storage", "mirror", "coordinator", "chaos", "net", "raft"],
+        &[
+            "protocol",
+            "config",
+            "storage",
+            "mirror",
+            "coordinator",
+            "chaos",
+            "net",
+            "raft",
+            "client",
+        ],
     ),
     ("client", &["protocol", "config", "mirror", "net"]),
     ("operations", &["protocol", "config", "mirror", "net", "client"]),

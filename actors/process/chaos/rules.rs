@@ -61,9 +61,13 @@ pub fn remove(rules: &Rules, name: &str) -> Result<Vec<String>, Error> {
     if removed.is_empty() { Err(no_rule(name)) } else { Ok(removed) }
 }
 
+/// The API with this name, in any spelling.
+pub fn find_api(name: &str) -> Result<ApiKey, Error> {
+    find("API of clients", name, client_apis().map(|api| (api.name().into(), api)))
+}
+
 fn validate(rule: &Rule) -> Result<(ApiKey, Action), Error> {
-    let api =
-        find("API of clients", &rule.api, client_apis().map(|api| (api.name().into(), api)))?;
+    let api = find_api(&rule.api)?;
     let texts = [&rule.name, &rule.client_id, &rule.topic, &rule.group];
     if texts.into_iter().flatten().any(|text| text.len() > TEXT_BYTES_MAX) {
         return Err(invalid(format!("names in a rule have at most {TEXT_BYTES_MAX} bytes")));
@@ -103,7 +107,7 @@ fn error_code(api: ApiKey, given: &str) -> Result<i16, Error> {
     let kafkas = ErrorCode::ALL.iter().map(|code| (format!("{code:?}"), code.code()));
     let ours = MirrorErrorCode::ALL.iter().map(|code| (format!("{code:?}"), code.code()));
     let codes = kafkas.chain(ours.filter(|_| api.is_mirroring()));
-    let mut codes = codes.map(|(name, code)| (constant_case(&name), code));
+    let mut codes = codes.map(|(name, code)| (client::upper_snake_case(&name), code));
     let code = match given.parse::<i64>() {
         Ok(number) => {
             let unknown = || invalid(format!("{number} is not an error code of {}", api.name()));
@@ -116,18 +120,6 @@ fn error_code(api: ApiKey, given: &str) -> Result<i16, Error> {
     } else {
         Ok(code)
     }
-}
-
-/// Turns `NotCoordinator` into `NOT_COORDINATOR`.
-fn constant_case(name: &str) -> String {
-    let mut constant = String::new();
-    for letter in name.chars() {
-        if letter.is_ascii_uppercase() && !constant.is_empty() {
-            constant.push('_');
-        }
-        constant.push(letter.to_ascii_uppercase());
-    }
-    constant
 }
 
 /// Looks up a name, ignoring case and punctuation. The error suggests the most similar one.

@@ -10,7 +10,10 @@ use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Extension, Json, Router};
-use chaos::{ActorInfo, Command, Error, ErrorKind, NodeRef, Report, Status};
+use chaos::{
+    ActorInfo, Command, Error, ErrorKind, Event, EventFilter, NodeRef, Page, Report, RequestEntry,
+    RequestFilter, Status, Story,
+};
 use config::BrokerConfig;
 use serde::Deserialize;
 use utoipa::OpenApi;
@@ -24,7 +27,7 @@ use crate::process::chaos::Chaos;
 #[derive(OpenApi)]
 #[openapi(
     info(title = "Heliograph", description = "Shows a cluster, and breaks its nodes on purpose."),
-    paths(execute, status, tree, resolve),
+    paths(execute, status, tree, resolve, events, requests, why),
     security((), ("token" = []))
 )]
 struct Document;
@@ -40,6 +43,12 @@ struct NodeQuery {
     node: NodeRef,
 }
 
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RecordQuery {
+    record: String,
+}
+
 /// All routes, relative to `/api`, each behind its access check.
 pub fn routes(chaos: Chaos, console: Option<ConsoleRoutes>, config: &Arc<BrokerConfig>) -> Router {
     let audit = Arc::<HttpAudit>::default();
@@ -53,6 +62,9 @@ pub fn routes(chaos: Chaos, console: Option<ConsoleRoutes>, config: &Arc<BrokerC
         .route("/chaos", get(status).post(execute))
         .route("/chaos/tree", get(tree))
         .route("/chaos/resolve", get(resolve))
+        .route("/events", get(events))
+        .route("/requests", get(requests))
+        .route("/why", get(why))
         .route_layer(guard(access::check_chaos))
         .with_state(chaos);
     let console = console.map(|console| {
@@ -133,6 +145,51 @@ async fn resolve(
     let query = query.map_err(|error| invalid(error.body_text()))?;
     let nodes = chaos.resolve(&query.node).await.map_err(ErrorResponse)?;
     Ok(Json(nodes.iter().map(|node| node.0).collect()))
+}
+
+/// Lists the events in the journal of this process: faults, restarts, changes of leaders,
+/// rebalances and the outcomes of transactions.
+#[utoipa::path(get, path = "/api/events", params(EventFilter), responses(
+    (status = 200, description = "Those that match", body = Page<Event>),
+    (status = "default", description = "Why the query is invalid", body = Error),
+))]
+async fn events(
+    chaos: State<Chaos>,
+    filter: Result<Query<EventFilter>, QueryRejection>,
+) -> Result<Json<Page<Event>>, ErrorResponse> {
+    let filter = filter.map_err(|error| invalid(error.body_text()))?;
+    Ok(Json(chaos.events(&filter)?))
+}
+
+/// Lists the requests of clients in the journal of this process.
+#[utoipa::path(get, path = "/api/requests", params(RequestFilter), responses(
+    (status = 200, description = "Those that match", body = Page<RequestEntry>),
+    (status = "default", description = "Why the query is invalid", body = Error),
+))]
+async fn requests(
+    chaos: State<Chaos>,
+    filter: Result<Query<RequestFilter>, QueryRejection>,
+) -> Result<Json<Page<RequestEntry>>, ErrorResponse> {
+    let filter = filter.map_err(|error| invalid(error.body_text()))?;
+    Ok(Json(chaos.requests(&filter)?))
+}
+
+/// Tells who has written a record, to whom it was delivered, and who has committed past it.
+#[utoipa::path(
+    get,
+    path = "/api/why",
+    params(("record" = String, Query, example = "orders-0@42")),
+    responses(
+        (status = 200, description = "What the journal of this process knows", body = Story),
+        (status = "default", description = "Why there is no story", body = Error),
+    )
+)]
+async fn why(
+    chaos: State<Chaos>,
+    query: Result<Query<RecordQuery>, QueryRejection>,
+) -> Result<Json<Story>, ErrorResponse> {
+    let query = query.map_err(|error| invalid(error.body_text()))?;
+    Ok(Json(chaos.why(&query.record.parse()?)?))
 }
 
 fn document(of_console: Option<fn() -> openapi::OpenApi>) -> Json<openapi::OpenApi> {

@@ -47,7 +47,7 @@ async fn handled(received: &mut UnboundedReceiver<usize>) -> Vec<usize> {
 }
 
 fn root() -> Branch {
-    Arc::new(ActorTree::new(NodeId(1))).root()
+    Arc::new(ActorTree::new(NodeId(1), None)).root()
 }
 
 #[tokio::test(start_paused = true)]
@@ -96,7 +96,7 @@ async fn paused_actor_ends_on_kill_panic_and_stop() {
 
 #[tokio::test(start_paused = true)]
 async fn children_follow_their_supervisor_and_orphans_expire() {
-    let tree = Arc::new(ActorTree::new(NodeId(1)));
+    let tree = Arc::new(ActorTree::new(NodeId(1), None));
     let names = || tree.actors().iter().map(|actor| actor.name.to_string()).collect::<Vec<_>>();
     tree.root().add("b");
     let removed = tree.root().add("c");

@@ -3,6 +3,7 @@
 pub const CHAOS: &str = "\
 Examples:
   heliograph chaos tree --watch
+  heliograph chaos events --follow
   heliograph chaos kill 'node/*/partition/orders-0'
   heliograph chaos crash leader:orders-0
   heliograph chaos cut 1 2
@@ -27,6 +28,25 @@ pub const TREE: &str = "\
 Examples:
   heliograph chaos tree node/2
   heliograph chaos tree 'node/*/partition/orders-*' --watch";
+
+pub const EVENTS: &str = "\
+The journal has the requests of clients, and the events that explain them. Times
+are in UTC. The kinds of event are fault, fault-end, control, restart, leader,
+isr, topic-created, topic-deleted, rebalance, rebalance-end, commit and abort.
+
+Examples:
+  heliograph chaos events --follow
+  heliograph chaos events --no-requests
+  heliograph chaos events --group billing --kind rebalance,rebalance-end
+  heliograph chaos events --client-id shop --api Produce,Metadata --json
+  heliograph chaos events --errors --last 10";
+
+pub const WHY: &str = "\
+\"Delivered\" means that a broker has sent the record to a consumer. The broker
+cannot know whether the application has then processed it.
+
+Examples:
+  heliograph chaos why orders-0@42";
 
 pub const KILL: &str = "\
 After `kill`, an actor is always restarted. After `panic`, restart limits apply.

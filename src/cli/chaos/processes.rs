@@ -201,6 +201,21 @@ impl Processes {
         }
     }
 
+    /// The number of processes.
+    pub fn count(&self) -> usize {
+        self.urls.len()
+    }
+
+    /// Queries one process, whose index is below [`Processes::count`].
+    pub async fn query_one<T: DeserializeOwned>(
+        &self,
+        index: usize,
+        path: &str,
+        query: &[(&str, &str)],
+    ) -> Result<T, Error> {
+        self.request(&self.urls[index], path, query, None, QUERY_TIMEOUT).await
+    }
+
     async fn query<T: DeserializeOwned>(
         &self,
         path: &str,

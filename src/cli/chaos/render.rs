@@ -2,45 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chaos::{
-    ActorInfo, Command, DiskFault, Effect, NodeInfo, NodeState, Report, RuleInfo, Status,
-};
+use chaos::{ActorInfo, Command, NodeInfo, NodeState, Report, RuleInfo, Status};
 use tools::layout::{columns, paragraph};
 use tools::terminal_width;
 use wildmatch::WildMatch;
 
 /// One line for each thing that was hit.
 pub fn report(command: &Command, report: &Report) -> String {
-    let verb = match command {
-        Command::Kill { .. } => "killed",
-        Command::Panic { .. } => "panicked",
-        Command::Pause { .. } => "paused",
-        Command::Resume { .. } => "resumed",
-        Command::Crash { .. } => "crashed",
-        Command::Stop { .. } => "stopped",
-        Command::Start { .. } => "started",
-        Command::Restart { .. } => "restarted",
-        Command::Freeze { .. } => "froze",
-        Command::Thaw { .. } => "thawed",
-        Command::Cut { .. } => "cut",
-        Command::Slow { .. } => "slowed",
-        Command::Heal { .. } => "healed",
-        Command::Disk { fault: DiskFault::Full, .. } => "disk full:",
-        Command::Disk { fault: DiskFault::Slow, .. } => "disk slow:",
-        Command::Disk { fault: DiskFault::Failing, .. } => "disk failing:",
-        Command::Disk { fault: DiskFault::Ok, .. } => "disk ok:",
-        Command::Inject(_) | Command::AddNode {} => "added",
-        Command::AwaitRule { .. } => "triggered",
-        Command::RemoveRule { .. } => "removed",
-        Command::UndoAll { .. } => "undone:",
-        Command::Reset {} => "cleared",
-        Command::RunRetention { .. } => "ran retention on",
-        Command::RunCompaction { .. } => "ran compaction on",
-        Command::ExpireOffsets { .. } => "expired offsets of",
-        Command::ExpireTransactions { .. } => "aborted",
-        Command::MoveLeader { .. } => "the leader is",
-        Command::MoveCoordinator { .. } => "the coordinator is",
-    };
+    let verb = command.verb();
     let mut lines: Vec<String> = report.hit.iter().map(|hit| format!("{verb} {hit}")).collect();
     if lines.is_empty() {
         lines.push("nothing to change".to_owned());
@@ -86,25 +55,10 @@ pub fn rules(rules: &[RuleInfo]) -> String {
 }
 
 fn rule_row(RuleInfo { rule, hits }: &RuleInfo) -> [String; 5] {
-    let effect = match &rule.effect {
-        Effect::Error(code) => code.clone(),
-        Effect::DelayMs(delay) => format!("delay {delay}ms"),
-        Effect::Close => "close".to_owned(),
-        Effect::LoseResponse => "lose response".to_owned(),
-    };
     let count = rule.count.or(rule.share.is_none().then_some(1));
     let hits = count.map_or(hits.to_string(), |count| format!("{hits}/{count}"));
-    let filters = [
-        ("share", rule.share.map(|share| share.to_string())),
-        ("client-id", rule.client_id.clone()),
-        ("node", rule.node.as_ref().map(ToString::to_string)),
-        ("topic", rule.topic.clone()),
-        ("partition", rule.partition.map(|partition| partition.to_string())),
-        ("group", rule.group.clone()),
-    ];
-    let filters: Vec<String> =
-        filters.into_iter().filter_map(|(key, value)| Some(format!("{key}={}", value?))).collect();
-    [rule.name.clone().unwrap_or_default(), rule.api.clone(), effect, hits, filters.join(" ")]
+    let name = rule.name.clone().unwrap_or_default();
+    [name, rule.api.clone(), rule.effect.to_string(), hits, rule.filters().join(" ")]
 }
 
 /// The actors whose path begins with segments that match the pattern, and their descendants.

@@ -48,6 +48,7 @@ impl Controls {
         let mirrors = paths("mirror", image.mirror_names());
         retry(|| self.replace_topics()).await?;
         self.remove_from_groups(&GroupCommand::DeleteAll).await?;
+        chaos.journal().into_iter().for_each(|journal| journal.clear());
         Ok([topics, groups, transactions, mirrors].concat())
     }
 

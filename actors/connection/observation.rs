@@ -1,0 +1,353 @@
+//! Follows one request of a client from its arrival to its end, and then adds it to the journal.
+//!
+//! Produce and Fetch are read directly, because they are frequent. All other APIs are read by the
+//! names of their fields, which never shows the bytes of records or credentials.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use chaos::{PartitionEntry, RequestEntry};
+use protocol::api::{ApiKey, Request, Response};
+use protocol::batch::{self, BatchHeader};
+use protocol::error_code::{ErrorCode, MirrorErrorCode};
+use protocol::ids::TopicId;
+use protocol::inspect::{Inspect, Value};
+use protocol::items::Item;
+use protocol::messages::{FetchResponse, ProduceResponse, ShareFetchResponse};
+use uuid::Uuid;
+
+use crate::host::Host;
+use crate::journal::{Frequency, now_ms, short_name};
+use crate::request::context::RequestContext;
+use crate::request::started::{Reply, StartedRequest};
+
+/// Bounds the memory of one entry, and the time that a request spends on it.
+const PARTITIONS_MAX: usize = 1000;
+
+/// A request that has not ended. Dropping it adds its entry to the journal, so that a request
+/// whose connection or node has ended is not missed.
+#[derive(Debug)]
+pub(crate) struct Observation {
+    host: Arc<Host>,
+    api: ApiKey,
+    /// Only the drop takes it.
+    entry: Option<RequestEntry>,
+    frequency: Frequency,
+}
+
+/// A partition as a message names it.
+#[derive(Clone, Copy, Default)]
+struct Place<'a> {
+    /// Empty in the versions that use ids.
+    topic: &'a str,
+    topic_id: Uuid,
+    partition: Option<i32>,
+}
+
+/// The name of an error code in a response of `api`, such as `NOT_COORDINATOR`.
+pub(crate) fn error_name(api: ApiKey, code: i16) -> String {
+    let ours = MirrorErrorCode::known(code).filter(|_| api.is_mirroring());
+    let name = ours.map(|code| format!("{code:?}"));
+    let name = name.or_else(|| ErrorCode::known(code).map(|code| format!("{code:?}")));
+    client::upper_snake_case(&name.unwrap_or_else(|| code.to_string()))
+}
+
+impl Observation {
+    /// Begins to follow a request, if the cluster has a journal.
+    pub(crate) fn begin(context: &RequestContext, request: &Request) -> Option<Box<Observation>> {
+        let host = &context.broker.host;
+        host.peers.neighbours().journal()?;
+        let (api, scope) = (request.api_key(), request.scope());
+        let entry = RequestEntry {
+            time_ms: now_ms(),
+            duration_ms: 0.0,
+            node: host.node_id().0,
+            client_id: short_name(context.client_id.as_deref().unwrap_or_default()),
+            api: api.name().into(),
+            version: context.version,
+            group: None,
+            transactional_id: None,
+            partitions: Vec::new(),
+            truncated: false,
+            error: None,
+            rule: None,
+            responded: false,
+        };
+        let (host, entry, frequency) = (Arc::clone(host), Some(entry), Frequency::Ordinary);
+        let mut observation = Box::new(Observation { host, api, entry, frequency });
+        observation.note_names(scope);
+        observation.note_request(request, context.version);
+        Some(observation)
+    }
+
+    /// Ends with the request.
+    pub(crate) fn wrap(mut self: Box<Self>, started: StartedRequest) -> StartedRequest {
+        let is_closing = matches!(started, StartedRequest::Closing(_));
+        let rest = match started {
+            StartedRequest::Done(response) => {
+                self.note_response(&response);
+                self.entry().responded = true;
+                return StartedRequest::Done(response);
+            }
+            StartedRequest::Later(rest) | StartedRequest::Closing(rest) => rest,
+        };
+        let observed = Box::pin(async move {
+            let reply = rest.await;
+            if let Reply::Response(response) = &reply {
+                self.note_response(response);
+                self.entry().responded = !is_closing;
+            }
+            reply
+        });
+        if is_closing {
+            StartedRequest::Closing(observed)
+        } else {
+            StartedRequest::Later(observed)
+        }
+    }
+
+    fn entry(&mut self) -> &mut RequestEntry {
+        self.entry.as_mut().expect("only the drop takes the entry")
+    }
+
+    fn note_names(&mut self, item: Item<'_>) {
+        let entry = self.entry();
+        let name = |name: Option<&str>| name.filter(|name| !name.is_empty()).map(short_name);
+        entry.group = entry.group.take().or_else(|| name(item.group));
+        entry.transactional_id = entry.transactional_id.take().or_else(|| name(item.transaction));
+    }
+
+    fn note_request(&mut self, request: &Request, version: i16) {
+        match request {
+            Request::Produce(request) => {
+                for topic in &request.topic_data {
+                    for data in &topic.partition_data {
+                        let records = data.records.as_deref().unwrap_or_default();
+                        let count =
+                            BatchHeader::parse(records).ok().map(|it| it.record_count.into());
+                        let place = Place::new(&topic.name, topic.topic_id, data.index);
+                        self.add(place).into_iter().for_each(|it| it.count = count);
+                    }
+                }
+            }
+            Request::Fetch(request) => {
+                self.frequency = Frequency::Frequent;
+                for topic in &request.topics {
+                    for from in &topic.partitions {
+                        let place = Place::new(&topic.topic, topic.topic_id, from.partition);
+                        let offset = Some(from.fetch_offset);
+                        self.add(place).into_iter().for_each(|it| it.offset = offset);
+                    }
+                }
+            }
+            Request::ShareFetch(request) => {
+                let mut partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
+                self.idle_if(partitions.all(|it| it.acknowledgement_batches.is_empty()));
+            }
+            Request::Heartbeat(_) => self.idle_if(true),
+            Request::ConsumerGroupHeartbeat(request) => self.idle_if(request.member_epoch > 0),
+            Request::ShareGroupHeartbeat(request) => self.idle_if(request.member_epoch > 0),
+            Request::StreamsGroupHeartbeat(request) => self.idle_if(request.member_epoch > 0),
+            _ => self.note_items(request, version),
+        }
+    }
+
+    fn idle_if(&mut self, is_idle: bool) {
+        self.frequency = if is_idle { Frequency::Frequent } else { Frequency::Ordinary };
+    }
+
+    fn note_items(&mut self, request: &Request, version: i16) {
+        if self.api.filters().is_empty() {
+            return;
+        }
+        let this = RefCell::new(&mut *self);
+        request.select(version, &|item| {
+            let mut this = this.borrow_mut();
+            this.note_names(item);
+            if item.topic.is_some() || !item.topic_id.is_nil() {
+                let Item { topic_id, partition, .. } = item;
+                this.add(Place { topic: item.topic.unwrap_or_default(), topic_id, partition });
+            }
+            false
+        });
+        if matches!(self.api, ApiKey::OffsetCommit | ApiKey::TxnOffsetCommit) {
+            self.note_fields(request, Place::default());
+        }
+    }
+
+    /// Notes the offsets and the errors in a response. A later response to the same request, which
+    /// a rule has put in its place, adds its errors.
+    pub(super) fn note_response(&mut self, response: &Response) {
+        self.note_error(None, response.error_code());
+        match response {
+            Response::Produce(response) => self.note_writes(response),
+            Response::Fetch(response) => self.note_deliveries(response),
+            Response::ShareFetch(response) => self.note_acquisitions(response),
+            Response::ConsumerGroupHeartbeat(it) if it.assignment.is_some() => self.idle_if(false),
+            Response::ShareGroupHeartbeat(it) if it.assignment.is_some() => self.idle_if(false),
+            Response::StreamsGroupHeartbeat(it) if it.active_tasks.is_some() => {
+                self.idle_if(false)
+            }
+            Response::ApiVersions(_) => {}
+            _ => self.note_fields(response, Place::default()),
+        }
+    }
+
+    fn note_writes(&mut self, response: &ProduceResponse) {
+        for topic in &response.responses {
+            for result in &topic.partition_responses {
+                let place = Place::new(&topic.name, topic.topic_id, result.index);
+                self.note_error(Some(place), result.error_code);
+                if let Some(entry) = self.find(place).filter(|_| result.base_offset >= 0) {
+                    entry.offset = Some(result.base_offset);
+                }
+            }
+        }
+    }
+
+    fn note_deliveries(&mut self, response: &FetchResponse) {
+        for topic in &response.responses {
+            for data in &topic.partitions {
+                let offsets = data.records.as_ref().and_then(offsets_in);
+                if offsets.is_none() && data.error_code == 0 {
+                    continue;
+                }
+                // A fetch in a session names only the partitions whose position has changed.
+                let place = Place::new(&topic.topic, topic.topic_id, data.partition_index);
+                if self.find(place).is_none() {
+                    self.add(place);
+                }
+                self.idle_if(false);
+                self.note_error(Some(place), data.error_code);
+                if let Some((entry, (first, end))) = self.find(place).zip(offsets) {
+                    // A consumer skips the records of the first batch that precede its position.
+                    let first = entry.offset.unwrap_or(first).clamp(first, end);
+                    (entry.offset, entry.count) = (Some(first), Some(end - first));
+                }
+            }
+        }
+    }
+
+    fn note_acquisitions(&mut self, response: &ShareFetchResponse) {
+        for topic in &response.responses {
+            for data in &topic.partitions {
+                let place = Place::new("", topic.topic_id, data.partition_index);
+                for range in &data.acquired_records {
+                    self.idle_if(false);
+                    let Some(entry) = self.add(place) else { break };
+                    entry.offset = Some(range.first_offset);
+                    entry.count = Some(range.last_offset - range.first_offset + 1);
+                }
+                self.note_error(Some(place), data.error_code);
+                self.note_error(Some(place), data.acknowledge_error_code);
+            }
+        }
+    }
+
+    /// Notes the errors and offsets in any part of a message that belongs to `place`.
+    fn note_fields<'a>(&mut self, part: &'a dyn Inspect, mut place: Place<'a>) {
+        let fields = match part.inspect() {
+            Value::List(length, entry) => {
+                return (0..length).for_each(|index| self.note_fields(entry(index), place));
+            }
+            Value::Struct(fields) => fields,
+            _ => return,
+        };
+        let (mut code, mut offset, mut inner) = (0, None, Vec::new());
+        for (name, field) in fields {
+            match (name, field.inspect()) {
+                ("name" | "topic" | "topic_name", Value::Text(name)) => place.topic = name,
+                ("topic_id", Value::Id(id)) => place.topic_id = id,
+                ("partition_index" | "partition", Value::Integer(index)) => {
+                    place.partition = index.try_into().ok();
+                }
+                ("error_code" | "partition_error_code", Value::Integer(found)) => code = found,
+                ("offset" | "committed_offset", Value::Integer(found @ 0..)) => {
+                    offset = Some(found)
+                }
+                (_, Value::List(..) | Value::Struct(_)) => inner.push(field),
+                _ => {}
+            }
+        }
+        self.note_error(Some(place), code.try_into().unwrap_or_default());
+        if offset.is_some() {
+            self.find(place).into_iter().for_each(|entry| entry.offset = offset);
+        }
+        inner.into_iter().for_each(|field| self.note_fields(field, place));
+    }
+
+    fn note_error(&mut self, place: Option<Place<'_>>, code: i16) {
+        if code == 0 {
+            return;
+        }
+        let name = error_name(self.api, code);
+        if let Some(entry) = place.and_then(|place| self.find(place)) {
+            entry.error = Some(name.clone());
+        }
+        self.entry().error.get_or_insert(name);
+        self.idle_if(false);
+    }
+
+    /// Calls `with` with the name of a place's topic, or else with its id.
+    fn with_topic<T>(host: &Host, place: Place<'_>, with: impl FnOnce(&str) -> T) -> T {
+        if !place.topic.is_empty() {
+            return with(place.topic);
+        }
+        let (image, id) = (host.image(), TopicId(place.topic_id));
+        match image.topics.name_of(id) {
+            Some(name) => with(name),
+            None => with(&id.to_string()),
+        }
+    }
+
+    fn add(&mut self, place: Place<'_>) -> Option<&mut PartitionEntry> {
+        let entry = self.entry.as_mut()?;
+        if entry.partitions.len() == PARTITIONS_MAX {
+            entry.truncated = true;
+            return None;
+        }
+        if entry.partitions.is_empty() {
+            // Most requests have one partition, and a vector would begin with room for four.
+            entry.partitions.reserve_exact(1);
+        }
+        let (topic, partition) =
+            (Self::with_topic(&self.host, place, short_name), place.partition);
+        entry.partitions.push(PartitionEntry { topic, partition, ..PartitionEntry::default() });
+        entry.partitions.last_mut()
+    }
+
+    /// Finds nothing in a truncated entry, because such a request may be very large.
+    fn find(&mut self, place: Place<'_>) -> Option<&mut PartitionEntry> {
+        let entry = self.entry.as_mut().filter(|entry| !entry.truncated)?;
+        let mut entries = entry.partitions.iter_mut();
+        Self::with_topic(&self.host, place, |topic| {
+            entries.find(|entry| entry.partition == place.partition && entry.topic == topic)
+        })
+    }
+}
+
+impl Drop for Observation {
+    fn drop(&mut self) {
+        if let Some((mut entry, journal)) =
+            self.entry.take().zip(self.host.peers.neighbours().journal())
+        {
+            entry.duration_ms = (now_ms() - entry.time_ms).max(0.0);
+            journal.add_request(entry, self.frequency);
+        }
+    }
+}
+
+impl Place<'_> {
+    fn new(topic: &str, topic_id: Uuid, index: i32) -> Place<'_> {
+        Place { topic, topic_id, partition: Some(index) }
+    }
+}
+
+/// The first offset in the whole batches of a fetch, and the offset that follows them.
+fn offsets_in(records: &Bytes) -> Option<(i64, i64)> {
+    let mut headers = batch::split(records.clone()).map_while(Result::ok).map(|it| it.header);
+    let first = headers.next()?;
+    let end = headers.last().as_ref().unwrap_or(&first).next_offset().0;
+    Some((first.base_offset.0, end.max(first.base_offset.0)))
+}

@@ -1,0 +1,53 @@
+//! Words for what coordinators report: rebalances, and the outcomes of transactions.
+
+use chaos::{Event, EventKind};
+use coordinator::events::{self, MemberAssignment};
+use protocol::control::TransactionEnd;
+use protocol::ids::NodeId;
+
+use super::{Frequency, now_ms};
+
+/// The journal's entry for an event of a coordinator on `node`.
+pub(super) fn describe(node: NodeId, event: events::Event) -> (Event, Frequency) {
+    let new = |kind, text| Event { node: Some(node.0), ..Event::new(now_ms(), kind, text) };
+    match event {
+        events::Event::RebalanceCause { group_id, cause } => {
+            let event = new(EventKind::Rebalance, format!("group {group_id}: {cause}"));
+            (Event { group: Some(group_id), ..event }, Frequency::Ordinary)
+        }
+        events::Event::RebalanceResult { group_id, generation, members } => {
+            let result = match members.is_empty() {
+                true => "no members".to_owned(),
+                false => Vec::from_iter(members.iter().map(assignment)).join("; "),
+            };
+            let text = format!("group {group_id}, generation {generation}: {result}");
+            let event = new(EventKind::RebalanceEnd, text);
+            (Event { group: Some(group_id), ..event }, Frequency::Ordinary)
+        }
+        events::Event::TransactionOutcome { transactional_id, end, is_requested, partitions } => {
+            let (kind, outcome) = match (end, is_requested) {
+                (TransactionEnd::Commit, _) => (EventKind::Commit, "committed"),
+                (TransactionEnd::Abort, true) => (EventKind::Abort, "aborted by its producer"),
+                (TransactionEnd::Abort, false) => (EventKind::Abort, "aborted by the coordinator"),
+            };
+            let written = partitions.iter().filter(|at| !raft::is_internal(&at.topic));
+            let written = Vec::from_iter(written.map(|at| (at.topic.to_string(), at.partition.0)));
+            let text = format!("transaction {transactional_id} {outcome}: {}", by_topic(&written));
+            let transactional_id = Some(transactional_id);
+            (Event { transactional_id, ..new(kind, text) }, Frequency::Frequent)
+        }
+    }
+}
+
+fn assignment(member: &MemberAssignment) -> String {
+    format!("{} has {}", member.client_id, by_topic(&member.items))
+}
+
+/// Such as `orders-0,1 refunds-2`.
+fn by_topic(sorted: &[(String, i32)]) -> String {
+    let topics = sorted.chunk_by(|one, other| one.0 == other.0).map(|run| {
+        let indexes = Vec::from_iter(run.iter().map(|(_, index)| index.to_string()));
+        format!("{}-{}", run[0].0, indexes.join(","))
+    });
+    if sorted.is_empty() { "no partitions".to_owned() } else { Vec::from_iter(topics).join(" ") }
+}

@@ -1,0 +1,67 @@
+//! The events in a change of the metadata: topics, leaders and in-sync replicas.
+//!
+//! Every process of a cluster sees these changes. Their texts have an id or an epoch, so that a
+//! reader of several journals can recognize the same change by its text.
+
+use chaos::{Event, EventKind};
+use protocol::ids::{NodeId, TopicId, TopicIdPartition};
+use raft::{MetadataDelta, MetadataImage};
+
+use super::{Frequency, now_ms};
+
+/// The differences between two images. `delta` covers at least the time between them.
+pub(super) fn changes(
+    before: &MetadataImage,
+    after: &MetadataImage,
+    delta: &MetadataDelta,
+) -> Vec<(Event, Frequency)> {
+    let deleted = delta.removed_topics.keys();
+    let deleted = deleted.filter_map(|id| only_in(before, after, *id, EventKind::TopicDeleted));
+    let created = delta.topics.iter();
+    let created = created.filter_map(|id| only_in(after, before, *id, EventKind::TopicCreated));
+    let of_topics = deleted.chain(created).map(|event| (event, Frequency::Ordinary));
+    let of_partitions = delta.partitions.iter().filter_map(|id| of_partition(before, after, *id));
+    of_topics.chain(of_partitions.flatten().map(|event| (event, Frequency::Frequent))).collect()
+}
+
+/// The event for a topic that `one` image has, and the `other` lacks.
+fn only_in(
+    one: &MetadataImage,
+    other: &MetadataImage,
+    id: TopicId,
+    kind: EventKind,
+) -> Option<Event> {
+    let name = one.topics.name_of(id).filter(|_| other.topics.by_id(id).is_none())?;
+    let event = Event::new(now_ms(), kind, format!("{name} with the id {id}"));
+    Some(Event { topic: Some(name.to_string()), ..event })
+}
+
+fn of_partition(
+    before: &MetadataImage,
+    after: &MetadataImage,
+    id: TopicIdPartition,
+) -> Option<Vec<Event>> {
+    let (old, new) = (before.topics.partition(id)?, after.topics.partition(id)?);
+    let (topic, index) = (after.topics.name_of(id.topic_id)?, id.partition.0);
+    let event = |kind, from: &[NodeId], to: &[NodeId], epoch: i32| {
+        let (from, to) = (list(from), list(to));
+        (from != to).then(|| {
+            let text = format!("{topic}-{index}: {from} -> {to} (epoch {epoch})");
+            let (topic, partition) = (Some(topic.to_string()), Some(index));
+            Event { topic, partition, ..Event::new(now_ms(), kind, text) }
+        })
+    };
+    let leader =
+        event(EventKind::Leader, old.leader.as_slice(), new.leader.as_slice(), new.leader_epoch.0);
+    let isr = event(EventKind::Isr, &old.isr, &new.isr, new.partition_epoch.0);
+    Some(leader.into_iter().chain(isr).collect())
+}
+
+fn list(nodes: &[NodeId]) -> String {
+    let mut nodes = nodes.to_vec();
+    nodes.sort();
+    match nodes.is_empty() {
+        true => "none".to_owned(),
+        false => Vec::from_iter(nodes.iter().map(ToString::to_string)).join(","),
+    }
+}

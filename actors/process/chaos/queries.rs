@@ -1,0 +1,57 @@
+//! Reads the journal, and tells it what commands have done.
+
+use std::sync::Arc;
+
+use chaos::{
+    Command, Error, ErrorKind, Event, EventFilter, Page, RecordRef, Report, RequestEntry,
+    RequestFilter, Story,
+};
+
+use super::{Chaos, rules};
+use crate::journal::{Frequency, Journal};
+
+impl Chaos {
+    /// The events of this process that match a filter.
+    ///
+    /// # Errors
+    /// The filter is invalid, or chaos is off.
+    pub fn events(&self, filter: &EventFilter) -> Result<Page<Event>, Error> {
+        self.journal()?.events(filter)
+    }
+
+    /// The requests to the nodes of this process that match a filter.
+    ///
+    /// # Errors
+    /// The filter names an unknown API, or chaos is off.
+    pub fn requests(&self, filter: &RequestFilter) -> Result<Page<RequestEntry>, Error> {
+        let spelled = |list: &String| {
+            let apis = list.split(',').map(|name| Ok(rules::find_api(name)?.name()));
+            Ok(apis.collect::<Result<Vec<_>, Error>>()?.join(","))
+        };
+        let api = filter.api.as_ref().map(spelled).transpose()?;
+        Ok(self.journal()?.requests(&RequestFilter { api, ..filter.clone() }))
+    }
+
+    /// The story of a record, as far as this process knows it.
+    ///
+    /// # Errors
+    /// The journal has nothing about the record, or chaos is off.
+    pub fn why(&self, record: &RecordRef) -> Result<Story, Error> {
+        record.story(&self.requests(&record.filter())?, &self.events(&EventFilter::default())?)
+    }
+
+    pub(super) fn journal(&self) -> Result<&Arc<Journal>, Error> {
+        let why = "there is no journal, because chaos is off: set 'chaos.enable=true'";
+        self.cluster.neighbours().journal().ok_or_else(|| ErrorKind::Forbidden.because(why))
+    }
+
+    /// Adds a command that has succeeded. It gets the time at which it began, so that it precedes
+    /// its consequences.
+    pub(super) fn add_to_journal(&self, began_ms: f64, command: &Command, report: &Report) {
+        if let Ok(journal) = self.journal()
+            && let Some(event) = command.event(began_ms, report)
+        {
+            journal.add_event(event, Frequency::Ordinary);
+        }
+    }
+}
