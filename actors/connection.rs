@@ -8,6 +8,7 @@ pub(crate) mod observation;
 mod sasl;
 
 mod cost;
+mod edits;
 mod holding;
 mod link;
 mod moves;

@@ -91,6 +91,10 @@ pub(crate) fn short_name(name: &str) -> String {
     one_line(name, NAME_CHARS_MAX)
 }
 
+fn shorten<const N: usize>(names: [&mut Option<String>; N]) {
+    names.into_iter().flatten().for_each(|name| *name = short_name(name));
+}
+
 /// Truncates a text, and replaces control characters, with which a client could forge lines.
 fn one_line(text: &str, chars_max: usize) -> String {
     if text.len() <= chars_max && text.bytes().all(|byte| (b' '..=b'~').contains(&byte)) {
@@ -105,9 +109,7 @@ fn one_line(text: &str, chars_max: usize) -> String {
 impl Journal {
     pub(crate) fn add_event(&self, mut event: Event, frequency: Frequency) {
         event.text = one_line(&event.text, TEXT_CHARS_MAX);
-        for name in [&mut event.topic, &mut event.group, &mut event.transactional_id] {
-            *name = name.as_deref().map(short_name);
-        }
+        shorten([&mut event.topic, &mut event.group, &mut event.transactional_id]);
         let (event, rings) = (Arc::new(event), &mut *self.rings.lock());
         rings.last += 1;
         match frequency {
@@ -163,6 +165,8 @@ impl Journal {
     /// # Errors
     /// The filter names an unknown kind of event.
     pub fn events(&self, filter: &EventFilter) -> Result<Page<Event>, Error> {
+        let mut filter = filter.clone();
+        shorten([&mut filter.group, &mut filter.transactional_id]);
         let matches = filter.matcher()?;
         let is_hidden = |event: &Event| {
             !filter.all
@@ -177,6 +181,8 @@ impl Journal {
 
     /// The requests that match a filter, whose APIs must be spelled as Kafka spells them.
     pub fn requests(&self, filter: &RequestFilter) -> Page<RequestEntry> {
+        let mut filter = filter.clone();
+        shorten([&mut filter.client_id, &mut filter.group, &mut filter.transactional_id]);
         let mut apis = filter.api.iter().flat_map(|list| list.split(','));
         let is_named = apis.any(|name| IDLE_APIS.iter().any(|api| api.name() == name));
         let has_idle = (filter.all || is_named) && !filter.errors;
@@ -216,21 +222,7 @@ mod tests {
     use super::*;
 
     fn request(api: ApiKey) -> RequestEntry {
-        RequestEntry {
-            time_ms: now_ms(),
-            duration_ms: 0.0,
-            node: 1,
-            client_id: "c".repeat(NAME_CHARS_MAX),
-            api: api.name().into(),
-            version: 0,
-            group: None,
-            transactional_id: None,
-            partitions: Vec::new(),
-            truncated: false,
-            error: None,
-            rule: None,
-            responded: true,
-        }
+        RequestEntry::new(now_ms(), 1, "c".repeat(NAME_CHARS_MAX), api.name(), 0)
     }
 
     fn of_api(api: &str) -> RequestFilter {

@@ -6,6 +6,7 @@ pub mod broker;
 pub mod context;
 pub(crate) mod displaced;
 pub(crate) mod fetch_session_cache;
+pub(crate) mod held_requests;
 pub mod listener_purpose;
 pub(crate) mod login;
 mod producer_ids;

@@ -19,7 +19,8 @@
 //! A [`Cluster`] takes free ports and a temporary directory, so tests can run in parallel.
 //! Dropping it ends its nodes and deletes the data. It logs through `tracing`.
 //!
-//! The crate is not on crates.io, and has no producer or consumer: bring your own Kafka client.
+//! The crate is not on crates.io, and can write and read only a few records itself: bring your
+//! own Kafka client.
 //!
 //! ```toml
 //! [dev-dependencies]
@@ -86,8 +87,9 @@
 
 pub use chaos::{
     ActorInfo, Command, DiskFault, Effect, Endpoint, Error as ChaosError,
-    ErrorKind as ChaosErrorKind, Event, EventFilter, EventKind, NodeInfo, NodeRef, NodeState,
-    Page, PartitionEntry, Report, RequestEntry, RequestFilter, Rule, RuleInfo, Status, Story,
+    ErrorKind as ChaosErrorKind, Event, EventFilter, EventKind, Header, NewRecord, NodeInfo,
+    NodeRef, NodeState, Page, PartitionEntry, Report, RequestEntry, RequestFilter, Rule, RuleInfo,
+    Status, StoredRecord, Story,
 };
 pub use embedded::builder::ClusterBuilder;
 pub use embedded::client_files::ClientFiles;

@@ -1,27 +1,34 @@
 //! Applies injected faults to connections, to the requests of clients, and to markers.
 //!
 //! Rules are tried oldest first. An error takes the matching items out of a request and leaves the
-//! rest to later rules, then to the handler. Any other effect hits all that is left.
+//! rest to later rules, then to the handler. Any other effect hits all that is left. The rules that
+//! edit a response are applied by `edits`.
+
+mod eviction;
 
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use chaos::Rule;
+use net::BoxFuture;
 use net::route::RouteSlot;
 use protocol::Reader;
 use protocol::api::{ApiKey, Request, RequestHeader, Response};
 use protocol::ids::TopicId;
 use protocol::items::{Item, ItemRefusal};
-use raft::MetadataImage;
 use tokio::time::{Instant, sleep};
+use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::Error;
-use super::observation::Observation;
+use super::observation::{self, Observation};
+use super::{Error, RESPONSES_AFTER_CLOSE};
 use crate::api;
 use crate::api::special::Split;
 use crate::host::faults::Party;
-use crate::host::faults::rules::Action;
+use crate::host::faults::consequences::Consequence;
+use crate::host::faults::holds::{HeldRequest, HoldEnd};
+use crate::host::faults::rules::{Action, ActiveRule};
 use crate::host::peers::node_of_client_id;
+use crate::journal::short_name;
 use crate::request::context::RequestContext;
 use crate::request::started::{Reply, StartedRequest};
 
@@ -58,87 +65,310 @@ pub(super) async fn identify(
     route.inbound.arrival(Instant::now()).await.map_err(|error| net::Error::Io(error).into())
 }
 
-/// Like [`api::begin`], with the effects of the rules that hit the request. A delay is spent
-/// here, so that the connection's later requests cannot overtake this one.
+/// Like [`api::begin`], with the effects of the rules that hit the request, and with an entry in
+/// the journal. A delay is spent here, so that the connection's later requests cannot overtake it.
 pub(super) async fn begin(context: RequestContext, request: Request) -> StartedRequest {
-    let is_of_node = context.peer.or(context.claimed_node).is_some();
-    let observation = if is_of_node { None } else { Observation::begin(&context, &request) };
-    let started = begin_with_rules(context, request, is_of_node).await;
-    if let Some(observation) = observation { observation.wrap(started) } else { started }
+    let are_armed = context.broker.host.peers.injected().rules.are_armed();
+    if context.peer.or(context.claimed_node).is_some() {
+        // Coordinators send nearly all markers, so a rule for those would otherwise never hit.
+        if !are_armed || request.api_key() != ApiKey::WriteTxnMarkers {
+            return api::begin(context, request).await;
+        }
+        // A delay must not hold up the other requests of a link.
+        return StartedRequest::later(async move {
+            let rules = candidates(&context, &request);
+            apply_rules(context, request, rules, None).await.finish().await
+        });
+    }
+    let observation = Observation::begin(&context, &request);
+    if are_armed || context.held_requests.any() {
+        return Box::pin(begin_with_rules(context, request, observation)).await;
+    }
+    observation::wrap(observation, api::begin(context, request).await)
 }
 
+fn candidates(context: &RequestContext, request: &Request) -> Vec<Arc<ActiveRule>> {
+    let (host, client_id) = (&context.broker.host, context.client_id.as_deref());
+    let rules = &host.peers.injected().rules;
+    rules.candidates(request.api_key(), host.node_id(), client_id.unwrap_or_default())
+}
+
+/// A request that may be held does nothing before its turn, and neither do those behind it. So the
+/// connection keeps its order, and can still be read to see whether its client has gone.
 async fn begin_with_rules(
     context: RequestContext,
     request: Request,
-    is_of_node: bool,
+    observation: Option<Box<Observation>>,
 ) -> StartedRequest {
-    // Coordinators send nearly all markers, so a rule for those would otherwise never hit.
-    let is_exposed = !is_of_node || request.api_key() == ApiKey::WriteTxnMarkers;
-    if !is_exposed || !context.broker.host.peers.injected().rules.are_armed() {
-        return api::begin(context, request).await;
+    let rules = candidates(&context, &request);
+    if !context.held_requests.any() && !rules.iter().any(|rule| rule.hold.is_some()) {
+        return apply_rules(context, request, rules, observation).await;
     }
-    let started = Box::pin(apply_rules(context, request));
-    if is_of_node {
-        // A delay must not hold up the other requests of a link.
-        return StartedRequest::later(async move { started.await.finish().await });
-    }
-    started.await
+    let (place, runtimes) = (context.held_requests.add(), context.broker.host.runtimes.clone());
+    let disconnected = context.disconnected.as_deref().cloned().unwrap_or_default();
+    let run = Box::pin(async move {
+        let rules = candidates(&context, &request);
+        let started = apply_rules(context, request, rules, observation).await;
+        drop(place);
+        let abandoned = async {
+            disconnected.cancelled().await;
+            sleep(RESPONSES_AFTER_CLOSE).await;
+        };
+        tokio::select! {
+            biased;
+            reply = started.finish() => reply,
+            () = abandoned => Reply::Close,
+        }
+    });
+    // In a task, because a request that is released must take effect even if its client has gone.
+    StartedRequest::later(async move { runtimes.spawn_data(run).await.unwrap_or(Reply::Close) })
 }
 
-async fn apply_rules(context: RequestContext, request: Request) -> StartedRequest {
-    let host = Arc::clone(&context.broker.host);
-    let (rules, image) = (&host.peers.injected().rules, host.image());
-    let client_id = context.client_id.as_deref().unwrap_or_default();
-    let candidates = rules.candidates(request.api_key(), host.node_id(), client_id);
-    if candidates.is_empty() {
-        return api::begin(context, request).await;
+/// Boxed, so that the type of every connection's future does not contain all of this.
+fn apply_rules(
+    context: RequestContext,
+    request: Request,
+    rules: Vec<Arc<ActiveRule>>,
+    observation: Option<Box<Observation>>,
+) -> BoxFuture<'static, StartedRequest> {
+    Box::pin(async move {
+        if rules.is_empty() {
+            return observation::wrap(observation, api::begin(context, request).await);
+        }
+        let mut faults = Faults::new(context, request, observation);
+        for rule in rules {
+            match faults.try_rule(rule).await {
+                Next::Rule => {}
+                Next::Handler => break,
+                Next::Close => return StartedRequest::Closing(Box::pin(async { Reply::Close })),
+            }
+        }
+        faults.begin().await
+    })
+}
+
+/// What follows a rule.
+enum Next {
+    Rule,
+    Handler,
+    Close,
+}
+
+/// What the rules have decided for one request.
+struct Faults {
+    context: RequestContext,
+    whole: Request,
+    split: Split,
+    /// The refused parts that are executed all the same, each with its rule.
+    executed: Vec<(Request, Arc<ActiveRule>)>,
+    /// The rule that loses or holds the response.
+    for_response: Option<Arc<ActiveRule>>,
+    /// Tells the holds that have released the request when it has been executed.
+    released: Vec<DropGuard>,
+    observation: Option<Box<Observation>>,
+}
+
+impl Faults {
+    fn new(
+        context: RequestContext,
+        whole: Request,
+        observation: Option<Box<Observation>>,
+    ) -> Faults {
+        let rest = Some(api::spelled_out(&context, whole.clone()));
+        let split = Split { refused: Vec::new(), rest };
+        let (executed, for_response, released) = Default::default();
+        Faults { context, whole, split, executed, for_response, released, observation }
     }
-    let (version, rest) = (context.version, Some(api::spelled_out(&context, request.clone())));
-    let mut split = Split { refused: Vec::new(), rest };
-    for rule in candidates {
-        let Some(rest) = &split.rest else { break };
-        let spec = &rule.spec;
-        let matches = |item: Item<'_>| is_hit(item, spec, &image);
-        let part = rest.select(version, &matches);
-        let by_item = spec.topic.is_some() || spec.partition.is_some();
+
+    /// The items that are left, and that the filters of a rule `match` or do not match.
+    fn select(&self, rule: &Rule, matching: bool) -> Option<Request> {
+        let (image, scope) = (self.context.broker.host.image(), self.whole.scope());
+        let is_hit = |item: Item<'_>| {
+            let by_id = image.topics.name_of(TopicId(item.topic_id)).map(|name| name.as_str());
+            let transaction = item.transaction.or(scope.transaction);
+            rule.topic.as_deref().is_none_or(|topic| by_id.or(item.topic) == Some(topic))
+                && rule.partition.is_none_or(|partition| item.partition == Some(partition))
+                && rule.group.as_deref().is_none_or(|group| item.group == Some(group))
+                && rule.transactional_id.as_deref().is_none_or(|id| transaction == Some(id))
+        };
+        self.split.rest.as_ref()?.select(self.context.version, &|item| is_hit(item) == matching)
+    }
+
+    async fn try_rule(&mut self, rule: Arc<ActiveRule>) -> Next {
+        if self.split.rest.is_none() {
+            return Next::Handler;
+        }
+        let (spec, host) = (&rule.spec, Arc::clone(&self.context.broker.host));
+        let part = self.select(spec, true);
+        let has_filter = spec.partition.is_some()
+            || [&spec.topic, &spec.group, &spec.transactional_id].iter().any(|it| it.is_some());
         // A response without items may have no place for an error.
-        let needs_part =
-            by_item || spec.group.is_some() || matches!(rule.action, Action::Error(_));
-        if (needs_part && part.is_none()) || !rules.try_hit(&rule, &host.entropy) {
-            continue;
+        let needs_part = has_filter || matches!(rule.action, Action::Error(..));
+        if matches!(rule.action, Action::Edit(_))
+            || (needs_part && part.is_none())
+            || !host.peers.injected().rules.claim(&rule, &host.entropy)
+        {
+            return Next::Rule;
         }
         match rule.action {
-            Action::Error(code) => {
-                split.rest = rest.select(version, &|item| !matches(item));
-                let refusal = ItemRefusal { code, message: MESSAGE, version, by_item };
-                split.refused.extend(part.map(|part| (part, refusal)));
+            Action::Error(code, consequence) => {
+                let part = part.expect("an error needs a part");
+                self.refuse(rule, part, code, consequence).await;
             }
             Action::Delay(delay) => {
+                self.count_hit(&rule);
                 rule.removed.run_until_cancelled(sleep(delay)).await;
-                break;
+                return Next::Handler;
             }
-            Action::Close => return StartedRequest::Closing(Box::pin(async { Reply::Close })),
-            Action::LoseResponse => {
-                let started = begin_split(context, request, split).await;
-                return StartedRequest::Closing(Box::pin(started.finish()));
+            Action::Close => {
+                self.count_hit(&rule);
+                return Next::Close;
+            }
+            Action::LoseResponse | Action::HoldResponse => {
+                if rule.action == Action::LoseResponse {
+                    self.count_hit(&rule);
+                }
+                self.for_response = Some(rule);
+                return Next::Handler;
+            }
+            Action::Hold => match hold(&self.context, &rule, &mut self.observation).await {
+                Some(released) => self.released.push(released),
+                None => return Next::Close,
+            },
+            Action::Count => self.count_hit(&rule),
+            Action::Edit(_) => unreachable!("edits are applied to responses"),
+        }
+        Next::Rule
+    }
+
+    fn count_hit(&mut self, rule: &ActiveRule) {
+        count_hit(&self.context, rule, &mut self.observation);
+    }
+
+    /// Gives `part` an error, and sees to it that what the code reports is true.
+    async fn refuse(
+        &mut self,
+        rule: Arc<ActiveRule>,
+        mut part: Request,
+        code: i16,
+        consequence: Option<Consequence>,
+    ) {
+        let mut by_item = rule.spec.topic.is_some() || rule.spec.partition.is_some();
+        let mut rest = self.select(&rule.spec, false);
+        match (consequence, part.api_key()) {
+            // A fetch changes nothing.
+            (None, _) | (Some(Consequence::Executed), ApiKey::Fetch) => self.count_hit(&rule),
+            (Some(Consequence::Executed), api) => {
+                if matches!(api, ApiKey::ShareFetch | ApiKey::ShareAcknowledge) {
+                    // Its session takes one request at a time, so it cannot be divided.
+                    (part, rest, by_item) = (self.whole.clone(), None, false);
+                }
+                self.executed.push((part.clone(), rule));
+            }
+            (Some(consequence), _) => {
+                if !eviction::cause(&self.context, &part, consequence).await {
+                    // The handler will say what is wrong, and the rule hits a later request.
+                    return self.context.broker.host.peers.injected().rules.give_back(&rule);
+                }
+                self.count_hit(&rule);
             }
         }
+        let refusal =
+            ItemRefusal { code, message: MESSAGE, version: self.context.version, by_item };
+        self.split.refused.push((part, refusal));
+        self.split.rest = rest;
     }
-    begin_split(context, request, split).await
+
+    async fn begin(self) -> StartedRequest {
+        let Faults { context, whole, split, executed, for_response, released, mut observation } =
+            self;
+        let mut hidden = Vec::new();
+        for (part, rule) in executed {
+            hidden.push((api::begin(context.clone(), part).await, rule));
+        }
+        let started = begin_split(context.clone(), whole, split, !hidden.is_empty()).await;
+        let is_closing = matches!(started, StartedRequest::Closing(_))
+            || for_response.as_ref().is_some_and(|rule| rule.action == Action::LoseResponse);
+        let rest = Box::pin(async move {
+            for (started, rule) in hidden {
+                if let (Reply::Response(real), Some(observation)) =
+                    (started.finish().await, &mut observation)
+                {
+                    observation.note_response(&real);
+                }
+                count_hit(&context, &rule, &mut observation);
+            }
+            let mut reply = started.finish().await;
+            observation.iter_mut().for_each(|it| it.on_reply(&mut reply));
+            drop(released);
+            if let Some(rule) = for_response.filter(|rule| rule.action == Action::HoldResponse)
+                && hold(&context, &rule, &mut observation).await.is_none()
+            {
+                return Reply::Close;
+            }
+            if let Some(observation) = observation.filter(|_| !is_closing) {
+                observation.on_sent(&reply);
+            }
+            reply
+        });
+        if is_closing { StartedRequest::Closing(rest) } else { StartedRequest::Later(rest) }
+    }
 }
 
-fn is_hit(item: Item<'_>, rule: &Rule, image: &MetadataImage) -> bool {
-    let by_id = image.topics.name_of(TopicId(item.topic_id)).map(|name| name.as_str());
-    rule.topic.as_deref().is_none_or(|topic| by_id.or(item.topic) == Some(topic))
-        && rule.partition.is_none_or(|partition| item.partition == Some(partition))
-        && rule.group.as_deref().is_none_or(|group| item.group == Some(group))
+fn count_hit(
+    context: &RequestContext,
+    rule: &ActiveRule,
+    observation: &mut Option<Box<Observation>>,
+) {
+    rule.count_hit(&context.broker.host, context.client_id.as_deref().unwrap_or_default());
+    observation.iter_mut().for_each(|observation| observation.note_rule(rule));
 }
 
-async fn begin_split(context: RequestContext, whole: Request, mut split: Split) -> StartedRequest {
+/// Waits for the end of a rule's hold. Returns `None` if the request is dropped, and otherwise a
+/// guard to keep until it has been executed.
+async fn hold(
+    context: &RequestContext,
+    rule: &ActiveRule,
+    observation: &mut Option<Box<Observation>>,
+) -> Option<DropGuard> {
+    let (host, hold) = (&context.broker.host, rule.hold.as_ref().expect("the rule is a hold"));
+    let client_id = short_name(context.client_id.as_deref().unwrap_or_default());
+    let finished = CancellationToken::new();
+    let guard = finished.clone().drop_guard();
+    let request = HeldRequest {
+        description: format!("{} from {client_id}", rule.api.name()),
+        disconnected: context.disconnected.as_deref().cloned().unwrap_or_default(),
+        node_stopped: host.stopped.clone(),
+        finished,
+    };
+    let end = match hold.add(request) {
+        Ok(expires_at) => {
+            count_hit(context, rule, observation);
+            let (end, has_expired_now) = hold.wait(expires_at).await;
+            if has_expired_now {
+                rule.report_expiry(host);
+            }
+            end
+        }
+        Err(end) => end,
+    };
+    (end != HoldEnd::Dropped).then_some(guard)
+}
+
+/// `is_executed` says that the refused parts have been executed already.
+async fn begin_split(
+    context: RequestContext,
+    whole: Request,
+    mut split: Split,
+    is_executed: bool,
+) -> StartedRequest {
     if split.refused.is_empty() {
         return api::begin(context, whole).await;
     }
-    if let Some(started) = api::on_fault(&context, whole, &mut split) {
+    let has_session = matches!(whole.api_key(), ApiKey::ShareFetch | ApiKey::ShareAcknowledge);
+    if !(is_executed && has_session)
+        && let Some(started) = api::on_fault(&context, whole, &mut split)
+    {
         return started;
     }
     let version = context.version;

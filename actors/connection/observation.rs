@@ -17,7 +17,9 @@ use protocol::items::Item;
 use protocol::messages::{FetchResponse, ProduceResponse, ShareFetchResponse};
 use uuid::Uuid;
 
+use super::edits;
 use crate::host::Host;
+use crate::host::faults::rules::{Action, ActiveRule, Edit};
 use crate::journal::{Frequency, now_ms, short_name};
 use crate::request::context::RequestContext;
 use crate::request::started::{Reply, StartedRequest};
@@ -46,11 +48,27 @@ struct Place<'a> {
 }
 
 /// The name of an error code in a response of `api`, such as `NOT_COORDINATOR`.
-pub(crate) fn error_name(api: ApiKey, code: i16) -> String {
+fn error_name(api: ApiKey, code: i16) -> String {
     let ours = MirrorErrorCode::known(code).filter(|_| api.is_mirroring());
     let name = ours.map(|code| format!("{code:?}"));
     let name = name.or_else(|| ErrorCode::known(code).map(|code| format!("{code:?}")));
     client::upper_snake_case(&name.unwrap_or_else(|| code.to_string()))
+}
+
+/// Lets an observation, if there is one, end with its request.
+pub(crate) fn wrap(
+    observation: Option<Box<Observation>>,
+    started: StartedRequest,
+) -> StartedRequest {
+    let Some(mut observation) = observation else { return started };
+    let is_closing = matches!(started, StartedRequest::Closing(_));
+    let observed = Box::pin(async move {
+        let mut reply = started.finish().await;
+        observation.on_reply(&mut reply);
+        observation.on_sent(&reply);
+        reply
+    });
+    if is_closing { StartedRequest::Closing(observed) } else { StartedRequest::Later(observed) }
 }
 
 impl Observation {
@@ -59,21 +77,9 @@ impl Observation {
         let host = &context.broker.host;
         host.peers.neighbours().journal()?;
         let (api, scope) = (request.api_key(), request.scope());
-        let entry = RequestEntry {
-            time_ms: now_ms(),
-            duration_ms: 0.0,
-            node: host.node_id().0,
-            client_id: short_name(context.client_id.as_deref().unwrap_or_default()),
-            api: api.name().into(),
-            version: context.version,
-            group: None,
-            transactional_id: None,
-            partitions: Vec::new(),
-            truncated: false,
-            error: None,
-            rule: None,
-            responded: false,
-        };
+        let client_id = short_name(context.client_id.as_deref().unwrap_or_default());
+        let entry =
+            RequestEntry::new(now_ms(), host.node_id().0, client_id, api.name(), context.version);
         let (host, entry, frequency) = (Arc::clone(host), Some(entry), Frequency::Ordinary);
         let mut observation = Box::new(Observation { host, api, entry, frequency });
         observation.note_names(scope);
@@ -81,29 +87,31 @@ impl Observation {
         Some(observation)
     }
 
-    /// Ends with the request.
-    pub(crate) fn wrap(mut self: Box<Self>, started: StartedRequest) -> StartedRequest {
-        let is_closing = matches!(started, StartedRequest::Closing(_));
-        let rest = match started {
-            StartedRequest::Done(response) => {
-                self.note_response(&response);
-                self.entry().responded = true;
-                return StartedRequest::Done(response);
+    /// Notes a reply that is ready, and lets rules edit it.
+    pub(super) fn on_reply(&mut self, reply: &mut Reply) {
+        let Reply::Response(response) = reply else { return };
+        self.note_response(response);
+        if let Some(entry) = &self.entry
+            && self.host.peers.injected().rules.are_armed()
+        {
+            for rule in edits::apply(&self.host, entry, response) {
+                self.note_rule(&rule);
+                if let Action::Edit(Edit::PartitionError(code)) = rule.action {
+                    self.note_error(None, code);
+                }
             }
-            StartedRequest::Later(rest) | StartedRequest::Closing(rest) => rest,
-        };
-        let observed = Box::pin(async move {
-            let reply = rest.await;
-            if let Reply::Response(response) = &reply {
-                self.note_response(response);
-                self.entry().responded = !is_closing;
-            }
-            reply
-        });
-        if is_closing {
-            StartedRequest::Closing(observed)
-        } else {
-            StartedRequest::Later(observed)
+        }
+    }
+
+    /// Ends the observation: the connection gets this reply.
+    pub(super) fn on_sent(mut self: Box<Self>, reply: &Reply) {
+        self.entry().responded = matches!(reply, Reply::Response(_));
+    }
+
+    pub(super) fn note_rule(&mut self, rule: &ActiveRule) {
+        self.entry().rule.clone_from(&rule.spec.name);
+        if rule.action != Action::Count {
+            self.idle_if(false);
         }
     }
 
@@ -153,6 +161,10 @@ impl Observation {
         }
     }
 
+    fn is_commit(&self) -> bool {
+        matches!(self.api, ApiKey::OffsetCommit | ApiKey::TxnOffsetCommit)
+    }
+
     fn idle_if(&mut self, is_idle: bool) {
         self.frequency = if is_idle { Frequency::Frequent } else { Frequency::Ordinary };
     }
@@ -171,7 +183,7 @@ impl Observation {
             }
             false
         });
-        if matches!(self.api, ApiKey::OffsetCommit | ApiKey::TxnOffsetCommit) {
+        if self.is_commit() {
             self.note_fields(request, Place::default());
         }
     }
@@ -200,7 +212,7 @@ impl Observation {
                 let place = Place::new(&topic.name, topic.topic_id, result.index);
                 self.note_error(Some(place), result.error_code);
                 if let Some(entry) = self.find(place).filter(|_| result.base_offset >= 0) {
-                    entry.offset = Some(result.base_offset);
+                    (entry.offset, entry.stored) = (Some(result.base_offset), true);
                 }
             }
         }
@@ -254,7 +266,7 @@ impl Observation {
             Value::Struct(fields) => fields,
             _ => return,
         };
-        let (mut code, mut offset, mut inner) = (0, None, Vec::new());
+        let (mut code, mut offset, mut inner) = (None, None, Vec::new());
         for (name, field) in fields {
             match (name, field.inspect()) {
                 ("name" | "topic" | "topic_name", Value::Text(name)) => place.topic = name,
@@ -262,7 +274,9 @@ impl Observation {
                 ("partition_index" | "partition", Value::Integer(index)) => {
                     place.partition = index.try_into().ok();
                 }
-                ("error_code" | "partition_error_code", Value::Integer(found)) => code = found,
+                ("error_code" | "partition_error_code", Value::Integer(found)) => {
+                    code = i16::try_from(found).ok()
+                }
                 ("offset" | "committed_offset", Value::Integer(found @ 0..)) => {
                     offset = Some(found)
                 }
@@ -270,7 +284,10 @@ impl Observation {
                 _ => {}
             }
         }
-        self.note_error(Some(place), code.try_into().unwrap_or_default());
+        self.note_error(Some(place), code.unwrap_or_default());
+        if code == Some(0) && self.is_commit() {
+            self.find(place).into_iter().for_each(|entry| entry.stored = true);
+        }
         if offset.is_some() {
             self.find(place).into_iter().for_each(|entry| entry.offset = offset);
         }

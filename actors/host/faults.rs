@@ -1,6 +1,8 @@
 //! The faults that chaos commands have put on links, disks and requests. They belong to the
 //! process, and so outlive a node.
 
+pub(crate) mod consequences;
+pub(crate) mod holds;
 pub(crate) mod rules;
 
 use std::collections::BTreeMap;

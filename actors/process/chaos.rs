@@ -5,11 +5,13 @@ mod actors;
 mod controls;
 mod disks;
 mod links;
+mod names;
 mod nodes;
 mod queries;
 mod recovery;
 mod resolve;
 mod rules;
+mod test_client;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,13 +20,14 @@ use chaos::{ActorInfo, Command, Error, ErrorKind, NodeRef, Report, Status};
 use futures_util::future::BoxFuture;
 use protocol::ids::NodeId;
 use raft::MetadataImage;
-use storage::CleaningKind;
 
+use crate::host::faults::holds::HoldEnd;
 use crate::journal;
 use crate::process::cluster::ClusterHandle;
 use controls::Controls;
 use links::LinkAction;
 use nodes::{NodeAction, Nodes};
+use test_client::{Deadline, TestClient};
 
 /// How long an undo waits by default for the cluster to recover.
 const UNDO_TIMEOUT_MS: u32 = 60_000;
@@ -97,32 +100,24 @@ impl Chaos {
             Command::Disk { node, fault, delay_ms } => {
                 disks::apply(&self.cluster, &node, fault, delay_ms).await?
             }
-            Command::Inject(rule) => rules::add(&self.cluster, rule).await?,
+            Command::Inject(rule) => return Box::pin(rules::add(&self.cluster, rule)).await,
             Command::AwaitRule { rule, hits, timeout_ms } => {
                 rules::wait(rules, rule, hits, timeout_ms).await?
             }
+            Command::Release { rule } => rules::end_hold(rules, &rule, HoldEnd::Released).await?,
+            Command::DropHeld { rule } => rules::end_hold(rules, &rule, HoldEnd::Dropped).await?,
             Command::RemoveRule { rule } => rules::remove(rules, &rule)?,
             Command::UndoAll { timeout_ms } => self.undo_all(timeout_ms).await?,
-            Command::Reset {} => Box::pin(self.controls()?.reset(self)).await?,
-            Command::RunRetention { topic } => {
-                self.controls()?.clean(CleaningKind::Retention, topic.as_deref()).await?
-            }
-            Command::RunCompaction { topic } => {
-                self.controls()?.clean(CleaningKind::Compaction, topic.as_deref()).await?
-            }
-            Command::ExpireOffsets { group } => self.controls()?.expire_offsets(group).await?,
-            Command::ExpireTransactions { transactional_id } => {
-                self.controls()?.expire_transactions(transactional_id.as_deref()).await?
-            }
-            Command::AddNode {} => Box::pin(self.controls()?.add_node(self)).await?,
-            Command::MoveLeader { topic, partition, node } => {
-                self.controls()?.move_leader(&topic, partition, &node).await?
-            }
-            Command::MoveCoordinator { group, node } => {
-                self.controls()?.move_coordinator(&group, &node).await?
-            }
+            other => return Box::pin(self.carry_out_for_tests(other)).await,
         };
-        Ok(Report { hit })
+        Ok(hit.into())
+    }
+
+    /// The commands for groups, which a server accepts too, and then the controls.
+    async fn carry_out_for_tests(&self, command: Command) -> Result<Report, Error> {
+        let (client, deadline) =
+            (TestClient::new(&self.cluster), Deadline::after(command.timeout_ms()));
+        Box::pin(self.controls()?.carry_out(self, &command, &client, deadline)).await
     }
 
     /// The supervision trees of the nodes; every actor comes after its supervisor.

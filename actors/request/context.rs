@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 use super::access::AccessCache;
 use super::broker::Broker;
 use super::displaced::{ClientConnection, DemotedTopicRequest};
+use super::held_requests::HeldRequests;
 use super::listener_purpose::ListenerPurpose;
 use super::login::Login;
 use super::session::Session;
@@ -30,6 +31,7 @@ pub struct RequestContext {
     pub(crate) connection: Option<Arc<ClientConnection>>,
     /// Shared by the requests of a connection; `None` on a local link.
     pub(crate) writes: Option<ConnectionWrites>,
+    pub(crate) held_requests: HeldRequests,
     /// Whether the connection's client has named Heliograph as its software. `None` unless the
     /// cluster presents a Kafka release.
     pub(crate) is_heliograph: Option<Arc<AtomicBool>>,
@@ -84,6 +86,7 @@ impl RequestContext {
             access_cache: broker.host.config.authorizer.is_some().then(Arc::default),
             connection: Some(ClientConnection::new(broker.host.clock.now())),
             writes: Some(ConnectionWrites::default()),
+            held_requests: HeldRequests::of_connection(),
             is_heliograph: broker
                 .host
                 .peers
@@ -117,6 +120,7 @@ impl RequestContext {
             access_cache: None,
             connection: None,
             writes: None,
+            held_requests: HeldRequests::default(),
             is_heliograph: None,
             broker,
             version,

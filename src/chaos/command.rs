@@ -78,13 +78,19 @@ pub enum Command {
     },
     /// Adds a rule for the requests of clients.
     Inject(Rule),
-    /// Waits until a rule has hit `hits` requests: by default its `count`, or one.
+    /// Waits until a rule has hit `hits` requests: by default its `count`, or one. The requests of
+    /// a hold count once they are being held.
     AwaitRule {
         rule: String,
         hits: Option<u64>,
         /// 30 seconds by default.
         timeout_ms: Option<u32>,
     },
+    /// Ends a hold, and lets its requests continue. Returns a line for each, which says if its
+    /// client had already gone. Fails if the hold has held nothing, or has expired.
+    Release { rule: String },
+    /// Ends a hold like `release`, but closes the connections of its requests.
+    DropHeld { rule: String },
     /// Removes a rule.
     RemoveRule { rule: String },
     /// Removes every fault, starts the nodes that are down, and waits until each partition has a
@@ -109,17 +115,33 @@ pub enum Command {
     /// Makes a node the preferred and current leader of a partition. If it has no replica, it gets
     /// that of the old leader.
     MoveLeader { topic: String, partition: i32, node: NodeRef },
-    /// Makes a node the coordinator of a group, and of those that share its partition.
-    MoveCoordinator { group: String, node: NodeRef },
+    /// Makes a node the coordinator of a group or a transactional id, and of those that share its
+    /// partition.
+    MoveCoordinator {
+        /// A group, or `transaction:ID`.
+        name: String,
+        node: NodeRef,
+    },
 }
 
 impl Command {
+    /// The timeout that it was given, if it is a command that waits.
+    pub fn timeout_ms(&self) -> Option<u32> {
+        let (Command::AwaitRule { timeout_ms, .. } | Command::UndoAll { timeout_ms }) = self
+        else {
+            return None;
+        };
+        *timeout_ms
+    }
+
     /// Whether the cluster may have to recover afterwards. Rules affect only clients.
     pub fn can_break_nodes(&self) -> bool {
         !matches!(
             self,
             Command::Inject(_)
                 | Command::AwaitRule { .. }
+                | Command::Release { .. }
+                | Command::DropHeld { .. }
                 | Command::RemoveRule { .. }
                 | Command::Reset {}
                 | Command::RunRetention { .. }

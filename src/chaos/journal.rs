@@ -102,6 +102,9 @@ pub struct PartitionEntry {
     pub offset: Option<i64>,
     /// How many offsets were written or delivered.
     pub count: Option<i64>,
+    /// For a write or a commit: the broker has stored it, even if the client then got an error or
+    /// no response. False also if the journal does not know.
+    pub stored: bool,
     pub error: Option<String>,
 }
 
@@ -156,6 +159,33 @@ impl Event {
     pub fn new(time_ms: f64, kind: EventKind, text: String) -> Event {
         let (node, topic, partition, group, transactional_id) = Default::default();
         Event { time_ms, kind, text, node, topic, partition, group, transactional_id }
+    }
+}
+
+impl RequestEntry {
+    /// A request that names nothing, and has got no response.
+    pub fn new(
+        time_ms: f64,
+        node: i32,
+        client_id: String,
+        api: &'static str,
+        version: i16,
+    ) -> RequestEntry {
+        RequestEntry {
+            time_ms,
+            duration_ms: 0.0,
+            node,
+            client_id,
+            api: api.into(),
+            version,
+            group: None,
+            transactional_id: None,
+            partitions: Vec::new(),
+            truncated: false,
+            error: None,
+            rule: None,
+            responded: false,
+        }
     }
 }
 

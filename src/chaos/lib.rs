@@ -7,6 +7,7 @@
 mod command;
 mod error;
 mod journal;
+mod records;
 mod report;
 mod rule;
 mod story;
@@ -18,6 +19,7 @@ pub use error::{Error, ErrorKind};
 pub use journal::{
     Event, EventFilter, EventKind, Page, PartitionEntry, RequestEntry, RequestFilter,
 };
+pub use records::{Header, NewRecord, StoredRecord};
 pub use report::{ActorInfo, NodeInfo, NodeState, Report, RuleInfo, Status};
 pub use rule::{Effect, Rule};
 pub use story::{RecordRef, Story};

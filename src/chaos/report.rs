@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::records::StoredRecord;
 use crate::rule::Rule;
 
 /// The result of a command.
@@ -11,6 +12,18 @@ pub struct Report {
     /// What it hit: paths (`node/2`, `node/2/partition/orders-0`), directions of links
     /// (`1 -> clients`), the name of a rule, or the faults that were undone.
     pub hit: Vec<String>,
+    /// What may be a mistake, such as a rule for a group that does not exist yet.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+    /// What `consume` has read.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub records: Vec<StoredRecord>,
+}
+
+impl From<Vec<String>> for Report {
+    fn from(hit: Vec<String>) -> Report {
+        Report { hit, ..Report::default() }
+    }
 }
 
 /// One actor of the supervision tree.

@@ -15,7 +15,8 @@ pub struct Rule {
     pub api: String,
     /// What happens to a request that is hit.
     pub effect: Effect,
-    /// The rule expires after this many hits: by default after one, or never if `share` is set.
+    /// The rule expires after this many hits: by default after one, or never if `share` is set or
+    /// the effect is `count`. A hold has neither a count nor a share.
     pub count: Option<u64>,
     /// The share of the matching requests that are hit, above 0 and at most 1.
     pub share: Option<f64>,
@@ -29,6 +30,10 @@ pub struct Rule {
     pub partition: Option<i32>,
     /// A consumer group that the request names.
     pub group: Option<String>,
+    /// A transactional id that the request names.
+    pub transactional_id: Option<String>,
+    /// For a hold: it expires this long after its first request, 60 seconds by default.
+    pub timeout_ms: Option<u32>,
 }
 
 impl Rule {
@@ -45,18 +50,33 @@ impl Rule {
             topic: None,
             partition: None,
             group: None,
+            transactional_id: None,
+            timeout_ms: None,
         }
+    }
+
+    /// The number of hits after which it expires; `None` if it has no limit.
+    pub fn limit(&self) -> Option<u64> {
+        let is_open =
+            self.share.is_some() || self.effect.is_hold() || self.effect == Effect::Count;
+        self.count.or((!is_open).then_some(1))
     }
 }
 
 /// What happens to a request. In JSON: `{"error": "NOT_COORDINATOR"}`, `{"delay_ms": 500}`,
-/// `"close"` or `"lose_response"`.
+/// or a name such as `"close"`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Effect {
-    /// It is not executed, and gets the error code with this name or number.
+    /// It gets the error code with this name or number, and what the code reports really happens.
+    /// After a code that means "perhaps done", the request has been executed. After one that means
+    /// "you are out", the member is removed or the producer is fenced. After any other, nothing has
+    /// been done.
     #[serde(deserialize_with = "name_or_number")]
     Error(String),
+    /// It gets the error code with this name or number, and nothing else happens.
+    #[serde(deserialize_with = "name_or_number")]
+    BareError(String),
     /// It is executed after this many milliseconds.
     DelayMs(u32),
     /// It is not executed, and its connection is closed.
@@ -64,6 +84,24 @@ pub enum Effect {
     /// It takes effect, and its connection is closed in place of the response.
     #[serde(alias = "lose-response")]
     LoseResponse,
+    /// It waits before it is executed, until the test releases or drops it.
+    Hold,
+    /// It is executed, and its response waits until the test releases or drops it.
+    #[serde(alias = "hold-response")]
+    HoldResponse,
+    /// It is executed, and its response asks the client to pause for this many milliseconds.
+    ThrottleMs(u32),
+    /// For a fetch that returns records: its first batch gets a wrong checksum.
+    Corrupt,
+    /// Nothing happens to it. The rule only counts.
+    Count,
+}
+
+impl Effect {
+    /// Whether requests wait for `release` or `drop-held`.
+    pub fn is_hold(&self) -> bool {
+        matches!(self, Effect::Hold | Effect::HoldResponse)
+    }
 }
 
 fn name_or_number<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {

@@ -132,12 +132,8 @@ impl<'a> Teller<'a> {
 
     fn add_write(&mut self, request: &RequestEntry, entry: &PartitionEntry) {
         self.story.written_by.push(request.client_id.clone());
-        let result = match (&entry.error, request.responded) {
-            (Some(error), true) => format!(", which got {error}"),
-            (_, false) => ", which got no response".to_owned(),
-            (None, true) => String::new(),
-        };
-        self.moments.push((request.time_ms, format!("written by {}{result}", request.client_id)));
+        let text = format!("written by {}{}", request.client_id, lost_result(request, entry));
+        self.moments.push((request.time_ms, text));
         if let Some(outcome) = self.outcome(request) {
             self.moments.push((outcome.time_ms, outcome.text.clone()));
         }
@@ -153,16 +149,17 @@ impl<'a> Teller<'a> {
         }
         let outcome = self.outcome(request).map(|event| event.kind);
         let failure = match (&entry.error, &request.transactional_id, outcome) {
-            (Some(error), ..) => Some(format!("but got {error}")),
-            _ if !request.responded => Some("but its connection ended".to_owned()),
-            (None, Some(_), Some(EventKind::Abort)) => Some("but aborted it".to_owned()),
-            (None, Some(_), None) => Some("in a transaction that is still open".to_owned()),
-            (None, ..) => None,
+            (Some(error), ..) if !entry.stored => Some(format!("but got {error}")),
+            _ if !entry.stored => Some("but its connection ended".to_owned()),
+            (_, Some(_), Some(EventKind::Abort)) => Some("but aborted it".to_owned()),
+            (_, Some(_), None) => Some("in a transaction that is still open".to_owned()),
+            _ => None,
         };
+        let result = lost_result(request, entry);
         let text = match (&failure, is_past) {
             (Some(failure), _) => format!("group {group} sent the commit {offset}, {failure}"),
-            (None, true) => format!("group {group} committed past it, at {offset}"),
-            (None, false) => format!("group {group} went back to {offset}"),
+            (None, true) => format!("group {group} committed past it, at {offset}{result}"),
+            (None, false) => format!("group {group} went back to {offset}{result}"),
         };
         self.moments.push((request.time_ms, text));
         if failure.is_none() {
@@ -246,6 +243,15 @@ impl<'a> Teller<'a> {
                 .push("The journal has dropped old entries, so some may be missing.".to_owned());
         }
         caveats
+    }
+}
+
+/// What a client got instead of the news that its write or commit was stored.
+fn lost_result(request: &RequestEntry, entry: &PartitionEntry) -> String {
+    match (&entry.error, request.responded) {
+        (_, false) => ", but got no response".to_owned(),
+        (Some(error), true) => format!(", but got {error}"),
+        (None, true) => String::new(),
     }
 }
 

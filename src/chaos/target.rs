@@ -19,6 +19,8 @@ pub enum NodeRef {
     Leader { topic: String, partition: i32 },
     /// `coordinator:GROUP`
     Coordinator(String),
+    /// `transaction:ID`: the coordinator of a transactional id.
+    Transaction(String),
     /// `controller`: the leader of the metadata quorum.
     Controller,
     /// `all` or `*`: every node.
@@ -39,8 +41,8 @@ pub enum Endpoint {
     Source,
 }
 
-/// A node id, `leader:TOPIC-PARTITION`, `coordinator:GROUP`, `controller` or `all`. The end of a
-/// link can also be `clients`, `mirror:NAME` or `source`.
+/// A node id, `leader:TOPIC-PARTITION`, `coordinator:GROUP`, `transaction:ID`, `controller` or
+/// `all`. The end of a link can also be `clients`, `mirror:NAME` or `source`.
 #[derive(Deserialize, ToSchema)]
 #[serde(untagged, expecting = "expected a node id, or a name such as \"leader:orders-0\"")]
 enum IdOrName {
@@ -56,7 +58,8 @@ pub fn actor_path(text: &str) -> String {
             format!("node/{text}/partition/{topic}-{partition}")
         }
         Ok(NodeRef::Controller) => format!("node/{text}/controller"),
-        Ok(NodeRef::Id(_) | NodeRef::Coordinator(_) | NodeRef::All) | Err(_) => text.to_owned(),
+        Ok(NodeRef::Id(_) | NodeRef::Coordinator(_) | NodeRef::Transaction(_) | NodeRef::All)
+        | Err(_) => text.to_owned(),
     }
 }
 
@@ -71,6 +74,7 @@ impl FromStr for NodeRef {
                 Some(NodeRef::Leader { topic: topic.to_owned(), partition: index.parse().ok()? })
             }),
             Some(("coordinator", group)) => Some(NodeRef::Coordinator(group.to_owned())),
+            Some(("transaction", id)) => Some(NodeRef::Transaction(id.to_owned())),
             None if text == "controller" => Some(NodeRef::Controller),
             None if text == "all" || text == "*" => Some(NodeRef::All),
             _ => text.strip_prefix("node/").unwrap_or(text).parse().ok().map(NodeRef::Id),
@@ -78,7 +82,7 @@ impl FromStr for NodeRef {
         parsed.ok_or_else(|| {
             ErrorKind::Invalid.because(format!(
                 "'{text}' is not a node: use an id, leader:TOPIC-PARTITION, coordinator:GROUP, \
-                 controller or all"
+                 transaction:ID, controller or all"
             ))
         })
     }
@@ -108,6 +112,7 @@ impl fmt::Display for NodeRef {
             NodeRef::Id(id) => write!(f, "{id}"),
             NodeRef::Leader { topic, partition } => write!(f, "leader:{topic}-{partition}"),
             NodeRef::Coordinator(group) => write!(f, "coordinator:{group}"),
+            NodeRef::Transaction(id) => write!(f, "transaction:{id}"),
             NodeRef::Controller => f.write_str("controller"),
             NodeRef::All => f.write_str("all"),
         }
@@ -167,7 +172,7 @@ mod tests {
     #[test]
     fn endpoints_round_trip_through_text() {
         let names = ["2", "leader:a-b-0", "coordinator:a:b", "controller", "all", "mirror:m"];
-        for name in names.into_iter().chain(["clients", "source"]) {
+        for name in names.into_iter().chain(["transaction:pay", "clients", "source"]) {
             assert_eq!(name.parse::<Endpoint>().unwrap().to_string(), name);
         }
     }

@@ -60,6 +60,8 @@ impl Command {
             Command::Disk { fault: DiskFault::Ok, .. } => ("disk ok:", end),
             Command::Inject(_) => ("added", fault),
             Command::AwaitRule { .. } => ("triggered", None),
+            Command::Release { .. } => ("released", end),
+            Command::DropHeld { .. } => ("dropped", fault),
             Command::RemoveRule { .. } => ("removed", end),
             Command::UndoAll { .. } => ("undone:", end),
             Command::Reset {} => ("cleared", control),
@@ -81,6 +83,7 @@ impl Rule {
             topic: self.topic.clone(),
             partition: self.partition,
             group: self.group.clone(),
+            transactional_id: self.transactional_id.clone(),
             ..Event::new(time_ms, EventKind::Fault, text)
         }
     }
@@ -94,6 +97,7 @@ impl Rule {
             ("topic", self.topic.clone()),
             ("partition", self.partition.map(|partition| partition.to_string())),
             ("group", self.group.clone()),
+            ("transactional-id", self.transactional_id.clone()),
         ];
         filters.into_iter().filter_map(|(key, value)| Some(format!("{key}={}", value?))).collect()
     }
@@ -111,9 +115,15 @@ impl fmt::Display for Effect {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Effect::Error(code) => f.write_str(code),
+            Effect::BareError(code) => write!(f, "bare {code}"),
             Effect::DelayMs(delay) => write!(f, "delay {delay}ms"),
             Effect::Close => f.write_str("close"),
             Effect::LoseResponse => f.write_str("lose response"),
+            Effect::Hold => f.write_str("hold"),
+            Effect::HoldResponse => f.write_str("hold response"),
+            Effect::ThrottleMs(time) => write!(f, "throttle {time}ms"),
+            Effect::Corrupt => f.write_str("corrupt"),
+            Effect::Count => f.write_str("count"),
         }
     }
 }

@@ -1,6 +1,7 @@
 //! `heliograph chaos`: breaks a running cluster on purpose, through its HTTP API.
 
 mod action;
+mod consumers;
 mod events;
 mod help;
 mod processes;
@@ -128,6 +129,7 @@ async fn execute(arguments: Arguments, output: Output) -> Result<ExitCode> {
             let command = action.into_command();
             let report = with_spinner("waiting", processes.execute(command.clone())).await?;
             output.print(&report, &render::report(&command, &report));
+            report.warnings.iter().for_each(|it| eprintln!("warning: {}", printable(it)));
         }
         Subcommand::Run(arguments) => return run::run(&processes, &arguments, output).await,
     }

@@ -5,8 +5,8 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use chaos::{
-    ActorInfo, Command, DiskFault, ErrorKind, Event, EventFilter, NodeRef, Page, Report,
-    RequestEntry, RequestFilter, Rule, Status, Story,
+    ActorInfo, Command, DiskFault, ErrorKind, Event, EventFilter, NewRecord, NodeRef, Page,
+    Report, RequestEntry, RequestFilter, Rule, Status, StoredRecord, Story,
 };
 
 use crate::cluster::Cluster;
@@ -16,7 +16,8 @@ use crate::error::Result;
 ///
 /// - `actors` is a path of the [`tree`](Self::tree), in which `*` matches within one segment:
 ///   `"node/2/partition/orders-0"`, `"node/*/controller"`.
-/// - A `node` is an id, `"leader:orders-0"`, `"coordinator:GROUP"`, `"controller"` or `"all"`.
+/// - A `node` is an id, `"leader:orders-0"`, `"coordinator:GROUP"`, `"transaction:ID"`,
+///   `"controller"` or `"all"`.
 /// - A link joins two nodes, a node and `"clients"`, or `"mirror:NAME"` and `"source"`.
 ///
 /// Each command reports what it hit. Every error is an
@@ -199,6 +200,22 @@ impl Cluster {
         self.execute_async(Command::AwaitRule { rule, hits: None, timeout_ms: None }).await
     }
 
+    /// Ends a hold, and lets its requests continue. The report says if a client had already gone.
+    ///
+    /// # Errors
+    /// `NoMatch` if there is no such rule, or it has held nothing. `Failed` if it has expired.
+    pub fn release(&self, name: &str) -> Result<Report> {
+        self.execute(Command::Release { rule: name.to_owned() })
+    }
+
+    /// Ends a hold, and closes the connections of its requests.
+    ///
+    /// # Errors
+    /// The same as for [`release`](Self::release).
+    pub fn drop_held(&self, name: &str) -> Result<Report> {
+        self.execute(Command::DropHeld { rule: name.to_owned() })
+    }
+
     /// Removes a rule.
     ///
     /// # Errors
@@ -233,7 +250,10 @@ impl Cluster {
     pub async fn execute_async(&self, command: Command) -> Result<Report> {
         let chaos = self.nodes.chaos();
         let outcome = self.handle.spawn(async move { chaos.execute(command).await }).await;
-        Ok(outcome.map_err(|error| ErrorKind::Failed.because(error.to_string()))??)
+        let report = outcome.map_err(|error| ErrorKind::Failed.because(error.to_string()))??;
+        // Tests rarely look at a report, and often install no subscriber for `tracing`.
+        report.warnings.iter().for_each(|warning| eprintln!("heliograph: {warning}"));
+        Ok(report)
     }
 
     /// The live supervision tree, parents before their children.
@@ -361,13 +381,13 @@ impl Cluster {
         self.execute(Command::MoveLeader { topic: topic.into(), partition, node: parse(node)? })
     }
 
-    /// Makes a node the coordinator of a group, which need not exist yet.
+    /// Makes a node the coordinator of a group, or of `"transaction:ID"`. Neither need exist yet.
     ///
     /// # Errors
-    /// Those of [`move_leader`](Self::move_leader), for the group's partition of
-    /// `__consumer_offsets`.
-    pub fn move_coordinator(&self, group: &str, node: impl Display) -> Result<Report> {
-        self.execute(Command::MoveCoordinator { group: group.into(), node: parse(node)? })
+    /// `Invalid` if a transactional id is given as a group, or the reverse. Otherwise those of
+    /// [`move_leader`](Self::move_leader), for the partition of the internal topic.
+    pub fn move_coordinator(&self, name: &str, node: impl Display) -> Result<Report> {
+        self.execute(Command::MoveCoordinator { name: name.into(), node: parse(node)? })
     }
 }
 

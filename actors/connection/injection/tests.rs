@@ -21,6 +21,7 @@ use protocol::messages::{
 
 use super::*;
 use crate::connection::Connection;
+use crate::host::faults::rules::{TRANSACTIONAL_APIS, UNTHROTTLED_APIS};
 use crate::request::listener_purpose::ListenerPurpose;
 use crate::test_nodes::{TestNodes, WAIT_TIMEOUT, at};
 
@@ -112,7 +113,7 @@ async fn an_error_reaches_the_client_in_every_version_of_every_api() {
             if named.select(version, &|_| true).is_none() {
                 continue;
             }
-            add(&nodes, api, Action::Error(CODE), |_| ());
+            add(&nodes, api, Action::Error(CODE, None), |_| ());
             if let Reply::Response(response) =
                 begin(context(&nodes, version), request).await.finish().await
             {
@@ -155,6 +156,21 @@ async fn every_api_supports_its_declared_filters_and_splits_without_losing_items
             }
         }
         assert_eq!(filters.take(), api.filters().iter().copied().collect(), "{api:?}");
+    }
+}
+
+#[test]
+fn lists_of_transactional_and_unthrottled_apis_agree_with_the_messages() {
+    for api in client_apis() {
+        let samples = samples(api);
+        let is_throttled = samples.iter().any(|(version, request)| {
+            request.refused_whole(CODE, "").throttle_time_ms(*version).is_some()
+        });
+        assert_eq!(!is_throttled, UNTHROTTLED_APIS.contains(&api), "{api:?}");
+        let has_id = samples.iter().any(|(_, request)| request.scope().transaction.is_some());
+        // Its key is a transactional id or a group, and the samples have groups.
+        let has_id = has_id || api == ApiKey::FindCoordinator;
+        assert_eq!(has_id, TRANSACTIONAL_APIS.contains(&api), "{api:?}");
     }
 }
 
@@ -208,7 +224,7 @@ async fn filtered_errors_hit_their_partitions_and_the_rest_is_written() {
         add(&nodes, ApiKey::Produce, Action::Close, |rule| rule.topic = Some("other".into()));
         add(&nodes, ApiKey::Produce, Action::Close, |rule| rule.client_id = Some("other".into()));
         for (partition, code) in [(0, 6), (2, 7)] {
-            add(&nodes, ApiKey::Produce, Action::Error(code), |rule| {
+            add(&nodes, ApiKey::Produce, Action::Error(code, None), |rule| {
                 (rule.topic, rule.partition) = (Some("t".into()), Some(partition));
             });
         }
@@ -239,6 +255,77 @@ async fn no_write_overtakes_one_that_is_delayed_or_closes_its_connection() {
 }
 
 #[tokio::test]
+async fn no_write_overtakes_one_that_is_held() {
+    for (action, end, offsets, log_end) in [
+        (Action::Hold, HoldEnd::Released, [Some(0), Some(1)], 2),
+        (Action::Hold, HoldEnd::Dropped, [None, None], 0),
+        (Action::HoldResponse, HoldEnd::Released, [Some(0), Some(1)], 2),
+        (Action::HoldResponse, HoldEnd::Dropped, [None, None], 1),
+    ] {
+        let (nodes, topic) = with_topic().await;
+        let client = connect(&nodes, "app").await.unwrap();
+        // Only the first write has the partition that the rule holds.
+        add(&nodes, ApiKey::Produce, action, |rule| rule.partition = Some(1));
+        let rule = nodes.node(1).host.peers.injected().rules.get("rule-1").unwrap();
+        let write = async |partitions| {
+            let response = client.call(&records(topic, partitions), WAIT_TIMEOUT).await.ok()?;
+            Some(results(response)[0].1)
+        };
+        let end_hold = async {
+            rule.hits.subscribe().wait_for(|hits| *hits == 1).await.unwrap();
+            rule.hold.as_ref().unwrap().end(end).unwrap().len()
+        };
+        let (first, second, held) = tokio::join!(write(2), write(1), end_hold);
+        assert_eq!(([first, second], held), (offsets, 1), "{action:?} {end:?}");
+        assert_eq!(nodes.produce(1, at(topic, 0), 1, WAIT_TIMEOUT).await, Ok(log_end));
+    }
+}
+
+#[tokio::test]
+async fn error_that_means_perhaps_done_follows_the_write_and_a_bare_one_does_not() {
+    let code = ErrorCode::RequestTimedOut.code();
+    for (consequence, log_end) in [(Consequence::of(code), 1), (None, 0)] {
+        let (nodes, topic) = with_topic().await;
+        let action = Action::Error(code, consequence);
+        add(&nodes, ApiKey::Produce, action, |rule| rule.partition = Some(0));
+        let request = as_sent(&records(topic, 2), 9).unwrap();
+        let reply = begin(context(&nodes, 9), request).await.finish().await;
+        let Reply::Response(response) = reply else { panic!("{reply:?}") };
+        assert_eq!(results(response), [(code, -1), (0, 0)]);
+        assert_eq!(nodes.produce(1, at(topic, 0), 1, WAIT_TIMEOUT).await, Ok(log_end));
+    }
+}
+
+#[tokio::test]
+async fn journal_has_the_error_in_every_version_of_every_api() {
+    let mut nodes = TestNodes::start(1, "").await;
+    nodes.create("t", 1, &[1]);
+    let neighbours = nodes.node(1).host.peers.neighbours();
+    neighbours.keep_journal();
+    let last = chaos::RequestFilter { last: Some(1), all: true, ..Default::default() };
+    for api in client_apis() {
+        for (version, mut request) in samples(api) {
+            if let Request::Fetch(it) = &mut request {
+                (it.replica_id, it.replica_state.replica_id, it.session_epoch) = (-1, -1, -1);
+            }
+            let named = api::spelled_out(&context(&nodes, version), request.clone());
+            if named.select(version, &|_| true).is_none() {
+                continue;
+            }
+            add(&nodes, api, Action::Error(CODE, None), |_| ());
+            let reply = begin(context(&nodes, version), request).await.finish().await;
+            let entry = neighbours.journal().unwrap().requests(&last).entries.remove(0);
+            assert_eq!((&*entry.api, entry.version), (api.name(), version));
+            if matches!(reply, Reply::Response(_)) {
+                assert!(entry.error.is_some() && entry.rule.is_some(), "{entry:?}");
+            }
+            neighbours.injected.clear();
+            neighbours.journal().unwrap().clear();
+        }
+    }
+}
+
+#[tokio::test]
 async fn injected_error_hits_an_idle_partition_without_ending_the_fetch_session() {
     let (nodes, topic) = with_topic().await;
     let client = connect(&nodes, "app").await.unwrap();
@@ -249,7 +336,7 @@ async fn injected_error_hits_an_idle_partition_without_ending_the_fetch_session(
     let partitions = [0, 1].map(|partition| FetchPartition { partition, ..Default::default() });
     let topic = FetchTopic { topic: "t".into(), topic_id: topic.0, partitions: partitions.into() };
     let session = fetch(0, 0, vec![topic]).await.session_id;
-    add(&nodes, ApiKey::Fetch, Action::Error(CODE), |rule| rule.partition = Some(1));
+    add(&nodes, ApiKey::Fetch, Action::Error(CODE, None), |rule| rule.partition = Some(1));
     for (epoch, code) in [(1, CODE), (2, 0)] {
         let response = fetch(session, epoch, Vec::new()).await;
         let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);

@@ -5,26 +5,71 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use chaos::{Error, ErrorKind, Rule, RuleInfo};
+use chaos::{Error, ErrorKind, Event, EventKind, Rule, RuleInfo};
 use parking_lot::Mutex;
 use protocol::api::ApiKey;
 use protocol::ids::NodeId;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use super::consequences::Consequence;
+use super::holds::{Hold, HoldEnd};
+use crate::host::Host;
+use crate::journal::{self, Frequency};
 use crate::runtime::entropy::Entropy;
 
 /// Maximum number of rules, including the expired ones.
 pub const RULES_MAX: usize = 1000;
 
+/// How long a hold lasts by default, from its first request.
+const HOLD_TIMEOUT_MS: u32 = 60_000;
+
+/// The APIs whose requests name one transactional id.
+pub const TRANSACTIONAL_APIS: [ApiKey; 7] = [
+    ApiKey::Produce,
+    ApiKey::FindCoordinator,
+    ApiKey::InitProducerId,
+    ApiKey::AddPartitionsToTxn,
+    ApiKey::AddOffsetsToTxn,
+    ApiKey::TxnOffsetCommit,
+    ApiKey::EndTxn,
+];
+
+/// The APIs of clients whose responses have no throttle time in any version.
+pub const UNTHROTTLED_APIS: [ApiKey; 9] = [
+    ApiKey::SaslHandshake,
+    ApiKey::WriteTxnMarkers,
+    ApiKey::SaslAuthenticate,
+    ApiKey::DescribeQuorum,
+    ApiKey::InitializeShareGroupState,
+    ApiKey::ReadShareGroupState,
+    ApiKey::WriteShareGroupState,
+    ApiKey::DeleteShareGroupState,
+    ApiKey::ReadShareGroupStateSummary,
+];
+
 /// A validated [`chaos::Effect`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
-    /// The code's number on the wire.
-    Error(i16),
+    /// The code's number on the wire, and what really happens besides.
+    Error(i16, Option<Consequence>),
     Delay(Duration),
     Close,
     LoseResponse,
+    Hold,
+    HoldResponse,
+    Count,
+    Edit(Edit),
+}
+
+/// A change to a real response.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Edit {
+    /// Milliseconds.
+    Throttle(i32),
+    Corrupt,
+    /// This code for partitions of a Metadata response, whose request names only topics.
+    PartitionError(i16),
 }
 
 /// A rule that has been added.
@@ -34,22 +79,49 @@ pub struct ActiveRule {
     /// As it was given, except that a missing `count` always means no limit.
     pub spec: Rule,
     pub action: Action,
-    api: ApiKey,
+    pub api: ApiKey,
     nodes: Vec<NodeId>,
+    /// The requests that it has chosen. Some become hits only when their effect has happened.
+    claims: AtomicU64,
     pub hits: watch::Sender<u64>,
+    /// Set if it holds requests or responses.
+    pub hold: Option<Hold>,
     pub removed: CancellationToken,
 }
 
 impl ActiveRule {
     fn is_expired(&self) -> bool {
-        self.spec.count == Some(*self.hits.borrow())
+        self.spec.count == Some(self.claims.load(Ordering::Relaxed))
+            || self.hold.as_ref().is_some_and(Hold::has_ended)
+    }
+
+    /// Counts a request that it has claimed, and on which it has had its effect.
+    pub(crate) fn count_hit(&self, host: &Host, client_id: &str) {
+        if self.action != Action::Count {
+            let (api, client_id) = (self.api.name(), journal::short_name(client_id));
+            let text = format!("{} hit {api} from {client_id}: {}", self.name, self.spec.effect);
+            self.report(host, EventKind::Fault, text);
+        }
+        self.hits.send_modify(|hits| *hits += 1);
+    }
+
+    pub(crate) fn report_expiry(&self, host: &Host) {
+        self.report(host, EventKind::FaultEnd, format!("the hold {} has expired", self.name));
+    }
+
+    fn report(&self, host: &Host, kind: EventKind, text: String) {
+        if let Some(journal) = host.peers.neighbours().journal() {
+            let event = self.spec.event(journal::now_ms(), text);
+            let event = Event { kind, node: Some(host.node_id().0), ..event };
+            journal.add_event(event, Frequency::Frequent);
+        }
     }
 }
 
 /// All rules, oldest first.
 #[derive(Debug, Default)]
 pub struct Rules {
-    /// How many have not expired. Changed only with the list locked, as are the hit counts.
+    /// How many have not expired. Changed only with the list locked, as are the claims.
     unexpired: AtomicUsize,
     list: Mutex<Vec<Arc<ActiveRule>>>,
     last_number: AtomicU64,
@@ -86,19 +158,34 @@ impl Rules {
             return Err(ErrorKind::Failed.because(why));
         }
         spec.name = Some(name.clone());
-        spec.count = spec.count.or(spec.share.is_none().then_some(1));
-        let (hits, removed) = (watch::Sender::new(0), CancellationToken::new());
-        let rule = ActiveRule { name: name.clone(), spec, action, api, nodes, hits, removed };
+        spec.count = spec.limit();
+        let timeout = Duration::from_millis(spec.timeout_ms.unwrap_or(HOLD_TIMEOUT_MS).into());
+        let rule = ActiveRule {
+            name: name.clone(),
+            spec,
+            action,
+            api,
+            nodes,
+            claims: AtomicU64::new(0),
+            hits: watch::Sender::new(0),
+            hold: matches!(action, Action::Hold | Action::HoldResponse)
+                .then(|| Hold::new(timeout)),
+            removed: CancellationToken::new(),
+        };
         list.push(Arc::new(rule));
         self.recount(&list);
         Ok(name)
     }
 
-    /// Removes the rules whose names are `selected`, and returns those names.
+    /// Removes the rules whose names are `selected`, releases their requests, and returns those
+    /// names.
     pub fn remove(&self, selected: impl Fn(&str) -> bool) -> Vec<String> {
         let mut list = self.list.lock();
         let removed: Vec<_> = list.extract_if(.., |rule| selected(&rule.name)).collect();
-        removed.iter().for_each(|rule| rule.removed.cancel());
+        for rule in &removed {
+            rule.removed.cancel();
+            rule.hold.iter().for_each(|hold| drop(hold.end(HoldEnd::Released)));
+        }
         self.recount(&list);
         removed.iter().map(|rule| rule.name.clone()).collect()
     }
@@ -132,8 +219,8 @@ impl Rules {
         self.list.lock().iter().filter(matches).cloned().collect()
     }
 
-    /// Decides whether a rule hits a request that matches it, and counts the hit.
-    pub(crate) fn try_hit(&self, rule: &ActiveRule, entropy: &Entropy) -> bool {
+    /// Decides whether a rule takes a request that matches it, and uses up one of its count.
+    pub(crate) fn claim(&self, rule: &ActiveRule, entropy: &Entropy) -> bool {
         const STEPS: u64 = 1 << 32;
         let is_spared = |share: f64| (entropy.next_u64() % STEPS) as f64 >= share * STEPS as f64;
         if rule.spec.share.is_some_and(is_spared) {
@@ -143,9 +230,16 @@ impl Rules {
         if rule.is_expired() || rule.removed.is_cancelled() {
             return false;
         }
-        rule.hits.send_modify(|hits| *hits += 1);
+        rule.claims.fetch_add(1, Ordering::Relaxed);
         self.recount(&list);
         true
+    }
+
+    /// Undoes a claim whose effect was not possible.
+    pub(crate) fn give_back(&self, rule: &ActiveRule) {
+        let list = self.list.lock();
+        rule.claims.fetch_sub(1, Ordering::Relaxed);
+        self.recount(&list);
     }
 
     fn recount(&self, list: &[Arc<ActiveRule>]) {

@@ -11,22 +11,25 @@ mod placement;
 mod reset;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicI32;
 use std::time::Duration;
 
-use chaos::{Error, ErrorKind};
-use futures_util::future::join_all;
+use chaos::{Command, Error, ErrorKind, Report};
+use futures_util::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use protocol::api::{Request, Response};
 use protocol::error_code::ErrorCode;
 use protocol::ids::{NodeId, TopicIdPartition};
 use protocol::messages::create_topics_request::CreatableTopic;
 use raft::{MetadataImage, PartitionImage};
+use storage::CleaningKind;
 use tokio_util::sync::DropGuard;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::test_client::{Deadline, TestClient, not_yet};
 use super::{Chaos, resolve};
 use crate::api::admin::wait_until_seen;
-use crate::host::controller_client::{self, Forwarding, retry_pauses};
+use crate::host::controller_client::{self, Forwarding};
 use crate::host::peers::typed;
 use crate::process::cluster::ClusterHandle;
 use crate::process::dev::DevSpec;
@@ -44,7 +47,10 @@ pub(super) struct Controls {
     initial_topics: Mutex<Vec<CreatableTopic>>,
     /// Keeps the HTTP ports of added nodes open.
     http_ports: Mutex<Vec<DropGuard>>,
-    /// Held by resets, moves and additions of nodes, which would undo each other's work.
+    /// The id of a removed node is not used again, because its directory is still there.
+    highest_removed_id: AtomicI32,
+    /// Held by resets, moves, and additions and removals of nodes, which would undo each other's
+    /// work.
     command_lock: tokio::sync::Mutex<()>,
 }
 
@@ -56,6 +62,7 @@ impl Chaos {
             spec: spec.clone(),
             initial_topics: Mutex::default(),
             http_ports: Mutex::default(),
+            highest_removed_id: AtomicI32::new(-1),
             command_lock: tokio::sync::Mutex::default(),
         };
         Chaos { controls: Some(Arc::new(controls)), ..self }
@@ -75,6 +82,36 @@ impl Chaos {
 }
 
 impl Controls {
+    /// Executes `reset` or one of the commands after it.
+    pub(super) async fn carry_out(
+        &self,
+        chaos: &Chaos,
+        command: &Command,
+        client: &TestClient,
+        deadline: Deadline,
+    ) -> Result<Report, Error> {
+        let report: BoxFuture<'_, Result<Report, Error>> = match command {
+            Command::Reset {} => reported(self.reset(chaos)),
+            Command::RunRetention { topic } => {
+                reported(self.clean(CleaningKind::Retention, topic.as_deref()))
+            }
+            Command::RunCompaction { topic } => {
+                reported(self.clean(CleaningKind::Compaction, topic.as_deref()))
+            }
+            Command::ExpireOffsets { group } => reported(self.expire_offsets(group.clone())),
+            Command::ExpireTransactions { transactional_id } => {
+                reported(self.expire_transactions(transactional_id.as_deref()))
+            }
+            Command::AddNode {} => reported(self.add_node(chaos)),
+            Command::MoveLeader { topic, partition, node } => {
+                reported(self.move_leader(topic, *partition, node))
+            }
+            Command::MoveCoordinator { name, node } => Box::pin(self.move_coordinator(name, node)),
+            other => unreachable!("{other:?} is a fault, and no control"),
+        };
+        report.await
+    }
+
     /// Closes the HTTP ports of added nodes.
     pub(super) fn close(&self) {
         self.http_ports.lock().clear();
@@ -146,29 +183,18 @@ impl Controls {
     }
 }
 
-/// Repeats `attempt` for as long as it fails with [`not_yet`], up to the timeout.
-async fn retry<T, F>(mut attempt: impl FnMut() -> F) -> Result<T, Error>
+fn reported<'a>(
+    hit: impl Future<Output = Result<Vec<String>, Error>> + Send + 'a,
+) -> BoxFuture<'a, Result<Report, Error>> {
+    Box::pin(async move { hit.await.map(Report::from) })
+}
+
+/// Repeats one step of a command for as long as it fails with [`not_yet`], up to the timeout.
+async fn retry<T, F>(attempt: impl FnMut() -> F) -> Result<T, Error>
 where
     F: Future<Output = Result<T, Error>>,
 {
-    let mut pauses = retry_pauses();
-    let mut last_reason = "a node does not respond".to_owned();
-    let attempts = Box::pin(async {
-        loop {
-            match attempt().await {
-                Err(Error { kind: ErrorKind::TimedOut, message }) => last_reason = message,
-                outcome => return outcome,
-            }
-            tokio::time::sleep(pauses()).await;
-        }
-    });
-    let outcome = tokio::time::timeout(TIMEOUT, attempts).await;
-    outcome.map_err(|_| not_yet(format!("not done after {TIMEOUT:?}: {last_reason}")))?
-}
-
-/// A temporary error, which [`retry`] retries.
-fn not_yet(reason: impl std::fmt::Display) -> Error {
-    ErrorKind::TimedOut.because(reason.to_string())
+    Deadline::after(TIMEOUT.as_millis().try_into().ok()).wait(attempt).await
 }
 
 fn no_node() -> Error {

@@ -1,5 +1,5 @@
-//! Finds the nodes that names such as `leader:orders-0` stand for. Sends no request, so it works
-//! whatever is broken.
+//! Finds the nodes that names such as `leader:orders-0` stand for. It needs no node to respond,
+//! so it works whatever is broken.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use protocol::ids::{NodeId, PartitionIndex};
 use raft::MetadataImage;
 use tokio::time::{Instant, sleep};
 
-use crate::coordinators::{ShardId, ShardKind, locate};
+use super::names::Name;
 use crate::process::cluster::ClusterHandle;
 
 /// How long to wait for a role whose holder is being elected.
@@ -34,13 +34,26 @@ pub async fn in_cluster(cluster: &ClusterHandle, node: &NodeRef) -> Result<Vec<N
         let unknown = || no_match(format!("cannot find {node}: no node of this process runs"));
         newest_image(cluster).ok_or_else(unknown)
     };
+    let coordinated = match node {
+        NodeRef::Coordinator(group) => Some(Name::Group(group)),
+        NodeRef::Transaction(id) => Some(Name::Transaction(id)),
+        _ => None,
+    };
+    if let Some(name) = coordinated {
+        image()?;
+        let missing = Box::pin(name.check(cluster)).await.map_err(|it| no_match(it.message))?;
+        if let Some(missing) = missing {
+            return Err(no_match(format!("{missing}: start the application first")));
+        }
+    }
     let end = Instant::now() + ELECTION_WAIT;
     loop {
         let holder = match node {
             NodeRef::All => return Ok(all(cluster).into_iter().collect()),
             NodeRef::Id(id) => return by_id(cluster, NodeId(*id)),
             NodeRef::Leader { topic, partition } => leader(&*image()?, topic, *partition)?,
-            NodeRef::Coordinator(group) => coordinator(&*image()?, group)?,
+            NodeRef::Coordinator(group) => Name::Group(group).coordinator(&*image()?),
+            NodeRef::Transaction(id) => Name::Transaction(id).coordinator(&*image()?),
             NodeRef::Controller => image().map(|_| controller(cluster))?,
         };
         let may_run = |id| cluster.members().get(&id).is_none_or(|node| node.broker().is_some());
@@ -79,12 +92,6 @@ fn leader(image: &MetadataImage, topic: &str, index: i32) -> Result<Option<NodeI
     let partition = found.and_then(|topic| topic.partitions.get(&PartitionIndex(index)));
     let unknown = || no_match(format!("there is no partition {topic}-{index}"));
     Ok(partition.ok_or_else(unknown)?.leader)
-}
-
-fn coordinator(image: &MetadataImage, group: &str) -> Result<Option<NodeId>, Error> {
-    let unused = || no_match("no group has a coordinator yet: start a consumer first".to_owned());
-    let partition = locate::group_partition(image, group).ok_or_else(unused)?;
-    Ok(locate::leader(image, ShardId { kind: ShardKind::Group, partition }))
 }
 
 /// A node that is frozen or cut off may name a former leader, so the highest term decides.

@@ -2,33 +2,89 @@
 
 use std::time::Duration;
 
-use chaos::{Effect, Error, ErrorKind, NodeRef, Rule};
+use chaos::{Effect, Error, ErrorKind, NodeRef, Report, Rule};
+use futures_util::future::join_all;
 use protocol::api::ApiKey;
 use protocol::error_code::{ErrorCode, MirrorErrorCode};
 
+use super::names::Name;
 use super::{checked_delay, resolve};
 use crate::connection::injection::client_apis;
-use crate::host::faults::rules::{Action, Rules};
+use crate::host::faults::consequences::Consequence;
+use crate::host::faults::holds::HoldEnd;
+use crate::host::faults::rules::{Action, Edit, Rules, TRANSACTIONAL_APIS, UNTHROTTLED_APIS};
 use crate::process::cluster::ClusterHandle;
+use crate::runtime::clock::wire_millis;
 
 const AWAIT_TIMEOUT_MS: u32 = 30_000;
+
+/// How long a release waits for its requests to be executed. A JoinGroup can take minutes.
+const EXECUTION_WAIT: Duration = Duration::from_secs(5);
 
 /// Maximum length of each text in a rule.
 const TEXT_BYTES_MAX: usize = 1024;
 
-/// Adds a rule, and returns its name.
-pub async fn add(cluster: &ClusterHandle, mut rule: Rule) -> Result<Vec<String>, Error> {
+/// Adds a rule, and reports its name.
+pub async fn add(cluster: &ClusterHandle, mut rule: Rule) -> Result<Report, Error> {
     let (api, action) = validate(&rule)?;
+    if matches!(action, Action::Edit(_)) && cluster.neighbours().journal().is_none() {
+        return Err(ErrorKind::Forbidden.because("responses are edited only with 'chaos.enable'"));
+    }
     let nodes = resolve::in_process(cluster, rule.node.as_ref().unwrap_or(&NodeRef::All)).await?;
     if let (Some(named), [only]) = (&mut rule.node, nodes.as_slice())
         && *named != NodeRef::All
     {
         *named = NodeRef::Id(only.0);
     }
-    Ok(vec![cluster.neighbours().injected.rules.add(rule, api, action, nodes)?])
+    let image = resolve::newest_image(cluster).unwrap_or_default();
+    let topic = rule.topic.as_ref().filter(|topic| image.topics.by_name(topic).is_none());
+    let mut missing = Vec::from_iter(topic.map(|topic| format!("there is no topic '{topic}'")));
+    let names = [
+        rule.group.as_deref().map(Name::Group),
+        rule.transactional_id.as_deref().map(Name::Transaction),
+    ];
+    for name in names.into_iter().flatten() {
+        missing.extend(name.check(cluster).await?);
+    }
+    let name = cluster.neighbours().injected.rules.add(rule, api, action, nodes)?;
+    let warn = |missing| format!("{missing} yet: await the rule '{name}' to be sure that it hits");
+    Ok(Report { warnings: missing.into_iter().map(warn).collect(), ..vec![name].into() })
 }
 
-/// Waits until a rule has `hits`. A hit counts when its request arrives.
+/// Ends a hold, and describes its requests.
+pub async fn end_hold(rules: &Rules, name: &str, end: HoldEnd) -> Result<Vec<String>, Error> {
+    let rule = rules.get(name).ok_or_else(|| no_rule(name))?;
+    let hold = rule.hold.as_ref().ok_or_else(|| invalid(format!("rule '{name}' is no hold")))?;
+    let requests = hold.end(end).map_err(|earlier| {
+        ErrorKind::Failed.because(match earlier {
+            HoldEnd::Released | HoldEnd::Dropped => format!("the hold '{name}' has ended already"),
+            HoldEnd::Expired => format!(
+                "the hold '{name}' has expired after {} ms, and its requests went on: give it a \
+                 longer timeout",
+                hold.timeout.as_millis()
+            ),
+        })
+    })?;
+    if requests.is_empty() {
+        let why = format!("the hold '{name}' has ended without any request: await it first");
+        return Err(ErrorKind::NoMatch.because(why));
+    }
+    let lines = requests.iter().map(|(request, has_gone)| {
+        let note = match (request.node_stopped.is_cancelled(), has_gone) {
+            (true, _) => " (it was lost with its node)",
+            (false, true) => " (its client had gone)",
+            (false, false) => "",
+        };
+        format!("{}{note}", request.description)
+    });
+    let lines = lines.collect();
+    let finished = join_all(requests.iter().map(|(request, _)| request.finished.cancelled()));
+    drop(tokio::time::timeout(EXECUTION_WAIT, finished).await);
+    Ok(lines)
+}
+
+/// Waits until a rule has `hits`. A hit counts when its request arrives, or for an error with a
+/// consequence, an edit or a hold, when that has happened.
 pub async fn wait(
     rules: &Rules,
     name: String,
@@ -68,38 +124,75 @@ pub fn find_api(name: &str) -> Result<ApiKey, Error> {
 
 fn validate(rule: &Rule) -> Result<(ApiKey, Action), Error> {
     let api = find_api(&rule.api)?;
-    let texts = [&rule.name, &rule.client_id, &rule.topic, &rule.group];
+    let texts = [&rule.name, &rule.client_id, &rule.topic, &rule.group, &rule.transactional_id];
     if texts.into_iter().flatten().any(|text| text.len() > TEXT_BYTES_MAX) {
         return Err(invalid(format!("names in a rule have at most {TEXT_BYTES_MAX} bytes")));
     }
     let is_share = |share: f64| share > 0.0 && share <= 1.0;
+    let is_hold = rule.effect.is_hold();
     let checks = [
         (rule.name.as_deref() != Some(""), "the name must not be empty"),
         (rule.topic.as_deref() != Some(""), "the topic must not be empty"),
         (rule.count != Some(0), "the count must be at least 1"),
         (rule.share.is_none_or(is_share), "the share must be above 0 and at most 1"),
         (rule.partition.is_none_or(|index| index >= 0), "the partition must not be negative"),
+        (rule.timeout_ms.is_none() || is_hold, "only a hold has a timeout"),
+        (
+            !is_hold || (rule.count.is_none() && rule.share.is_none()),
+            "a hold takes every matching request until it ends, so it has no count or share",
+        ),
     ];
     if let Some((_, why)) = checks.into_iter().find(|(holds, _)| !holds) {
         return Err(invalid(why));
     }
-    let possible = api.filters();
+    rule.timeout_ms.map(checked_delay).transpose()?;
+    let action = action(api, rule)?;
+    let mut possible = api.filters().to_vec();
+    possible.extend(TRANSACTIONAL_APIS.contains(&api).then_some("transactional id"));
+    possible
+        .extend(matches!(action, Action::Edit(Edit::PartitionError(_))).then_some("partition"));
     let used = [
         rule.topic.as_ref().map(|_| "topic"),
         rule.partition.map(|_| "partition"),
         rule.group.as_ref().map(|_| "group"),
+        rule.transactional_id.as_ref().map(|_| "transactional id"),
     ];
     if let Some(filter) = used.into_iter().flatten().find(|filter| !possible.contains(filter)) {
-        let (api, others) = (api.name(), [possible, &["client id or node"]].concat().join(", "));
+        possible.push("client id or node");
+        let (api, others) = (api.name(), possible.join(", "));
         return Err(invalid(format!("{api} cannot be filtered by {filter}: use {others}")));
     }
-    let action = match &rule.effect {
-        Effect::Error(code) => Action::Error(error_code(api, code)?),
+    Ok((api, action))
+}
+
+fn action(api: ApiKey, rule: &Rule) -> Result<Action, Error> {
+    Ok(match &rule.effect {
+        Effect::Error(code) | Effect::BareError(code)
+            if api == ApiKey::Metadata && rule.partition.is_some() =>
+        {
+            Action::Edit(Edit::PartitionError(error_code(api, code)?))
+        }
+        Effect::Error(code) => {
+            error_code(api, code).map(|code| Action::Error(code, Consequence::of(code)))?
+        }
+        Effect::BareError(code) => Action::Error(error_code(api, code)?, None),
         Effect::DelayMs(millis) => Action::Delay(checked_delay(*millis)?),
         Effect::Close => Action::Close,
         Effect::LoseResponse => Action::LoseResponse,
-    };
-    Ok((api, action))
+        Effect::Hold => Action::Hold,
+        Effect::HoldResponse => Action::HoldResponse,
+        Effect::ThrottleMs(_) if UNTHROTTLED_APIS.contains(&api) => {
+            return Err(invalid(format!("the response to {} has no throttle time", api.name())));
+        }
+        Effect::ThrottleMs(millis) => {
+            Action::Edit(Edit::Throttle(wire_millis(checked_delay(*millis)?)))
+        }
+        Effect::Corrupt if matches!(api, ApiKey::Fetch | ApiKey::ShareFetch) => {
+            Action::Edit(Edit::Corrupt)
+        }
+        Effect::Corrupt => return Err(invalid("only Fetch and ShareFetch return batches")),
+        Effect::Count => Action::Count,
+    })
 }
 
 /// The code with this name or number.
@@ -158,7 +251,7 @@ mod tests {
     fn apis_and_codes_are_found_in_any_spelling() {
         for code in ["NOT_COORDINATOR", "NotCoordinator", "16"] {
             let found = validate(&error("offset-commit", code));
-            assert_eq!(found, Ok((ApiKey::OffsetCommit, Action::Error(16))));
+            assert_eq!(found, Ok((ApiKey::OffsetCommit, Action::Error(16, None))));
         }
         assert_eq!(error_code(ApiKey::DeleteMirror, "UNKNOWN_MIRROR"), Ok(137));
     }
@@ -183,7 +276,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn rules_are_bounded_and_a_wait_ends_with_its_rule() {
         let rules = Rules::default();
-        let add = || rules.add(error("Fetch", "6"), ApiKey::Fetch, Action::Error(6), Vec::new());
+        let add =
+            || rules.add(error("Fetch", "6"), ApiKey::Fetch, Action::Error(6, None), Vec::new());
         assert_eq!((0..=RULES_MAX).filter_map(|_| add().ok()).count(), RULES_MAX);
         let wait = |hits| wait(&rules, "rule-1".to_owned(), hits, None);
         assert_eq!(wait(Some(2)).await.unwrap_err().kind, ErrorKind::Invalid);

@@ -4,20 +4,20 @@ use super::*;
 
 fn request(second: u8, api: &'static str, offset: i64, count: Option<i64>) -> RequestEntry {
     let (topic, partition, offset) = ("orders".to_owned(), Some(0), Some(offset));
+    let client_id = if api == "Produce" { "shop" } else { "app" }.to_owned();
     RequestEntry {
-        time_ms: f64::from(second) * 1000.0,
-        duration_ms: 0.0,
-        node: 1,
-        client_id: if api == "Produce" { "shop" } else { "app" }.to_owned(),
-        api: api.into(),
-        version: 0,
         group: api.ends_with("Commit").then(|| "billing".to_owned()),
         transactional_id: api.starts_with("Txn").then(|| "pay".to_owned()),
-        partitions: vec![PartitionEntry { topic, partition, offset, count, error: None }],
-        truncated: false,
-        error: None,
-        rule: None,
+        partitions: vec![PartitionEntry {
+            topic,
+            partition,
+            offset,
+            count,
+            stored: true,
+            error: None,
+        }],
         responded: true,
+        ..RequestEntry::new(f64::from(second) * 1000.0, 1, client_id, api, 0)
     }
 }
 
@@ -35,6 +35,7 @@ fn story(requests: Vec<RequestEntry>, events: Vec<Event>) -> Result<Story, Error
 fn story_has_the_writer_each_delivery_the_commit_and_only_the_faults_between_them() {
     let mut refused = request(4, "OffsetCommit", 43, None);
     refused.partitions[0].error = Some("UNKNOWN_MEMBER_ID".to_owned());
+    refused.partitions[0].stored = false;
     let requests = vec![
         request(1, "Produce", 40, Some(2)),
         request(2, "Produce", 42, Some(1)),
@@ -69,6 +70,14 @@ fn transactional_commit_counts_only_if_its_transaction_is_committed() {
         let story = story(vec![request(1, "TxnOffsetCommit", 43, None)], events).unwrap();
         assert_eq!(story.committed_by.len(), groups, "{story:?}");
     }
+}
+
+#[test]
+fn commit_whose_response_was_lost_counts() {
+    let commit = RequestEntry { responded: false, ..request(1, "OffsetCommit", 43, None) };
+    let story = story(vec![commit], Vec::new()).unwrap();
+    assert_eq!(story.committed_by, ["billing"]);
+    assert!(story.lines[1].ends_with("at 43, but got no response"), "{story:?}");
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use chaos::{Command, DiskFault, Effect, Endpoint, NodeRef, Rule};
 use clap::{Args, Subcommand, ValueEnum};
 
+use super::consumers::millis;
 use super::help;
 
 #[derive(Subcommand, Debug)]
@@ -72,7 +73,7 @@ pub enum Action {
         #[arg(long, value_name = "TIME", value_parser = millis)]
         delay: Option<u32>,
     },
-    /// Add a rule that fails, delays or drops client requests
+    /// Add a rule that fails, delays or holds client requests
     #[command(after_help = help::RULES)]
     Inject(Box<Injection>),
     /// Wait until a rule has affected enough requests
@@ -86,6 +87,18 @@ pub enum Action {
         /// Fail after this long
         #[arg(long, value_name = "TIME", value_parser = millis, default_value = "30s")]
         timeout: u32,
+    },
+    /// End a hold, and let its requests continue
+    #[command(after_help = help::HOLDS)]
+    Release {
+        /// The name that `inject` printed
+        rule: String,
+    },
+    /// End a hold, and close the connections of its requests
+    #[command(after_help = help::HOLDS)]
+    DropHeld {
+        /// The name that `inject` printed
+        rule: String,
     },
     /// Remove a rule
     #[command(after_help = help::RULES)]
@@ -147,11 +160,11 @@ pub enum Action {
         /// An id, leader:TOPIC-PARTITION, coordinator:GROUP or controller
         node: NodeRef,
     },
-    /// Make a node the coordinator of a group
+    /// Make a node the coordinator of a group or a transaction
     #[command(after_help = help::MOVES)]
     MoveCoordinator {
-        /// The group, which need not exist yet
-        group: String,
+        /// A group, or transaction:ID
+        name: String,
         /// An id, leader:TOPIC-PARTITION, coordinator:GROUP or controller
         node: NodeRef,
     },
@@ -167,7 +180,7 @@ pub struct Actors {
 
 #[derive(Args, Debug)]
 pub struct Node {
-    /// An id, leader:TOPIC-PARTITION, coordinator:GROUP, controller or all
+    /// An id, leader:TOPIC-PARTITION, coordinator:GROUP, transaction:ID, controller or all
     node: NodeRef,
 }
 
@@ -195,10 +208,14 @@ pub enum Condition {
 pub struct Injection {
     /// Kafka's name of the API, such as Produce, Fetch or OffsetCommit
     api: String,
-    /// Respond with this error code, by name or number
+    /// Respond with this error code, by name or number, and cause what it reports
     #[arg(long, value_name = "CODE", group = "effect", help_heading = "Effects")]
     #[arg(allow_negative_numbers = true)]
     error: Option<String>,
+    /// Respond with this error code, and do nothing else
+    #[arg(long, value_name = "CODE", group = "effect", help_heading = "Effects")]
+    #[arg(allow_negative_numbers = true)]
+    bare_error: Option<String>,
     /// Execute the request after this long
     #[arg(long, value_name = "TIME", value_parser = millis)]
     #[arg(group = "effect", help_heading = "Effects")]
@@ -209,7 +226,26 @@ pub struct Injection {
     /// Execute the request, then close the connection without a response
     #[arg(long, group = "effect", help_heading = "Effects")]
     lose_response: bool,
-    /// Expire after this many hits [default: 1, or never with --share]
+    /// Hold requests before they are executed, until `release` or `drop-held`
+    #[arg(long, group = "effect", help_heading = "Effects")]
+    hold: bool,
+    /// Execute requests, and hold their responses
+    #[arg(long, group = "effect", help_heading = "Effects")]
+    hold_response: bool,
+    /// Ask the client to pause for this long, as a quota would
+    #[arg(long, value_name = "TIME", value_parser = millis)]
+    #[arg(group = "effect", help_heading = "Effects")]
+    throttle: Option<u32>,
+    /// Give a fetched batch a wrong checksum
+    #[arg(long, group = "effect", help_heading = "Effects")]
+    corrupt: bool,
+    /// Only count the matching requests
+    #[arg(long, group = "effect", help_heading = "Effects")]
+    count_only: bool,
+    /// End a hold this long after its first request [default: 60s]
+    #[arg(long, value_name = "TIME", value_parser = millis)]
+    timeout: Option<u32>,
+    /// Expire after this many hits [default: 1, or never with --share or --count-only]
     #[arg(long, value_name = "N")]
     count: Option<u64>,
     /// Hit this share of the matching requests, such as 0.25 or 25%
@@ -233,6 +269,9 @@ pub struct Injection {
     /// Only requests for this consumer group
     #[arg(long, help_heading = "Filters")]
     group: Option<String>,
+    /// Only requests with this transactional.id
+    #[arg(long, value_name = "ID", help_heading = "Filters")]
+    transactional_id: Option<String>,
 }
 
 impl Action {
@@ -270,6 +309,8 @@ impl Action {
             Action::Await { rule, hits, timeout } => {
                 Command::AwaitRule { rule, hits, timeout_ms: Some(timeout) }
             }
+            Action::Release { rule } => Command::Release { rule },
+            Action::DropHeld { rule } => Command::DropHeld { rule },
             Action::Remove { rule } => Command::RemoveRule { rule },
             Action::Undo { timeout, .. } => Command::UndoAll { timeout_ms: Some(timeout) },
             Action::Reset { .. } => Command::Reset {},
@@ -283,7 +324,7 @@ impl Action {
             Action::MoveLeader { partition: (topic, partition), node } => {
                 Command::MoveLeader { topic, partition, node }
             }
-            Action::MoveCoordinator { group, node } => Command::MoveCoordinator { group, node },
+            Action::MoveCoordinator { name, node } => Command::MoveCoordinator { name, node },
         }
     }
 }
@@ -300,25 +341,33 @@ impl Link {
 
 impl Injection {
     fn into_rule(self) -> Rule {
-        let effect = match (self.error, self.delay, self.close, self.lose_response) {
-            (Some(code), ..) => Effect::Error(code),
-            (_, Some(delay), ..) => Effect::DelayMs(delay),
-            (.., false, true) => Effect::LoseResponse,
-            _ => Effect::Close,
-        };
-        let Injection {
-            name, api, count, share, client_id, node, topic, partition, group, ..
-        } = self;
-        Rule { name, api, effect, count, share, client_id, node, topic, partition, group }
+        let effects = [
+            self.error.map(Effect::Error),
+            self.bare_error.map(Effect::BareError),
+            self.delay.map(Effect::DelayMs),
+            self.close.then_some(Effect::Close),
+            self.lose_response.then_some(Effect::LoseResponse),
+            self.hold.then_some(Effect::Hold),
+            self.hold_response.then_some(Effect::HoldResponse),
+            self.throttle.map(Effect::ThrottleMs),
+            self.corrupt.then_some(Effect::Corrupt),
+            self.count_only.then_some(Effect::Count),
+        ];
+        Rule {
+            name: self.name,
+            api: self.api,
+            effect: effects.into_iter().flatten().next().expect("clap requires an effect"),
+            count: self.count,
+            share: self.share,
+            client_id: self.client_id,
+            node: self.node,
+            topic: self.topic,
+            partition: self.partition,
+            group: self.group,
+            transactional_id: self.transactional_id,
+            timeout_ms: self.timeout,
+        }
     }
-}
-
-/// Parses a time such as `250ms` or `1.5s` into milliseconds.
-pub fn millis(text: &str) -> Result<u32, String> {
-    let time = humantime::parse_duration(text)
-        .map_err(|_| "expected a time with its unit, such as 250ms, 1.5s or 10m")?;
-    let millis = u32::try_from(time.as_nanos().div_ceil(1_000_000)).ok();
-    millis.filter(|millis| *millis <= 86_400_000).ok_or_else(|| "the maximum is 24h".to_owned())
 }
 
 fn partition(text: &str) -> Result<(String, i32), &'static str> {

@@ -105,9 +105,9 @@ Examples:
   heliograph chaos thaw all";
 
 pub const LINKS: &str = "\
-A node is an id, leader:TOPIC-PARTITION, coordinator:GROUP, controller or all.
-`all` means all nodes, but not their clients. To heal a link, use the ids that
-`cut` printed, because the leader may have changed since.
+A node is an id, leader:TOPIC-PARTITION, coordinator:GROUP, transaction:ID,
+controller or all. `all` means all nodes, but not their clients. To heal a link,
+use the ids that `cut` printed, because the leader may have changed since.
 
 Examples:
   heliograph chaos cut 2                      # from all other nodes
@@ -131,7 +131,8 @@ Examples:
 pub const RULES: &str = "\
 A rule affects only requests that match all its filters. If the cluster runs in
 several processes, a rule with a count also needs --node, because each process
-counts separately.
+counts separately. `heliograph guide injected-errors` lists the error codes that
+have an effect, such as REQUEST_TIMED_OUT, after which a write is stored.
 
 Examples:
   heliograph chaos inject Produce --error NOT_ENOUGH_REPLICAS --count 3
@@ -139,6 +140,17 @@ Examples:
   heliograph chaos inject OffsetCommit --lose-response --name lost-commit
   heliograph chaos await lost-commit
   heliograph chaos remove lost-commit";
+
+pub const HOLDS: &str = "\
+A hold takes every matching request, also retries, and later requests on the
+same connection wait behind it. Wait for it with `await`. A request that is
+released is executed even if its client has gone, and the command says so.
+
+Examples:
+  heliograph chaos inject OffsetCommit --hold --group billing --name commit
+  heliograph chaos await commit
+  heliograph chaos release commit
+  heliograph chaos drop-held commit";
 
 pub const UNDO: &str = "\
 The command returns once each partition has a leader and all its replicas are in
@@ -178,12 +190,14 @@ Examples:
 pub const MOVES: &str = "\
 move-leader and move-coordinator return once the node serves requests. If the
 node has no replica of the partition, the old leader's replica is moved to it. A
-new node has no partitions at first. These commands work only in `dev`.
+new node has no partitions at first. remove-node needs enough other brokers for
+all replicas, so add one first. These commands work only in `dev`.
 
 Examples:
   heliograph chaos add-node
   heliograph chaos move-leader orders-0 4
-  heliograph chaos move-coordinator billing leader:orders-0";
+  heliograph chaos move-coordinator billing leader:orders-0
+  heliograph chaos move-coordinator transaction:pay 2";
 
 pub const RUN: &str = "\
 A run begins and ends with `undo --all`, also after Ctrl-C. The same seed and

@@ -137,10 +137,8 @@ impl Processes {
                 prepare_shared_rule(rule, &self.status().await?)?;
             }
         }
-        let mut timeout = COMMAND_TIMEOUT;
-        if let Command::UndoAll { timeout_ms: Some(own) } = command {
-            timeout += Duration::from_millis(own.into());
-        }
+        let own_timeout = Duration::from_millis(command.timeout_ms().unwrap_or(0).into());
+        let timeout = COMMAND_TIMEOUT + own_timeout;
         let body = serde_json::to_string(&command).expect("a command is plain data");
         let send = |url| self.request(url, API, &[], Some(body.clone()), timeout);
         merge(join_all(self.urls.iter().map(send)).await)
@@ -190,7 +188,7 @@ impl Processes {
             };
             let expected = hits.or(info.rule.count).unwrap_or(1);
             if info.hits >= expected {
-                return Ok(Report { hit: vec![name.to_owned()] });
+                return Ok(vec![name.to_owned()].into());
             }
             if !wait.pause().await {
                 return Err(ErrorKind::TimedOut.because(format!(
@@ -287,6 +285,8 @@ fn node_references(command: &mut Command) -> Vec<&mut NodeRef> {
         | Command::Pause { .. }
         | Command::Resume { .. }
         | Command::AwaitRule { .. }
+        | Command::Release { .. }
+        | Command::DropHeld { .. }
         | Command::RemoveRule { .. }
         | Command::Reset {}
         | Command::RunRetention { .. }
@@ -301,8 +301,7 @@ fn node_references(command: &mut Command) -> Vec<&mut NodeRef> {
 /// Gives a rule for several processes a name that is free in all, and refuses a count that each
 /// of them would use up separately.
 fn prepare_shared_rule(rule: &mut Rule, status: &Status) -> Result<(), Error> {
-    let is_counted = rule.count.is_some() || rule.share.is_none();
-    if is_counted && !matches!(rule.node, Some(NodeRef::Id(_))) {
+    if rule.limit().is_some() && !matches!(rule.node, Some(NodeRef::Id(_))) {
         return Err(ErrorKind::Invalid.because(
             "each process would count its own requests: add --node (such as leader:orders-0), \
              or use --share without --count",
@@ -331,7 +330,15 @@ fn merge(results: Vec<Result<Report, Error>>) -> Result<Report, Error> {
             let messages: Vec<&str> = errors.iter().map(|error| error.message.as_str()).collect();
             Err(ErrorKind::NoMatch.because(messages.join("; ")))
         }
-        None => Ok(Report { hit }),
+        None => {
+            let reports = || results.iter().flatten();
+            let warnings = distinct(reports().flat_map(|it| it.warnings.clone()).collect());
+            Ok(Report {
+                hit,
+                warnings,
+                records: reports().flat_map(|it| it.records.clone()).collect(),
+            })
+        }
     }
 }
 
@@ -346,7 +353,7 @@ mod tests {
     use super::*;
 
     fn hit(what: &str) -> Result<Report, Error> {
-        Ok(Report { hit: vec![what.to_owned()] })
+        Ok(vec![what.to_owned()].into())
     }
 
     #[test]

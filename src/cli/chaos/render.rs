@@ -55,8 +55,7 @@ pub fn rules(rules: &[RuleInfo]) -> String {
 }
 
 fn rule_row(RuleInfo { rule, hits }: &RuleInfo) -> [String; 5] {
-    let count = rule.count.or(rule.share.is_none().then_some(1));
-    let hits = count.map_or(hits.to_string(), |count| format!("{hits}/{count}"));
+    let hits = rule.limit().map_or(hits.to_string(), |count| format!("{hits}/{count}"));
     let name = rule.name.clone().unwrap_or_default();
     [name, rule.api.clone(), rule.effect.to_string(), hits, rule.filters().join(" ")]
 }

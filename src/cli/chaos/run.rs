@@ -21,7 +21,7 @@ use wording::timestamp::utc_time_of_day;
 use self::plan::PlannedFault;
 use self::random::{FaultKind, Generator};
 use self::workload::Workload;
-use super::action::millis;
+use super::consumers::millis;
 use super::processes::Processes;
 use super::{Output, with_spinner};
 

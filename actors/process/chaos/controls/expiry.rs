@@ -19,7 +19,7 @@ use crate::coordinators::{ShardId, ShardKind, locate};
 const ONGOING: &str = "Ongoing";
 
 /// The states of a transaction whose markers are not all written.
-const UNFINISHED: [&str; 3] = [ONGOING, "PrepareAbort", "PrepareCommit"];
+pub(super) const UNFINISHED: [&str; 3] = [ONGOING, "PrepareAbort", "PrepareCommit"];
 
 impl Controls {
     /// Expires the offsets of `group`, or of all groups if it is `None`. Returns the affected

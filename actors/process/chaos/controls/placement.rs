@@ -1,6 +1,8 @@
 //! Adds nodes, and moves leaders and coordinators by a reassignment and a preferred election.
 
-use chaos::{Error, ErrorKind, NodeRef};
+use std::sync::atomic::Ordering;
+
+use chaos::{Error, ErrorKind, NodeRef, Report};
 use protocol::ids::{NodeId, PartitionIndex, TopicIdPartition};
 use protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
@@ -14,7 +16,8 @@ use raft::MetadataImage;
 
 use super::{Controls, TIMEOUT, check_code, not_yet, retry};
 use crate::api::cluster::await_topics::is_ready;
-use crate::coordinators::{ShardKind, locate};
+use crate::coordinators::locate;
+use crate::process::chaos::names::Name;
 use crate::process::chaos::nodes::NodeAction;
 use crate::process::chaos::{Chaos, resolve};
 use crate::process::dev::{self, DevSpec, NODES_MAX, VOTERS_MAX, World};
@@ -58,7 +61,8 @@ impl Controls {
                        three nodes, or without --dir";
             return Err(ErrorKind::Failed.because(why));
         }
-        Ok(ids.last().map_or(self.spec.first_id, |last| NodeId(last.0 + 1)))
+        let removed = self.highest_removed_id.load(Ordering::Relaxed);
+        Ok(ids.last().map_or(self.spec.first_id, |last| NodeId(last.0.max(removed) + 1)))
     }
 
     async fn start_node(
@@ -73,20 +77,20 @@ impl Controls {
         chaos.nodes.apply(NodeAction::Start, &NodeRef::Id(id.0)).await
     }
 
-    /// Moves the leader of the group's partition of `__consumer_offsets`.
-    pub async fn move_coordinator(
-        &self,
-        group: &str,
-        node: &NodeRef,
-    ) -> Result<Vec<String>, Error> {
-        let kind = ShardKind::Group;
+    /// Moves the leader of the internal partition that holds a group or a transactional id.
+    pub async fn move_coordinator(&self, name: &str, node: &NodeRef) -> Result<Report, Error> {
+        let name = Name::parse(name);
+        let missing = name.check(&self.cluster).await?;
+        let kind = name.kind();
         self.on_any_node(|node| async move {
             Ok(locate::ensure_topic(&node.host, kind, TIMEOUT).await?)
         })
         .await?;
         self.await_images(|image| image.topics.by_name(kind.topic()).is_some()).await;
-        let partition = locate::group_partition(&*self.image()?, group);
-        self.move_leader(kind.topic(), partition.map_or(0, |index| index.0), node).await
+        let partition = name.shard(&*self.image()?).map_or(0, |shard| shard.partition.0);
+        let hit = self.move_leader(kind.topic(), partition, node).await?;
+        let warning = missing.map(|missing| format!("{missing} yet: is its name right?"));
+        Ok(Report { warnings: warning.into_iter().collect(), ..hit.into() })
     }
 
     /// Makes a node the leader of a partition, and returns the node's path once it serves
@@ -154,7 +158,11 @@ impl Controls {
             partition_index: id.partition.0,
             replicas: Some(replicas),
         }];
-        let topics = vec![ReassignableTopic { name: topic.to_owned(), partitions }];
+        self.reassign(vec![ReassignableTopic { name: topic.to_owned(), partitions }]).await
+    }
+
+    /// Begins to move replicas.
+    pub(super) async fn reassign(&self, topics: Vec<ReassignableTopic>) -> Result<(), Error> {
         let request = AlterPartitionReassignmentsRequest { topics, ..Default::default() };
         let response: AlterPartitionReassignmentsResponse = self.submit(request).await?;
         check_code(response.error_code, response.error_message.as_deref())?;

@@ -8,7 +8,8 @@ use anyhow::{Context, Result, anyhow, ensure};
 use chaos::Command;
 use clap::Parser;
 
-use crate::chaos::action::{Action, millis};
+use crate::chaos::action::Action;
+use crate::chaos::consumers::millis;
 
 const PLAN_BYTES_MAX: u64 = 16 << 20;
 

@@ -1,0 +1,113 @@
+//! Checks the name of a group or a transactional id. Any text has a coordinator, so a mistaken name
+//! would otherwise hit some node, or no request, and the test would pass.
+
+use std::time::Duration;
+
+use chaos::{Error, ErrorKind, RequestFilter};
+use protocol::error_code::ErrorCode;
+use protocol::ids::NodeId;
+use protocol::messages::{DescribeTransactionsRequest, DescribeTransactionsResponse};
+use raft::MetadataImage;
+
+use super::test_client::TestClient;
+use crate::coordinators::{ShardId, ShardKind, locate};
+use crate::process::cluster::ClusterHandle;
+
+/// A coordinator that does not respond within this time is probably the target of a fault.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// What has a coordinator.
+#[derive(Debug, Clone, Copy)]
+pub enum Name<'a> {
+    Group(&'a str),
+    Transaction(&'a str),
+}
+
+impl Name<'_> {
+    /// Reads `transaction:ID`, `coordinator:GROUP`, or else the name of a group.
+    pub fn parse(text: &str) -> Name<'_> {
+        let group = || Name::Group(text.strip_prefix("coordinator:").unwrap_or(text));
+        text.strip_prefix("transaction:").map_or_else(group, Name::Transaction)
+    }
+
+    pub fn kind(self) -> ShardKind {
+        match self {
+            Name::Group(_) => ShardKind::Group,
+            Name::Transaction(_) => ShardKind::Transaction,
+        }
+    }
+
+    /// Its coordinator's partition; `None` before the internal topic exists.
+    pub fn shard(self, image: &MetadataImage) -> Option<ShardId> {
+        let partition = match self {
+            Name::Group(id) => locate::group_partition(image, id),
+            Name::Transaction(id) => locate::transaction_partition(image, id),
+        };
+        Some(ShardId { kind: self.kind(), partition: partition? })
+    }
+
+    pub fn coordinator(self, image: &MetadataImage) -> Option<NodeId> {
+        locate::leader(image, self.shard(image)?)
+    }
+
+    /// Returns `None` if it exists, and otherwise a sentence that says that it does not.
+    ///
+    /// # Errors
+    /// It exists only as the other kind of name.
+    pub async fn check(self, cluster: &ClusterHandle) -> Result<Option<String>, Error> {
+        let client = TestClient::new(cluster);
+        if self.exists(&client).await {
+            return Ok(None);
+        }
+        let (other, missing, advice) = match self {
+            Name::Group(id) => (
+                Name::Transaction(id),
+                format!("there is no group '{id}'"),
+                format!("it is a transactional id, whose coordinator is transaction:{id}"),
+            ),
+            Name::Transaction(id) => (
+                Name::Group(id),
+                format!("there is no transactional id '{id}'"),
+                format!("it is a group, whose coordinator is coordinator:{id}"),
+            ),
+        };
+        if other.exists(&client).await {
+            return Err(ErrorKind::Invalid.because(format!("{missing}: {advice}")));
+        }
+        Ok(Some(missing))
+    }
+
+    async fn exists(self, client: &TestClient) -> bool {
+        if client.image().is_ok_and(|image| self.shard(&image).is_none()) {
+            return false;
+        }
+        let answer = tokio::time::timeout(QUERY_TIMEOUT, Box::pin(self.query(client))).await;
+        answer.ok().flatten().unwrap_or_else(|| self.is_in_journal(&client.cluster))
+    }
+
+    /// `None` if its coordinator cannot say.
+    async fn query(self, client: &TestClient) -> Option<bool> {
+        let id = match self {
+            Name::Group(id) => {
+                return Some(client.admin.group(id).describe().await.ok()?.is_some());
+            }
+            Name::Transaction(id) => id,
+        };
+        let request = DescribeTransactionsRequest { transactional_ids: vec![id.to_owned()] };
+        let node = self.coordinator(&*client.image().ok()?)?;
+        let response: DescribeTransactionsResponse =
+            client.admin.call(node.0, request).await.ok()?;
+        let code = ErrorCode::from_code(response.transaction_states.first()?.error_code);
+        matches!(code, ErrorCode::None | ErrorCode::TransactionalIdNotFound)
+            .then_some(code == ErrorCode::None)
+    }
+
+    fn is_in_journal(self, cluster: &ClusterHandle) -> bool {
+        let mut filter = RequestFilter { last: Some(1), all: true, ..RequestFilter::default() };
+        match self {
+            Name::Group(id) => filter.group = Some(id.to_owned()),
+            Name::Transaction(id) => filter.transactional_id = Some(id.to_owned()),
+        }
+        cluster.neighbours().journal().is_some_and(|it| !it.requests(&filter).entries.is_empty())
+    }
+}

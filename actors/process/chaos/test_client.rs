@@ -1,0 +1,177 @@
+//! The Kafka client with which commands look at groups and records, and the way they wait. It is
+//! inside the process, so no rule or faulty link hits it, and it needs no login.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chaos::{Error, ErrorKind};
+use client::admin::Admin;
+use client::admin::fetch::{self, Isolation, Position};
+use client::admin::offsets::{OffsetSpec, Offsets};
+use client::topic::{PartitionReader, Topic};
+use protocol::batch::RecordBatch;
+use protocol::ids::{TopicId, TopicPartition};
+use protocol::record::Record;
+use raft::MetadataImage;
+use tokio::time::Instant;
+
+use super::resolve;
+use crate::process::cluster::ClusterHandle;
+use crate::process::internal_client::{self, Routing};
+
+/// What the journal shows as the sender of a test's own writes and commits.
+pub const CLIENT_ID: &str = "heliograph-test";
+
+const TIMEOUT_MS: u32 = 30_000;
+
+/// How long the client repeats one call. A wait then learns the reason, and tries again.
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long the last check of a wait may go on after the wait's timeout.
+const LAST_CHECK: Duration = Duration::from_secs(5);
+
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+const FETCH_BYTES: i32 = 256 * 1024;
+
+/// The time limit of a command.
+#[derive(Debug, Clone, Copy)]
+pub struct Deadline {
+    began: Instant,
+    timeout: Duration,
+}
+
+impl Deadline {
+    pub fn after(timeout_ms: Option<u32>) -> Deadline {
+        let timeout = Duration::from_millis(timeout_ms.unwrap_or(TIMEOUT_MS).into());
+        Deadline { began: Instant::now(), timeout }
+    }
+
+    pub fn left(self) -> Duration {
+        self.timeout.saturating_sub(self.began.elapsed())
+    }
+
+    /// The error that says what was still `missing`.
+    pub fn missed(self, missing: &str) -> Error {
+        not_yet(format!("after {} ms, {missing}", self.timeout.as_millis()))
+    }
+
+    /// Repeats `check` for as long as it fails with [`not_yet`]. It runs at least once.
+    pub async fn wait<T, F>(self, mut check: impl FnMut() -> F) -> Result<T, Error>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
+        let mut missing = "a node has not responded".to_owned();
+        loop {
+            let began = Instant::now();
+            match tokio::time::timeout(self.left() + LAST_CHECK, Box::pin(check())).await {
+                Ok(Err(Error { kind: ErrorKind::TimedOut, message })) => missing = message,
+                Ok(outcome) => return outcome,
+                Err(_elapsed) => {}
+            }
+            if self.left().is_zero() {
+                return Err(self.missed(&missing));
+            }
+            // A check of many records leaves the brokers half of their time.
+            let pause = began.elapsed().clamp(PAUSE_MIN, Duration::from_millis(500));
+            tokio::time::sleep(pause.min(self.left())).await;
+        }
+    }
+}
+
+/// A temporary error, after which a wait checks again.
+pub fn not_yet(reason: impl std::fmt::Display) -> Error {
+    ErrorKind::TimedOut.because(reason.to_string())
+}
+
+/// A client for one command.
+#[derive(Debug)]
+pub struct TestClient {
+    pub cluster: ClusterHandle,
+    pub admin: Admin,
+}
+
+impl TestClient {
+    pub fn new(cluster: &ClusterHandle) -> TestClient {
+        let client = internal_client::client(cluster, CLIENT_ID, Routing::AsAddressed);
+        TestClient { cluster: cluster.clone(), admin: Admin::new(client, CALL_TIMEOUT) }
+    }
+
+    pub fn image(&self) -> Result<Arc<MetadataImage>, Error> {
+        resolve::newest_image(&self.cluster).ok_or_else(|| not_yet("no node is running"))
+    }
+
+    pub fn partitions_of(&self, topic: &str) -> Result<Vec<TopicPartition>, Error> {
+        let image = self.image()?;
+        let missing = || not_yet(format!("there is no topic '{topic}'"));
+        let found = image.topics.by_name(topic).ok_or_else(missing)?;
+        Ok(found.partitions.keys().map(|index| TopicPartition::new(topic, index.0)).collect())
+    }
+
+    /// An offset for every one of the partitions.
+    pub async fn offsets(
+        &self,
+        of: &[TopicPartition],
+        spec: OffsetSpec,
+    ) -> Result<Offsets, Error> {
+        if of.is_empty() {
+            return Ok(Offsets::new());
+        }
+        let offsets = Box::pin(self.admin.offsets(of, spec)).await.map_err(not_yet)?;
+        match of.iter().find(|partition| !offsets.contains_key(partition)) {
+            Some(partition) => Err(not_yet(format!("{partition} has no leader"))),
+            None => Ok(offsets),
+        }
+    }
+
+    /// Passes the batches in a range of offsets to `visit`, until that returns false. Markers are
+    /// left out.
+    pub async fn visit_batches(
+        &self,
+        at: &TopicPartition,
+        (offsets, isolation): (Range<i64>, Isolation),
+        visit: &mut (dyn FnMut(&RecordBatch) -> Result<bool, Error> + Send),
+    ) -> Result<(), Error> {
+        if offsets.is_empty() {
+            return Ok(());
+        }
+        let topic =
+            Box::pin(Topic::open(self.admin.client(), &at.topic)).await.map_err(not_yet)?;
+        let reader = PartitionReader::new(&topic, at.partition.0, offsets, isolation);
+        let mut reader = reader.with_fetch_bytes(FETCH_BYTES);
+        while let Some(batch) = Box::pin(reader.next()).await.map_err(not_yet)? {
+            if !batch.header.is_control() && !visit(&batch)? {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Passes the committed records in a range of offsets to `visit`, until that returns false.
+    pub async fn visit_records(
+        &self,
+        at: &TopicPartition,
+        offsets: Range<i64>,
+        visit: &mut (dyn FnMut(Record) -> Result<bool, Error> + Send),
+    ) -> Result<(), Error> {
+        let (position, end) = (
+            Position {
+                partition: at.clone(),
+                topic_id: TopicId::default(),
+                offset: offsets.start,
+            },
+            offsets.end,
+        );
+        let unreadable = |error: client::Error| ErrorKind::Failed.because(error.to_string());
+        let mut each = |batch: &RecordBatch| {
+            for record in fetch::records(&position, batch).map_err(unreadable)? {
+                let record = record.map_err(unreadable)?;
+                if record.offset.0 >= end || !visit(record)? {
+                    return Ok(false);
+                }
+            }
+            Ok(true)
+        };
+        self.visit_batches(at, (offsets, Isolation::Committed), &mut each).await
+    }
+}
