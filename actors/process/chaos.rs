@@ -4,6 +4,7 @@
 mod actors;
 mod controls;
 mod disks;
+mod groups;
 mod links;
 mod names;
 mod nodes;
@@ -25,6 +26,7 @@ use crate::host::faults::holds::HoldEnd;
 use crate::journal;
 use crate::process::cluster::ClusterHandle;
 use controls::Controls;
+use groups::TestedGroup;
 use links::LinkAction;
 use nodes::{NodeAction, Nodes};
 use test_client::{Deadline, TestClient};
@@ -117,7 +119,15 @@ impl Chaos {
     async fn carry_out_for_tests(&self, command: Command) -> Result<Report, Error> {
         let (client, deadline) =
             (TestClient::new(&self.cluster), Deadline::after(command.timeout_ms()));
-        Box::pin(self.controls()?.carry_out(self, &command, &client, deadline)).await
+        let tested = |id| TestedGroup::new(&client, id);
+        match &command {
+            Command::Rebalance { group, .. } => Box::pin(tested(group).rebalance(deadline)).await,
+            Command::ExpireMembers { group } => Box::pin(tested(group).expire_members()).await,
+            Command::AwaitGroup { group, members, .. } => {
+                Box::pin(tested(group).wait(*members, deadline)).await
+            }
+            _ => Box::pin(self.controls()?.carry_out(self, &command, &client, deadline)).await,
+        }
     }
 
     /// The supervision trees of the nodes; every actor comes after its supervisor.

@@ -19,12 +19,14 @@ use tokio::io::{AsyncWriteExt, DuplexStream};
 use tokio_util::sync::CancellationToken;
 
 use crate::api;
+use crate::connection::observation::{self, Observation};
 use crate::host::peers::Plane;
 use crate::process::cluster::ClusterHandle;
 use crate::request::broker::Broker;
 use crate::request::context::RequestContext;
 use crate::request::listener_purpose::ListenerPurpose;
 use crate::request::session::Session;
+use crate::request::started::Reply;
 
 /// The address of [`best_broker`].
 const BOOTSTRAP: &str = "This process";
@@ -154,7 +156,14 @@ impl Target {
             RequestContext::of_client(broker, ListenerPurpose::Client, name, address)
                 .with_request(header.api_version, header.client_id.clone());
         context.session = Arc::new(Session::internal());
-        Ok(Box::pin(api::respond(context, request)).await.ok_or("the request is not served")?)
+        // The journal is about applications, but it has to know who wrote each record.
+        let is_write = request.api_key() == ApiKey::Produce;
+        let observation = is_write.then(|| Observation::begin(&context, &request)).flatten();
+        let started = Box::pin(api::begin(context, request)).await;
+        match observation::wrap(observation, started).finish().await {
+            Reply::Response(response) => Ok(response),
+            Reply::Nothing | Reply::Close => Err("the request is not served".into()),
+        }
     }
 }
 

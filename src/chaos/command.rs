@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::records::NewRecord;
 use crate::rule::Rule;
 use crate::target::{Endpoint, NodeRef};
 
@@ -93,6 +94,24 @@ pub enum Command {
     DropHeld { rule: String },
     /// Removes a rule.
     RemoveRule { rule: String },
+    /// Makes every member of a group revoke all its partitions. Returns once the members have
+    /// partitions again, so they must keep polling meanwhile.
+    Rebalance {
+        group: String,
+        /// 30 seconds by default.
+        timeout_ms: Option<u32>,
+    },
+    /// Removes all members of a group, as if their sessions had timed out. Those that still run
+    /// lose their partitions at their next heartbeat, and join again.
+    ExpireMembers { group: String },
+    /// Waits until a group is stable, and its members have partitions.
+    AwaitGroup {
+        group: String,
+        /// Exactly this many members; by default at least one.
+        members: Option<u32>,
+        /// 30 seconds by default.
+        timeout_ms: Option<u32>,
+    },
     /// Removes every fault, starts the nodes that are down, and waits until each partition has a
     /// leader and its full ISR.
     UndoAll {
@@ -102,6 +121,49 @@ pub enum Command {
     /// Removes every fault, aborts open transactions, and deletes all mirrors, topics and groups.
     /// Topics that were given at the start are created again.
     Reset {},
+    /// Writes records to a topic. Returns their places, such as `orders-0@42`.
+    Produce {
+        topic: String,
+        records: Vec<NewRecord>,
+        /// Keys, values and the values of headers are base64 instead of text.
+        #[serde(default)]
+        base64: bool,
+    },
+    /// Reads all committed records of a topic, at most 10,000, by partition and offset. It joins no
+    /// group.
+    Consume {
+        topic: String,
+        /// First waits until the topic has at least this many.
+        count: Option<u64>,
+        /// Keys, values and the values of headers are base64 instead of text.
+        #[serde(default)]
+        base64: bool,
+        /// 30 seconds by default.
+        timeout_ms: Option<u32>,
+    },
+    /// Waits until a topic has at least `count` committed records.
+    AwaitRecords {
+        topic: String,
+        count: u64,
+        /// 30 seconds by default.
+        timeout_ms: Option<u32>,
+    },
+    /// Waits until these groups exist, no readable record follows their commits, and no transaction
+    /// is open.
+    AwaitIdle {
+        groups: Vec<String>,
+        /// 30 seconds by default.
+        timeout_ms: Option<u32>,
+    },
+    /// Makes a running group receive records again that it has committed, as after a lost commit.
+    /// Returns once the members have fetched them, so they must keep polling meanwhile.
+    Redeliver {
+        group: String,
+        /// The most records to repeat in each partition, 100 by default.
+        count: Option<u64>,
+        /// 30 seconds by default.
+        timeout_ms: Option<u32>,
+    },
     /// Deletes the segments that are past their retention, in one topic or in all.
     RunRetention { topic: Option<String> },
     /// Compacts one topic or all, including the active segments.
@@ -127,7 +189,14 @@ pub enum Command {
 impl Command {
     /// The timeout that it was given, if it is a command that waits.
     pub fn timeout_ms(&self) -> Option<u32> {
-        let (Command::AwaitRule { timeout_ms, .. } | Command::UndoAll { timeout_ms }) = self
+        let (Command::AwaitRule { timeout_ms, .. }
+        | Command::UndoAll { timeout_ms }
+        | Command::Rebalance { timeout_ms, .. }
+        | Command::AwaitGroup { timeout_ms, .. }
+        | Command::Consume { timeout_ms, .. }
+        | Command::AwaitRecords { timeout_ms, .. }
+        | Command::AwaitIdle { timeout_ms, .. }
+        | Command::Redeliver { timeout_ms, .. }) = self
         else {
             return None;
         };
@@ -143,6 +212,14 @@ impl Command {
                 | Command::Release { .. }
                 | Command::DropHeld { .. }
                 | Command::RemoveRule { .. }
+                | Command::Rebalance { .. }
+                | Command::ExpireMembers { .. }
+                | Command::AwaitGroup { .. }
+                | Command::Produce { .. }
+                | Command::Consume { .. }
+                | Command::AwaitRecords { .. }
+                | Command::AwaitIdle { .. }
+                | Command::Redeliver { .. }
                 | Command::Reset {}
                 | Command::RunRetention { .. }
                 | Command::RunCompaction { .. }

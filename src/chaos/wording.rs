@@ -30,6 +30,12 @@ impl Command {
             let id = path.strip_prefix("node/").and_then(|rest| rest.split('/').next());
             event.node = id.and_then(|id| id.parse().ok());
         }
+        if let Command::Rebalance { group, .. }
+        | Command::ExpireMembers { group }
+        | Command::Redeliver { group, .. } = self
+        {
+            event.group = Some(group.clone());
+        }
         if let Command::Inject(rule) = self {
             let text = format!("{}: {rule}", event.text);
             return Some(rule.event(time_ms, text));
@@ -62,6 +68,14 @@ impl Command {
             Command::AwaitRule { .. } => ("triggered", None),
             Command::Release { .. } => ("released", end),
             Command::DropHeld { .. } => ("dropped", fault),
+            Command::Rebalance { .. } => ("rebalanced", fault),
+            Command::ExpireMembers { .. } => ("expired", fault),
+            Command::Redeliver { .. } => ("redelivered from", fault),
+            Command::AwaitGroup { .. } => ("stable:", None),
+            Command::AwaitRecords { .. } => ("found", None),
+            Command::AwaitIdle { .. } => ("idle:", None),
+            Command::Produce { .. } => ("wrote", None),
+            Command::Consume { .. } => ("read", None),
             Command::RemoveRule { .. } => ("removed", end),
             Command::UndoAll { .. } => ("undone:", end),
             Command::Reset {} => ("cleared", control),

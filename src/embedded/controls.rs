@@ -216,6 +216,34 @@ impl Cluster {
         self.execute(Command::DropHeld { rule: name.to_owned() })
     }
 
+    /// Makes a group's members revoke all their partitions, and waits until they have new ones.
+    /// The consumers must keep polling on other threads meanwhile.
+    ///
+    /// # Errors
+    /// `NoMatch` if there is no such group, `Failed` if its members leave, and `TimedOut` if they
+    /// have not rejoined after 30 seconds.
+    pub fn rebalance(&self, group: &str) -> Result<Report> {
+        self.execute(Command::Rebalance { group: group.to_owned(), timeout_ms: None })
+    }
+
+    /// Removes all members of a group, as if their sessions had timed out.
+    ///
+    /// # Errors
+    /// `NoMatch` if there is no such group, and `Failed` if it has no members.
+    pub fn expire_members(&self, group: &str) -> Result<Report> {
+        self.execute(Command::ExpireMembers { group: group.to_owned() })
+    }
+
+    /// Makes a running group receive up to 100 committed records of each partition again, and waits
+    /// until it has fetched them. The consumers must keep polling on other threads meanwhile.
+    ///
+    /// # Errors
+    /// `NoMatch` if there is no such group, and `TimedOut` if it has committed or fetched nothing
+    /// after 30 seconds.
+    pub fn redeliver(&self, group: &str) -> Result<Report> {
+        self.execute(Command::Redeliver { group: group.to_owned(), count: None, timeout_ms: None })
+    }
+
     /// Removes a rule.
     ///
     /// # Errors
@@ -328,6 +356,61 @@ impl Cluster {
         self.execute(Command::Reset {})
     }
 
+    /// Writes records, or plain values, and reports their places, such as `orders-0@42`.
+    ///
+    /// # Errors
+    /// `NoMatch` if the topic or a partition does not exist, and `Failed` if a record is refused.
+    pub fn produce(
+        &self,
+        topic: &str,
+        records: impl IntoIterator<Item = impl Into<NewRecord>>,
+    ) -> Result<Report> {
+        let records = records.into_iter().map(Into::into).collect();
+        self.execute(Command::Produce { topic: topic.to_owned(), records, base64: false })
+    }
+
+    /// Reads all committed records of a topic, once it has at least `count`.
+    ///
+    /// # Errors
+    /// `TimedOut` if it has too few after 30 seconds, `NoMatch` if it does not exist and there is no
+    /// `count`, and `Failed` if it has more than 10,000 records or one that is not text.
+    pub fn consume(
+        &self,
+        topic: &str,
+        count: impl Into<Option<u64>>,
+    ) -> Result<Vec<StoredRecord>> {
+        let (topic, count) = (topic.to_owned(), count.into());
+        Ok(self
+            .execute(Command::Consume { topic, count, base64: false, timeout_ms: None })?
+            .records)
+    }
+
+    /// Waits until a group is stable with this many members, or with any, and has partitions.
+    ///
+    /// # Errors
+    /// `TimedOut` after 30 seconds, with what was still missing.
+    pub fn await_group(&self, group: &str, members: impl Into<Option<u32>>) -> Result<Report> {
+        let (group, members) = (group.to_owned(), members.into());
+        self.execute(Command::AwaitGroup { group, members, timeout_ms: None })
+    }
+
+    /// Waits until a topic has at least `count` committed records.
+    ///
+    /// # Errors
+    /// `TimedOut` after 30 seconds, with what was still missing.
+    pub fn await_records(&self, topic: &str, count: u64) -> Result<Report> {
+        self.execute(Command::AwaitRecords { topic: topic.to_owned(), count, timeout_ms: None })
+    }
+
+    /// Waits until the groups exist, no readable record follows their commits, and no transaction
+    /// is open.
+    ///
+    /// # Errors
+    /// `Invalid` without a group, and `TimedOut` after 30 seconds, with what was still missing.
+    pub fn await_idle(&self, groups: &[&str]) -> Result<Report> {
+        self.execute(Command::AwaitIdle { groups: owned(groups), timeout_ms: None })
+    }
+
     /// Deletes the segments that are past their topic's `retention.ms` or `retention.bytes`.
     ///
     /// # Errors
@@ -389,6 +472,10 @@ impl Cluster {
     pub fn move_coordinator(&self, name: &str, node: impl Display) -> Result<Report> {
         self.execute(Command::MoveCoordinator { name: name.into(), node: parse(node)? })
     }
+}
+
+fn owned(names: &[&str]) -> Vec<String> {
+    names.iter().map(|name| (*name).to_owned()).collect()
 }
 
 fn parse<T: FromStr<Err = chaos::Error>>(name: impl Display) -> Result<T> {

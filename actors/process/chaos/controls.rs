@@ -7,7 +7,9 @@
 
 mod cleaning;
 mod expiry;
+mod idle;
 mod placement;
+mod records;
 mod reset;
 
 use std::sync::Arc;
@@ -26,6 +28,7 @@ use storage::CleaningKind;
 use tokio_util::sync::DropGuard;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::groups::TestedGroup;
 use super::test_client::{Deadline, TestClient, not_yet};
 use super::{Chaos, resolve};
 use crate::api::admin::wait_until_seen;
@@ -92,6 +95,19 @@ impl Controls {
     ) -> Result<Report, Error> {
         let report: BoxFuture<'_, Result<Report, Error>> = match command {
             Command::Reset {} => reported(self.reset(chaos)),
+            Command::Produce { topic, records, base64 } => {
+                Box::pin(records::produce(client, topic, records, *base64))
+            }
+            Command::Consume { topic, count, base64, .. } => {
+                Box::pin(records::consume(client, topic, (*count, *base64), deadline))
+            }
+            Command::AwaitRecords { topic, count, .. } => {
+                Box::pin(records::await_count(client, topic, *count, deadline))
+            }
+            Command::AwaitIdle { groups, .. } => Box::pin(idle::wait(client, groups, deadline)),
+            Command::Redeliver { group, count, .. } => Box::pin(async move {
+                TestedGroup::new(client, group).redeliver(*count, chaos.journal()?, deadline).await
+            }),
             Command::RunRetention { topic } => {
                 reported(self.clean(CleaningKind::Retention, topic.as_deref()))
             }

@@ -35,7 +35,10 @@ impl HttpAudit {
         }
         let mut line = start_line(config, address, &request);
         let (head, body) = request.into_parts();
-        let (body, command) = read_json(body).await;
+        let (body, mut command) = read_json(body).await;
+        if let Some(records) = command.get_mut("records") {
+            *records = records.as_array().map_or(0, Vec::len).into();
+        }
         line.request = command.to_string();
         line.on_authorized();
         let response = next.run(Request::from_parts(head, body.into())).await;

@@ -3,7 +3,7 @@
 use chaos::{Command, DiskFault, Effect, Endpoint, NodeRef, Rule};
 use clap::{Args, Subcommand, ValueEnum};
 
-use super::consumers::millis;
+use super::consumers::{ConsumerAction, millis};
 use super::help;
 
 #[derive(Subcommand, Debug)]
@@ -100,6 +100,8 @@ pub enum Action {
         /// The name that `inject` printed
         rule: String,
     },
+    #[command(flatten)]
+    Consumers(ConsumerAction),
     /// Remove a rule
     #[command(after_help = help::RULES)]
     Remove {
@@ -311,6 +313,7 @@ impl Action {
             }
             Action::Release { rule } => Command::Release { rule },
             Action::DropHeld { rule } => Command::DropHeld { rule },
+            Action::Consumers(action) => action.into_command(),
             Action::Remove { rule } => Command::RemoveRule { rule },
             Action::Undo { timeout, .. } => Command::UndoAll { timeout_ms: Some(timeout) },
             Action::Reset { .. } => Command::Reset {},

@@ -152,6 +152,35 @@ Examples:
   heliograph chaos release commit
   heliograph chaos drop-held commit";
 
+pub const GROUPS: &str = "\
+`rebalance` returns once the members have revoked their partitions and have new
+ones. `redeliver` lowers the group's offsets and removes its members, as after a
+lost commit, and returns once they have fetched the records again; it works only
+in `dev`. Both fail if the application does not poll.
+
+Examples:
+  heliograph chaos rebalance billing
+  heliograph chaos expire-members billing
+  heliograph chaos redeliver billing --count 5";
+
+pub const WAITS: &str = "\
+Groups are idle when they exist, no readable record follows their commits, and
+no transaction is open. After a timeout, the message says what was missing.
+await-records and await-idle work only in `dev`.
+
+Examples:
+  heliograph chaos await-group billing --members 2
+  heliograph chaos await-records invoices 5 --timeout 10s
+  heliograph chaos await-idle billing shipping";
+
+pub const RECORDS: &str = "\
+No rule or faulty link hits these commands, and they join no group. With --json,
+`consume` also prints keys, headers and offsets. They work only in `dev`.
+
+Examples:
+  heliograph chaos produce orders first second --key alice
+  heliograph chaos consume invoices --count 2";
+
 pub const UNDO: &str = "\
 The command returns once each partition has a leader and all its replicas are in
 sync. If one process hosts all the replicas, as in `dev`, the preferred replica

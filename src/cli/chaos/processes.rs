@@ -288,6 +288,14 @@ fn node_references(command: &mut Command) -> Vec<&mut NodeRef> {
         | Command::Release { .. }
         | Command::DropHeld { .. }
         | Command::RemoveRule { .. }
+        | Command::Rebalance { .. }
+        | Command::ExpireMembers { .. }
+        | Command::AwaitGroup { .. }
+        | Command::Produce { .. }
+        | Command::Consume { .. }
+        | Command::AwaitRecords { .. }
+        | Command::AwaitIdle { .. }
+        | Command::Redeliver { .. }
         | Command::Reset {}
         | Command::RunRetention { .. }
         | Command::RunCompaction { .. }

@@ -9,6 +9,10 @@ use wildmatch::WildMatch;
 
 /// One line for each thing that was hit.
 pub fn report(command: &Command, report: &Report) -> String {
+    if matches!(command, Command::Consume { .. }) {
+        let values = report.records.iter().map(|it| it.value.as_deref().unwrap_or("null"));
+        return values.flat_map(|value| [value, "\n"]).collect();
+    }
     let verb = command.verb();
     let mut lines: Vec<String> = report.hit.iter().map(|hit| format!("{verb} {hit}")).collect();
     if lines.is_empty() {

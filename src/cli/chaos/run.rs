@@ -127,7 +127,14 @@ async fn apply(
             () = with_spinner(&next, tokio::time::sleep_until(due)) => {}
         }
         // An abandoned fault could arrive after the final undo.
-        let waits = matches!(step.command, Command::AwaitRule { .. } | Command::UndoAll { .. });
+        let waits = matches!(
+            step.command,
+            Command::AwaitRule { .. }
+                | Command::AwaitGroup { .. }
+                | Command::AwaitRecords { .. }
+                | Command::AwaitIdle { .. }
+                | Command::UndoAll { .. }
+        );
         let began = tools::now();
         let result = tokio::select! {
             () = interrupt.received(), if waits => bail!("interrupted"),

@@ -1,0 +1,113 @@
+//! Decides whether groups have processed everything.
+//!
+//! A group may write what another one reads, and their commits cannot be read at the same moment.
+//! So the ends of their partitions are read before and after the commits, and must be the same.
+
+use std::collections::BTreeSet;
+
+use chaos::{Error, ErrorKind, Report};
+use client::admin::fetch::Isolation;
+use client::admin::offsets::{OffsetSpec, Offsets};
+use protocol::ids::TopicPartition;
+use protocol::messages::{ListTransactionsRequest, ListTransactionsResponse};
+use protocol::record::Record;
+
+use super::expiry::UNFINISHED;
+use crate::process::chaos::groups::{self, TestedGroup};
+use crate::process::chaos::test_client::{Deadline, TestClient, not_yet};
+
+/// How far an idle group has read.
+pub struct Progress {
+    /// All partitions of the topics that it reads.
+    pub partitions: Vec<TopicPartition>,
+    pub commits: Offsets,
+}
+
+/// Waits until the groups are idle.
+pub async fn wait(
+    client: &TestClient,
+    groups: &[String],
+    deadline: Deadline,
+) -> Result<Report, Error> {
+    if groups.is_empty() {
+        let why =
+            "name at least one group: a cluster whose consumers have not started is idle too";
+        return Err(ErrorKind::Invalid.because(why));
+    }
+    let attempt = || async {
+        let (progress, _) = check(client, groups).await?;
+        match groups.iter().zip(progress).find(|(_, it)| it.partitions.is_empty()) {
+            Some((id, _)) => {
+                Err(not_yet(format!("group '{id}' has no partitions and no commits")))
+            }
+            None => Ok(()),
+        }
+    };
+    deadline.wait(attempt).await?;
+    Ok(Vec::from_iter(groups.iter().map(|id| format!("group/{id}"))).into())
+}
+
+/// If the groups are idle, returns the progress of each, and the ends of their partitions.
+pub async fn check(
+    client: &TestClient,
+    groups: &[String],
+) -> Result<(Vec<Progress>, Offsets), Error> {
+    let mut described = Vec::new();
+    for id in groups {
+        let group = TestedGroup::new(client, id);
+        let description = group.settled().await?;
+        let used = match description.members.is_empty() {
+            true => group.commits(&description).await?.into_keys().collect(),
+            false => groups::assigned(&description),
+        };
+        let topics = BTreeSet::from_iter(used.iter().map(|at| at.topic.as_str()));
+        let partitions = topics.into_iter().map(|topic| client.partitions_of(topic));
+        described.push((group, description, partitions.collect::<Result<Vec<_>, _>>()?.concat()));
+    }
+    let all = BTreeSet::from_iter(described.iter().flat_map(|(.., partitions)| partitions));
+    let all = Vec::from_iter(all.into_iter().cloned());
+    let starts = client.offsets(&all, OffsetSpec::Earliest).await?;
+    let ends = client.offsets(&all, OffsetSpec::Latest(Isolation::Committed)).await?;
+    let mut progress = Vec::new();
+    for (id, (group, description, partitions)) in groups.iter().zip(described) {
+        let commits = group.commits(&description).await?;
+        for at in &partitions {
+            let (commit, end) = (commits.get(at).copied(), ends[at]);
+            let mut fail = |record: Record| {
+                let commit = commit.map_or("it has no commit there".to_owned(), |offset| {
+                    format!("its commit is {offset}")
+                });
+                Err(not_yet(format!(
+                    "group '{id}' has not committed past {at}@{}: {commit}, and the end is {end}",
+                    record.offset
+                )))
+            };
+            client.visit_records(at, commit.unwrap_or(0).max(starts[at])..end, &mut fail).await?;
+        }
+        progress.push(Progress { partitions, commits });
+    }
+    check_transactions(client).await?;
+    let written = client.offsets(&all, OffsetSpec::Latest(Isolation::Uncommitted)).await?;
+    match all.iter().find(|at| written[*at] != ends[*at]) {
+        Some(at) => Err(not_yet(format!("{at} has new records, or an open transaction"))),
+        None => Ok((progress, ends)),
+    }
+}
+
+async fn check_transactions(client: &TestClient) -> Result<(), Error> {
+    let state_filters = UNFINISHED.map(str::to_owned).into();
+    let request = ListTransactionsRequest { state_filters, ..Default::default() };
+    let image = client.image()?;
+    if image.topics.by_name(raft::TRANSACTION_STATE).is_none() {
+        return Ok(());
+    }
+    for broker in image.cluster.unfenced().map(|broker| broker.id).collect::<Vec<_>>() {
+        let listed = Box::pin(client.admin.call(broker.0, request.clone())).await;
+        let listed: ListTransactionsResponse = listed.map_err(not_yet)?;
+        super::check_code(listed.error_code, None).map_err(not_yet)?;
+        if let Some(open) = listed.transaction_states.first() {
+            return Err(not_yet(format!("the transaction '{}' is open", open.transactional_id)));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,212 @@
+//! Writes, reads and counts the records of a topic for a test that has no client of its own.
+
+use std::collections::BTreeMap;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use chaos::{Error, ErrorKind, Header, NewRecord, Report, StoredRecord};
+use client::admin::fetch::Isolation;
+use client::admin::offsets::OffsetSpec;
+use client::producer::partitioner::murmur2;
+use client::text::plural;
+use client::topic::Topic;
+use protocol::batch::BatchBuilder;
+use protocol::ids::{Sequence, TopicPartition};
+use protocol::record::{Record, RecordHeader};
+
+use crate::process::chaos::test_client::{Deadline, TestClient, not_yet};
+use crate::runtime::clock::Clock;
+
+/// The most records that one command writes or reads.
+const RECORDS_MAX: usize = 10_000;
+
+/// The most bytes of keys and values that one command reads.
+const READ_BYTES_MAX: usize = 32 << 20;
+
+/// A batch ends once it has this many bytes, which is the default of Kafka's `batch.size`.
+const BATCH_BYTES: usize = 16 << 10;
+
+/// Writes records with an idempotent producer and `acks=all`, and returns their places.
+pub async fn produce(
+    client: &TestClient,
+    topic: &str,
+    records: &[NewRecord],
+    is_base64: bool,
+) -> Result<Report, Error> {
+    if !(1..=RECORDS_MAX).contains(&records.len()) {
+        return Err(ErrorKind::Invalid.because(format!("give 1 to {RECORDS_MAX} records")));
+    }
+    if raft::is_internal(topic) {
+        let why = format!("'{topic}' is an internal topic, which only the brokers write to");
+        return Err(ErrorKind::Invalid.because(why));
+    }
+    let partitions = client.partitions_of(topic).map_err(as_no_match)?;
+    let mut by_partition: BTreeMap<&TopicPartition, Vec<(usize, Record)>> = BTreeMap::new();
+    for (number, given) in records.iter().enumerate() {
+        let record = decode(given, is_base64)?;
+        let by_key = |key: &Bytes| (murmur2(key) & 0x7fff_ffff) as usize % partitions.len();
+        let at = match given.partition {
+            None => &partitions[record.key.as_ref().map_or(0, by_key)],
+            Some(index) => {
+                partitions.iter().find(|at| at.partition.0 == index).ok_or_else(|| {
+                    ErrorKind::NoMatch.because(format!("there is no partition {topic}-{index}"))
+                })?
+            }
+        };
+        by_partition.entry(at).or_default().push((number, record));
+    }
+    let deadline = Deadline::after(None);
+    let new_id = || async { Box::pin(client.admin.producer_id()).await.map_err(not_yet) };
+    let (id, epoch) = deadline.wait(new_id).await?;
+    let mut places = vec![String::new(); records.len()];
+    for (at, records) in by_partition {
+        let (mut rest, mut sequence) = (records.as_slice(), 0);
+        while !rest.is_empty() {
+            let mut batch = BatchBuilder::new().producer(id, epoch, Sequence(sequence));
+            let mut numbers = Vec::new();
+            while batch.records_len() < BATCH_BYTES
+                && let Some((number, it)) = rest.split_off_first()
+            {
+                batch.append(it.timestamp, it.key.as_deref(), it.value.as_deref(), &it.headers);
+                numbers.push(*number);
+            }
+            let bytes = batch.build();
+            let base_offset = deadline.wait(|| write(client, at, bytes.clone())).await?;
+            for (number, offset) in numbers.into_iter().zip(base_offset..) {
+                places[number] = format!("{at}@{offset}");
+            }
+            sequence += batch.count();
+        }
+    }
+    Ok(places.into())
+}
+
+async fn write(client: &TestClient, at: &TopicPartition, batch: Bytes) -> Result<i64, Error> {
+    let topic = Box::pin(Topic::open(client.admin.client(), &at.topic)).await.map_err(not_yet)?;
+    Box::pin(topic.write(at.partition.0, batch)).await.map_err(|error| match error.code() {
+        Some(code) if !code.is_retriable() => ErrorKind::Failed.because(error.to_string()),
+        Some(_) | None => not_yet(error),
+    })
+}
+
+fn as_no_match(error: Error) -> Error {
+    ErrorKind::NoMatch.because(error.message)
+}
+
+fn decode(record: &NewRecord, is_base64: bool) -> Result<Record, Error> {
+    let bytes = |text: &String| match is_base64 {
+        true => STANDARD.decode(text).map(Bytes::from).map_err(|_| {
+            ErrorKind::Invalid.because("a key, a value or a header's value is not valid base64")
+        }),
+        false => Ok(Bytes::from(text.clone())),
+    };
+    let header = |(key, value): (&String, &String)| {
+        Ok(RecordHeader { key: key.clone().into(), value: Some(bytes(value)?) })
+    };
+    Ok(Record {
+        offset: protocol::ids::Offset::NONE,
+        timestamp: Clock::System.wall_time(),
+        key: record.key.as_ref().map(bytes).transpose()?,
+        value: record.value.as_ref().map(bytes).transpose()?,
+        headers: record.headers.iter().map(header).collect::<Result<_, Error>>()?,
+    })
+}
+
+fn encode(at: &TopicPartition, record: &Record, is_base64: bool) -> Result<StoredRecord, Error> {
+    let offset = record.offset.0;
+    let text = |bytes: &Bytes| match is_base64 {
+        true => Ok(STANDARD.encode(bytes)),
+        false => String::from_utf8(bytes.to_vec()).map_err(|_| {
+            let why = format!("{at}@{offset} is not text: read it with the option base64");
+            ErrorKind::Failed.because(why)
+        }),
+    };
+    let header = |header: &RecordHeader| {
+        let value = header.value.as_ref().map(text).transpose()?;
+        Ok(Header { key: String::from_utf8_lossy(&header.key).into_owned(), value })
+    };
+    Ok(StoredRecord {
+        partition: at.partition.0,
+        offset,
+        timestamp_ms: record.timestamp.0,
+        key: record.key.as_ref().map(text).transpose()?,
+        value: record.value.as_ref().map(text).transpose()?,
+        headers: record.headers.iter().map(header).collect::<Result<_, Error>>()?,
+    })
+}
+
+/// Passes all committed records of a topic to `visit`.
+async fn visit_topic(
+    client: &TestClient,
+    topic: &str,
+    visit: &mut (dyn FnMut(&TopicPartition, Record) -> Result<(), Error> + Send),
+) -> Result<(), Error> {
+    let partitions = client.partitions_of(topic)?;
+    let starts = client.offsets(&partitions, OffsetSpec::Earliest).await?;
+    let ends = client.offsets(&partitions, OffsetSpec::Latest(Isolation::Committed)).await?;
+    for at in &partitions {
+        let mut each = |record| visit(at, record).map(|()| true);
+        client.visit_records(at, starts[at]..ends[at], &mut each).await?;
+    }
+    Ok(())
+}
+
+/// Waits until a topic has at least `wanted` committed records.
+pub async fn await_count(
+    client: &TestClient,
+    topic: &str,
+    wanted: u64,
+    deadline: Deadline,
+) -> Result<Report, Error> {
+    let check = || async {
+        let mut found = 0;
+        let mut count = |_: &TopicPartition, _| {
+            found += 1;
+            Ok(())
+        };
+        visit_topic(client, topic, &mut count).await?;
+        if found < wanted {
+            return Err(not_yet(format!("{topic} has {found} of {wanted} committed records")));
+        }
+        Ok(vec![format!("{} in {topic}", plural(found, "record"))].into())
+    };
+    deadline.wait(check).await
+}
+
+/// Reads all committed records of a topic, once it has at least `wanted`.
+pub async fn consume(
+    client: &TestClient,
+    topic: &str,
+    (wanted, is_base64): (Option<u64>, bool),
+    deadline: Deadline,
+) -> Result<Report, Error> {
+    match wanted {
+        Some(wanted) => drop(await_count(client, topic, wanted, deadline).await?),
+        None => drop(client.partitions_of(topic).map_err(as_no_match)?),
+    }
+    let read = || async {
+        let (mut records, mut bytes) = (Vec::new(), 0);
+        let mut keep = |at: &TopicPartition, record: Record| {
+            let headers = record.headers.iter().flat_map(|it| it.value.iter().chain([&it.key]));
+            bytes += record
+                .key
+                .iter()
+                .chain(&record.value)
+                .chain(headers)
+                .map(Bytes::len)
+                .sum::<usize>();
+            if records.len() == RECORDS_MAX || bytes > READ_BYTES_MAX {
+                let limit = format!("{RECORDS_MAX} records or {} MiB", READ_BYTES_MAX >> 20);
+                let why = format!("{topic} has more than {limit}: read it with a Kafka client");
+                return Err(ErrorKind::Failed.because(why));
+            }
+            records.push(encode(at, &record, is_base64)?);
+            Ok(())
+        };
+        visit_topic(client, topic, &mut keep).await?;
+        let hit = vec![format!("{} in {topic}", plural(records.len(), "record"))];
+        Ok(Report { hit, records, warnings: Vec::new() })
+    };
+    deadline.wait(read).await
+}
