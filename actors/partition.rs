@@ -202,6 +202,8 @@ impl FollowerSession {
 /// A request to delete records.
 #[derive(Debug)]
 pub(crate) struct Deletion {
+    /// Also if the topic's `cleanup.policy` lacks `delete`.
+    pub ignores_policy: bool,
     /// The new log start; −1 stands for the high watermark.
     pub to: Offset,
     /// How long the followers may take.

@@ -344,9 +344,26 @@ impl PartitionHandle {
     /// # Errors
     /// The partition refused, or the followers took longer than `timeout`.
     pub async fn delete_records(&self, to: Offset, timeout: Duration) -> Result<Offset, Error> {
-        let call_timeout = timeout + DELETION_TIMEOUT;
-        self.call(call_timeout, |reply| {
-            PartitionMsg::DeleteRecords(Deletion { to, timeout, reply })
+        self.delete(to, timeout, false).await
+    }
+
+    /// Like [`PartitionHandle::delete_records`], also in a topic that is only compacted.
+    pub(crate) async fn clear_records(
+        &self,
+        to: Offset,
+        timeout: Duration,
+    ) -> Result<Offset, Error> {
+        self.delete(to, timeout, true).await
+    }
+
+    async fn delete(
+        &self,
+        to: Offset,
+        timeout: Duration,
+        ignores_policy: bool,
+    ) -> Result<Offset, Error> {
+        self.call(timeout + DELETION_TIMEOUT, |reply| {
+            PartitionMsg::DeleteRecords(Deletion { to, timeout, ignores_policy, reply })
         })
         .await
     }

@@ -227,6 +227,11 @@ impl ClusterHandle {
         }
     }
 
+    /// Removes a node that is down from the members, so that nothing starts it again.
+    pub(crate) fn forget(&self, node: NodeId) {
+        self.members.lock().remove(&node);
+    }
+
     /// Starts a node. Its parts run when this returns; it serves clients once it is registered.
     ///
     /// # Errors

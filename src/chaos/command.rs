@@ -121,6 +121,15 @@ pub enum Command {
     /// Removes every fault, aborts open transactions, and deletes all mirrors, topics and groups.
     /// Topics that were given at the start are created again.
     Reset {},
+    /// Empties topics between two tests while the application keeps running. Waits until the
+    /// groups with members are idle, and moves the other groups to the end. Offsets go on counting.
+    Clear {
+        /// By default all, except changelogs, mirrored topics and those whose name begins with `_`.
+        #[serde(default)]
+        topics: Vec<String>,
+        /// 30 seconds by default.
+        timeout_ms: Option<u32>,
+    },
     /// Writes records to a topic. Returns their places, such as `orders-0@42`.
     Produce {
         topic: String,
@@ -174,6 +183,8 @@ pub enum Command {
     ExpireTransactions { transactional_id: Option<String> },
     /// Adds a broker with the next id.
     AddNode {},
+    /// Moves a broker's replicas to the other brokers, and removes it for good.
+    RemoveNode { node: NodeRef },
     /// Makes a node the preferred and current leader of a partition. If it has no replica, it gets
     /// that of the old leader.
     MoveLeader { topic: String, partition: i32, node: NodeRef },
@@ -193,6 +204,7 @@ impl Command {
         | Command::UndoAll { timeout_ms }
         | Command::Rebalance { timeout_ms, .. }
         | Command::AwaitGroup { timeout_ms, .. }
+        | Command::Clear { timeout_ms, .. }
         | Command::Consume { timeout_ms, .. }
         | Command::AwaitRecords { timeout_ms, .. }
         | Command::AwaitIdle { timeout_ms, .. }
@@ -215,11 +227,13 @@ impl Command {
                 | Command::Rebalance { .. }
                 | Command::ExpireMembers { .. }
                 | Command::AwaitGroup { .. }
+                | Command::Clear { .. }
                 | Command::Produce { .. }
                 | Command::Consume { .. }
                 | Command::AwaitRecords { .. }
                 | Command::AwaitIdle { .. }
                 | Command::Redeliver { .. }
+                | Command::RemoveNode { .. }
                 | Command::Reset {}
                 | Command::RunRetention { .. }
                 | Command::RunCompaction { .. }

@@ -76,6 +76,8 @@ impl Command {
             Command::AwaitIdle { .. } => ("idle:", None),
             Command::Produce { .. } => ("wrote", None),
             Command::Consume { .. } => ("read", None),
+            Command::Clear { .. } => ("emptied", control),
+            Command::RemoveNode { .. } => ("removed", control),
             Command::RemoveRule { .. } => ("removed", end),
             Command::UndoAll { .. } => ("undone:", end),
             Command::Reset {} => ("cleared", control),

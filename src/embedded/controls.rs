@@ -356,6 +356,16 @@ impl Cluster {
         self.execute(Command::Reset {})
     }
 
+    /// Empties these topics, or without any the ordinary ones, while the application keeps running.
+    /// See [`Command::Clear`].
+    ///
+    /// # Errors
+    /// `NoMatch` if a topic does not exist, `Invalid` if it is internal or read-only, and
+    /// `TimedOut` if a group with members is not idle after 30 seconds.
+    pub fn clear(&self, topics: &[&str]) -> Result<Report> {
+        self.execute(Command::Clear { topics: owned(topics), timeout_ms: None })
+    }
+
     /// Writes records, or plain values, and reports their places, such as `orders-0@42`.
     ///
     /// # Errors
@@ -453,6 +463,15 @@ impl Cluster {
     /// `Failed` if a cluster whose directory is kept would grow from two nodes to three.
     pub fn add_node(&self) -> Result<i32> {
         self.node_id(self.execute(Command::AddNode {})?.hit.concat())
+    }
+
+    /// Moves a broker's replicas to the other brokers, and removes it for good.
+    ///
+    /// # Errors
+    /// `Failed` if too few brokers would remain for the replicas, if the node is the only
+    /// controller, or if the cluster's directory is kept.
+    pub fn remove_node(&self, node: impl Display) -> Result<Report> {
+        self.execute(Command::RemoveNode { node: parse(node)? })
     }
 
     /// Makes a node the leader of a partition. If it has no replica, it gets the old leader's.

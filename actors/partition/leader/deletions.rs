@@ -50,7 +50,8 @@ impl PendingDeletions {
 
 impl PartitionState {
     pub(in crate::partition) fn on_delete_records(&mut self, deletion: Deletion) {
-        let checked = self.check_deletion().and_then(|epoch| Ok((epoch, self.host.log_dir()?)));
+        let checked =
+            self.check_deletion(&deletion).and_then(|epoch| Ok((epoch, self.host.log_dir()?)));
         let (leader_epoch, log_dir) = match checked {
             Ok(checked) => checked,
             Err(error) => return respond(deletion.reply, Err(error)),
@@ -72,7 +73,7 @@ impl PartitionState {
         log_dir.set_log_start(&self.lease, to, Box::new(deleted));
     }
 
-    fn check_deletion(&self) -> Result<LeaderEpoch, Error> {
+    fn check_deletion(&self, deletion: &Deletion) -> Result<LeaderEpoch, Error> {
         let Role::Leader(leader) = &self.role else {
             return Err(ActorRefusal::NotLeader.into());
         };
@@ -80,7 +81,7 @@ impl PartitionState {
             mirror.check_writable()?;
         }
         let topic = &self.shared.topic;
-        if !self.host.settings().topic(topic).cleanup_policy.delete {
+        if !deletion.ignores_policy && !self.host.settings().topic(topic).cleanup_policy.delete {
             return Err(ActorRefusal::NothingDeleted { topic: topic.to_string() }.into());
         }
         Ok(leader.epoch())

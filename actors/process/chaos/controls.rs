@@ -6,10 +6,12 @@
 //! be in this process.
 
 mod cleaning;
+mod clear;
 mod expiry;
 mod idle;
 mod placement;
 mod records;
+mod removal;
 mod reset;
 
 use std::sync::Arc;
@@ -95,6 +97,7 @@ impl Controls {
     ) -> Result<Report, Error> {
         let report: BoxFuture<'_, Result<Report, Error>> = match command {
             Command::Reset {} => reported(self.reset(chaos)),
+            Command::Clear { topics, .. } => Box::pin(self.clear(topics, deadline)),
             Command::Produce { topic, records, base64 } => {
                 Box::pin(records::produce(client, topic, records, *base64))
             }
@@ -119,6 +122,7 @@ impl Controls {
                 reported(self.expire_transactions(transactional_id.as_deref()))
             }
             Command::AddNode {} => reported(self.add_node(chaos)),
+            Command::RemoveNode { node } => reported(self.remove_node(chaos, node)),
             Command::MoveLeader { topic, partition, node } => {
                 reported(self.move_leader(topic, *partition, node))
             }

@@ -26,7 +26,7 @@ pub async fn apply(
         DiskFault::Ok => None,
     };
     let (mut ids, members) = (resolve::in_process(cluster, node).await?, cluster.members());
-    ids.retain(|id| members[id].config.roles.broker);
+    ids.retain(|id| members.get(id).is_some_and(|node| node.config.roles.broker));
     if ids.is_empty() {
         return Err(ErrorKind::NoMatch.because("a node that is only a controller has no logs"));
     }

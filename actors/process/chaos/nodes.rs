@@ -81,8 +81,8 @@ impl Nodes {
         let changed = self.change(action, named.clone()).await?;
         if changed.is_empty() {
             let members = self.cluster.members();
-            let states =
-                named.iter().map(|id| format!("node {id} is {:?}", state_of(&members[id])));
+            let states = members.iter().filter(|(id, _)| named.contains(id));
+            let states = states.map(|(id, node)| format!("node {id} is {:?}", state_of(node)));
             let kind = if *node == NodeRef::All { ErrorKind::NoMatch } else { ErrorKind::Failed };
             let states = states.collect::<Vec<_>>().join(", ");
             return Err(kind.because(format!("nothing to {action:?}: {states}").to_lowercase()));
@@ -129,7 +129,7 @@ impl Nodes {
             return Err(ErrorKind::Failed.because("the cluster is shutting down"));
         }
         let (cluster, members) = (self.cluster.clone(), self.cluster.members());
-        ids.retain(|id| action.applies_to(state_of(&members[id])));
+        ids.retain(|id| members.get(id).is_some_and(|node| action.applies_to(state_of(node))));
         // In a task, so that a caller that gives up leaves no node half stopped.
         let changing = self.runtime.spawn(async move {
             let _turns = turns;
@@ -145,7 +145,8 @@ impl Nodes {
     /// Best effort: other faults may keep the node from registering.
     async fn wait_until_registered(&self, id: NodeId) {
         let members = self.cluster.members();
-        let (config, node) = (&members[&id].config, members[&id].broker());
+        let Some(member) = members.get(&id) else { return };
+        let (config, node) = (&member.config, member.broker());
         let voters = node.as_ref().map(|node| node.host.voters()).unwrap_or_default();
         let absent = voters
             .iter()

@@ -153,6 +153,12 @@ pub enum Action {
     /// Add a broker to a dev cluster
     #[command(after_help = help::MOVES)]
     AddNode,
+    /// Move a broker's replicas away, and remove it for good
+    #[command(after_help = help::MOVES)]
+    RemoveNode {
+        /// An id, leader:TOPIC-PARTITION, coordinator:GROUP or controller
+        node: NodeRef,
+    },
     /// Make a node the leader of a partition
     #[command(after_help = help::MOVES)]
     MoveLeader {
@@ -324,6 +330,7 @@ impl Action {
                 Command::ExpireTransactions { transactional_id }
             }
             Action::AddNode => Command::AddNode {},
+            Action::RemoveNode { node } => Command::RemoveNode { node },
             Action::MoveLeader { partition: (topic, partition), node } => {
                 Command::MoveLeader { topic, partition, node }
             }

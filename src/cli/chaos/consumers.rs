@@ -79,6 +79,17 @@ pub enum ConsumerAction {
         #[command(flatten)]
         wait: Wait,
     },
+    /// Empty topics while the application keeps running
+    #[command(after_help = help::CLEAR)]
+    Clear {
+        /// [default: all but internal and mirrored topics, and changelogs]
+        topics: Vec<String>,
+        /// Confirm that the records are to be deleted, even if they are stored in a --dir
+        #[arg(long = "delete-data", required = true)]
+        _delete_data: bool,
+        #[command(flatten)]
+        wait: Wait,
+    },
 }
 
 #[derive(Args, Debug)]
@@ -140,6 +151,9 @@ impl ConsumerAction {
             }
             ConsumerAction::Consume { topic, count, base64, wait } => {
                 Command::Consume { topic, count, base64, timeout_ms: Some(wait.timeout) }
+            }
+            ConsumerAction::Clear { topics, wait, .. } => {
+                Command::Clear { topics, timeout_ms: Some(wait.timeout) }
             }
         }
     }

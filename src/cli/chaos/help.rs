@@ -181,6 +181,16 @@ Examples:
   heliograph chaos produce orders first second --key alice
   heliograph chaos consume invoices --count 2";
 
+pub const CLEAR: &str = "\
+Waits until the groups that have members are idle, and deletes nothing if they
+are not. The other groups move to the end. Topics keep their ids and settings,
+offsets go on counting, and faults stay. Unless you name them, topics are spared
+if they begin with _, end with -changelog, or are mirrored. Works only in `dev`.
+
+Examples:
+  heliograph chaos clear --delete-data
+  heliograph chaos clear --delete-data orders invoices";
+
 pub const UNDO: &str = "\
 The command returns once each partition has a leader and all its replicas are in
 sync. If one process hosts all the replicas, as in `dev`, the preferred replica
@@ -226,7 +236,8 @@ Examples:
   heliograph chaos add-node
   heliograph chaos move-leader orders-0 4
   heliograph chaos move-coordinator billing leader:orders-0
-  heliograph chaos move-coordinator transaction:pay 2";
+  heliograph chaos move-coordinator transaction:pay 2
+  heliograph chaos remove-node 1";
 
 pub const RUN: &str = "\
 A run begins and ends with `undo --all`, also after Ctrl-C. The same seed and

@@ -270,6 +270,7 @@ fn node_references(command: &mut Command) -> Vec<&mut NodeRef> {
         | Command::Restart { node }
         | Command::Freeze { node }
         | Command::Thaw { node }
+        | Command::RemoveNode { node }
         | Command::MoveLeader { node, .. }
         | Command::MoveCoordinator { node, .. }
         | Command::Disk { node, .. } => vec![node],
@@ -291,6 +292,7 @@ fn node_references(command: &mut Command) -> Vec<&mut NodeRef> {
         | Command::Rebalance { .. }
         | Command::ExpireMembers { .. }
         | Command::AwaitGroup { .. }
+        | Command::Clear { .. }
         | Command::Produce { .. }
         | Command::Consume { .. }
         | Command::AwaitRecords { .. }

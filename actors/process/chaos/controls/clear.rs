@@ -1,0 +1,127 @@
+//! Empties topics between two tests whose application keeps running.
+//!
+//! A running consumer keeps its position, which a reset would make point at another record. So
+//! topics keep their ids and offsets, and only their log start is raised. Nothing is deleted before
+//! the running groups have processed it.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use chaos::{Error, ErrorKind, Report};
+use client::admin::fetch::Isolation;
+use client::admin::group::GroupListing;
+use client::admin::group::commits::{Commit, Commits, Committer};
+use client::admin::offsets::{OffsetSpec, Offsets};
+use futures_util::future::try_join_all;
+use protocol::batch::RecordBatch;
+use protocol::ids::{Offset, TopicIdPartition, TopicPartition};
+use raft::MetadataImage;
+
+use super::expiry::paths;
+use super::{Controls, idle, retry};
+use crate::process::chaos::test_client::{Deadline, TestClient, not_yet};
+
+/// How long a leader waits for its followers to delete the records too, before the next attempt.
+const FOLLOWERS_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl Controls {
+    /// Empties the `named` topics, or without any the ordinary ones, and returns them.
+    pub async fn clear(&self, named: &[String], deadline: Deadline) -> Result<Report, Error> {
+        let _lock = self.command_lock.lock().await;
+        let client = &TestClient::new(&self.cluster);
+        select(&*self.image()?, named)?;
+        let (starts, stopped) = deadline.wait(|| new_starts(client, named)).await?;
+        // Before the deletion, so that no group ever has an offset that is out of range.
+        for group in stopped.iter().filter(|group| group.group_type != "share") {
+            retry(|| move_group(client, &group.id, &starts)).await?;
+        }
+        let delete = |(at, start)| retry(move || self.delete_below(at, start));
+        try_join_all(starts.iter().map(|(at, start)| (at, *start)).map(delete)).await?;
+        let topics = BTreeSet::from_iter(starts.keys().map(|at| &at.topic));
+        Ok(paths("topic", topics.into_iter()).into())
+    }
+
+    async fn delete_below(&self, at: &TopicPartition, start: i64) -> Result<(), Error> {
+        let Some(topic_id) = self.image()?.topics.id_of(&at.topic) else { return Ok(()) };
+        let id = TopicIdPartition { topic_id, partition: at.partition };
+        let offline = || not_yet(format!("{at} has no leader"));
+        let leader = self.node(self.partition(id)?.leader.ok_or_else(offline)?)?;
+        let replica = leader.partitions.get(&id).ok_or_else(offline)?;
+        let deleted = replica.clear_records(Offset(start), FOLLOWERS_TIMEOUT).await;
+        deleted.map(drop).map_err(|error| not_yet(format!("{at}: {error}")))
+    }
+}
+
+/// The names of the topics to empty.
+fn select(image: &MetadataImage, named: &[String]) -> Result<Vec<String>, Error> {
+    for name in named {
+        let missing = || ErrorKind::NoMatch.because(format!("there is no topic '{name}'"));
+        let topic = image.topics.by_name(name).ok_or_else(missing)?;
+        let why = match (raft::is_internal(name), topic.is_read_only()) {
+            (true, _) => "holds the state of groups, transactions or mirrors: use reset",
+            (_, true) => "is a read-only copy: empty it at its source, or stop its mirror",
+            (false, false) => continue,
+        };
+        return Err(ErrorKind::Invalid.because(format!("'{name}' {why}")));
+    }
+    // Frameworks keep their state in the topics that are spared, and would not notice its loss.
+    let is_ordinary = |topic: &&std::sync::Arc<raft::TopicImage>| {
+        !topic.name.starts_with('_')
+            && !topic.name.ends_with("-changelog")
+            && topic.mirror.is_none()
+    };
+    let ordinary = image.topics.iter().filter(is_ordinary).map(|topic| topic.name.to_string());
+    Ok(if named.is_empty() { ordinary.collect() } else { named.to_vec() })
+}
+
+/// If the running groups are idle, returns the new log starts, and the groups without members.
+async fn new_starts(
+    client: &TestClient,
+    named: &[String],
+) -> Result<(Offsets, Vec<GroupListing>), Error> {
+    let mut groups = Box::pin(client.admin.groups()).await.map_err(not_yet)?;
+    groups.retain(GroupListing::has_offsets);
+    let (running, stopped): (Vec<_>, _) = groups.into_iter().partition(GroupListing::has_members);
+    let running = Vec::from_iter(running.into_iter().map(|group| group.id));
+    let (progress, processed) = idle::check(client, &running).await?;
+    let topics = select(&*client.image()?, named)?;
+    let partitions = topics.iter().map(|topic| client.partitions_of(topic));
+    let partitions = partitions.collect::<Result<Vec<_>, _>>()?.concat();
+    let mut starts = client.offsets(&partitions, OffsetSpec::Latest(Isolation::Committed)).await?;
+    let old_starts = client.offsets(&partitions, OffsetSpec::Earliest).await?;
+    for (at, start) in &mut starts {
+        let Some(&end) = processed.get(at) else { continue };
+        let commits = progress.iter().filter_map(|group| group.commits.get(at).copied());
+        let lowest = commits.min().unwrap_or(end).max(old_starts[at]).min(end);
+        // A commit that only markers follow stays in range, or a rebalance would reset its group.
+        *start = lowest;
+        let mut skip = |batch: &RecordBatch| {
+            *start = batch.header.next_offset().0.min(end);
+            Ok(true)
+        };
+        client.visit_batches(at, (lowest..end, Isolation::Uncommitted), &mut skip).await?;
+    }
+    Ok((starts, stopped))
+}
+
+/// Moves a group without members to the new starts of the topics that it has read.
+async fn move_group(client: &TestClient, id: &str, starts: &Offsets) -> Result<(), Error> {
+    let group = client.admin.group(id);
+    let known = Box::pin(group.committed(false)).await.map_err(not_yet)?;
+    let topics = BTreeSet::from_iter(known.keys().map(|at| &at.topic));
+    let moved = starts.iter().filter(|(at, start)| {
+        topics.contains(&at.topic) && known.get(at).is_none_or(|old| old.offset < **start)
+    });
+    let commit = |offset| Commit { offset, leader_epoch: -1 };
+    let commits = Commits::from_iter(moved.map(|(at, start)| (at.clone(), commit(*start))));
+    if commits.is_empty() {
+        return Ok(());
+    }
+    Box::pin(group.commit(&Committer::OUTSIDER, &commits)).await.map_err(|error| {
+        if error.is_retriable() {
+            return not_yet(error);
+        }
+        let why = format!("nothing was deleted, because group '{id}' cannot be moved: {error}");
+        ErrorKind::Failed.because(why)
+    })
+}
