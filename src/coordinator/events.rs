@@ -70,3 +70,11 @@ impl Events {
         }
     }
 }
+
+/// Such as "billing-1 left (the consumer is being closed)". Clients give reasons since KIP-800.
+pub(crate) fn with_reason(client_id: &str, action: &str, reason: Option<&str>) -> String {
+    match reason.filter(|reason| !reason.is_empty()) {
+        Some(reason) => format!("{client_id} {action} ({reason})"),
+        None => format!("{client_id} {action}"),
+    }
+}

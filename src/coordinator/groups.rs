@@ -4,6 +4,7 @@
 mod cluster_metadata;
 mod commands;
 mod consumer;
+mod consumer_protocol;
 mod dispatch;
 mod disruption;
 mod forwarding;
@@ -43,12 +44,12 @@ use crate::machine::{
 };
 pub use cluster_metadata::{ClusterMetadata, GroupTiming, StreamsSettings};
 pub use commands::{
-    ClientIdentity, ConsumerHeartbeat, GroupCommand, GroupResponse, RegexMatches, ShareCommand,
-    StreamsHeartbeat,
+    ClientIdentity, ConsumerHeartbeat, Disruption, GroupCommand, GroupResponse, RegexMatches,
+    ShareCommand, StreamsHeartbeat,
 };
 pub use consumer::{Assignor, ConsumerLimits};
 use consumer::{Consumer, ConsumerGroup};
-pub use disruption::{Disruption, STREAMS_ASSIGNOR};
+pub use disruption::STREAMS_ASSIGNOR;
 use forwarding::{Forwarding, Versions};
 use group::{Group, GroupState, Member};
 pub use listing::GroupFilter;

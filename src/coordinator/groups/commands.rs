@@ -24,7 +24,6 @@ use protocol::messages::{
 use protocol::transaction::TransactionGuard;
 use uuid::Uuid;
 
-use super::disruption::Disruption;
 use super::listing::GroupFilter;
 use crate::machine::TransactionalProducer;
 
@@ -139,6 +138,20 @@ pub enum GroupCommand {
         /// topics do.
         until: TimestampMs,
     },
+}
+
+/// What a test does to a group.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Disruption {
+    /// Makes all members of a stable group revoke all their partitions. The response,
+    /// [`GroupResponse::Disrupted`], comes when the group is stable again.
+    Rebalance,
+    /// Removes the member with this id, or all members, as if their sessions had timed out. The
+    /// response is [`GroupResponse::Disrupted`].
+    Expire(Option<String>),
+    /// Removes all members and commits these offsets in the same step, so that no member's commit
+    /// can come after them. The response is that to [`GroupCommand::CommitOffsets`].
+    Rewind(OffsetCommitRequest),
 }
 
 /// A group coordinator's response.

@@ -12,11 +12,7 @@ mod target;
 
 pub use assignor::Assignor;
 
-pub(super) use classic_members::{parse, parse_subscription};
 pub(super) use group::{Consumer, ConsumerGroup};
-
-/// The protocol type of consumers, in classic and consumer groups.
-pub(super) const PROTOCOL_TYPE: &str = "consumer";
 
 /// The limits of consumer groups, each with the name of its Kafka setting.
 #[derive(Clone, Debug, PartialEq, Eq)]

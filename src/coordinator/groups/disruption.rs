@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use protocol::error_code::ErrorCode;
 use protocol::ids::TimestampMs;
-use protocol::messages::{ConsumerProtocolAssignment, OffsetCommitRequest};
+use protocol::messages::ConsumerProtocolAssignment;
 
-use super::consumer::{PROTOCOL_TYPE, parse_subscription};
+use super::consumer_protocol::{PROTOCOL_TYPE, parse_subscription};
 use super::group::{Group, GroupState};
 use super::modern::GroupRefusal;
 use super::observers::Revocation;
-use super::{Context, GroupCommand, GroupKind, GroupMachine, GroupResponse, Groups};
+use super::{Context, Disruption, GroupCommand, GroupKind, GroupMachine, GroupResponse, Groups};
 use crate::machine::{Effects, RequestId};
 use crate::record_form;
 
@@ -22,20 +22,6 @@ pub const STREAMS_ASSIGNOR: &str = "stream";
 
 /// A cooperative member needs more than one empty assignment only if it has missed the others.
 const EMPTY_GENERATIONS_MAX: usize = 5;
-
-/// What a test does to a group.
-#[derive(Clone, Debug, PartialEq)]
-pub enum Disruption {
-    /// Makes all members of a stable group revoke all their partitions. The response,
-    /// [`GroupResponse::Disrupted`], comes when the group is stable again.
-    Rebalance,
-    /// Removes the member with this id, or all members, as if their sessions had timed out. The
-    /// response is [`GroupResponse::Disrupted`].
-    Expire(Option<String>),
-    /// Removes all members and commits these offsets in the same step, so that no member's commit
-    /// can come after them. The response is that to [`GroupCommand::CommitOffsets`].
-    Rewind(OffsetCommitRequest),
-}
 
 pub(super) fn disrupt(
     machine: &mut GroupMachine,
@@ -59,6 +45,7 @@ pub(super) fn disrupt(
         }
         Disruption::Rewind(request) => {
             expire(groups, &mut cx, group_id, None);
+            cx.observers.rewound.insert(group_id.to_owned());
             let mut effects = cx.out;
             let commit = GroupCommand::CommitOffsets { request, api_version: i16::MAX };
             effects.extend(machine.route(now, to, commit));

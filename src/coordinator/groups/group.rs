@@ -8,7 +8,8 @@ use protocol::error_code::ErrorCode;
 use protocol::ids::TimestampMs;
 
 use super::refusals::{join_refusal, sync_refusal};
-use super::{Context, GroupTimer, observers};
+use super::{Context, GroupTimer};
+use crate::events;
 use crate::machine::RequestId;
 
 /// The state of a group in the classic protocol. Kafka's Dead is a group that does not exist.
@@ -173,9 +174,7 @@ impl Group {
         reason: Option<&str>,
     ) {
         if let Some(member) = self.members.get(member_id) {
-            cx.report_cause(&self.id, || {
-                observers::with_reason(&member.client_id, action, reason)
-            });
+            cx.report_cause(&self.id, || events::with_reason(&member.client_id, action, reason));
         }
     }
 

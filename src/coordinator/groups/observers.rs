@@ -1,16 +1,19 @@
 //! Reports the causes and results of rebalances: to the journal, and to a test that waits for a
 //! rebalance that it has caused.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::error_code::ErrorCode;
 use protocol::messages::ConsumerProtocolAssignment;
 
-use super::consumer::{PROTOCOL_TYPE, parse};
+use super::consumer_protocol::{PROTOCOL_TYPE, parse};
 use super::group::{Group, Member};
 use super::{Context, GroupResponse};
 use crate::events::{Event, Events, MemberAssignment};
 use crate::machine::RequestId;
+
+/// Of one classic member, whose assignment no broker checks.
+const REPORTED_PARTITIONS_MAX: usize = 1000;
 
 /// Who wants to know about rebalances. Not stored, so a new coordinator starts without any.
 #[derive(Debug, Default)]
@@ -18,6 +21,8 @@ pub(super) struct Observers {
     pub events: Events,
     /// By group id.
     pub revocations: BTreeMap<String, Revocation>,
+    /// The groups that have had no members since a test has lowered their offsets.
+    pub rewound: BTreeSet<String>,
 }
 
 /// A [`Disruption::Rebalance`](super::Disruption::Rebalance) in progress.
@@ -51,6 +56,9 @@ impl Context<'_> {
         generation: i32,
         members: Vec<MemberAssignment>,
     ) {
+        if !members.is_empty() {
+            self.observers.rewound.remove(group_id);
+        }
         let revocations = &mut self.observers.revocations;
         let is_over = |waiting: &Revocation| !waiting.empty_generations.contains(&generation);
         if revocations.get(group_id).is_some_and(is_over)
@@ -79,23 +87,13 @@ pub(super) fn report_generation(cx: &mut Context<'_>, group: &Group) {
     let describe = |member: &Member| {
         let assignment = parse::<ConsumerProtocolAssignment>(&member.assignment);
         let topics = assignment.filter(|_| has_consumers).unwrap_or_default().assigned_partitions;
-        // No broker checks a classic assignment, so it may name any number of long topics.
+        // The name of an unknown topic can have any length.
         let known = topics.iter().filter(|topic| cx.metadata.topic(&topic.topic).is_some());
-        let mut items = Vec::new();
-        for topic in known {
-            items.extend(topic.partitions.iter().map(|index| (topic.topic.clone(), *index)));
-        }
+        let items = known.flat_map(|it| it.partitions.iter().map(|at| (it.topic.clone(), *at)));
+        let mut items = Vec::from_iter(items.take(REPORTED_PARTITIONS_MAX));
         items.sort();
         MemberAssignment { client_id: member.client_id.clone(), items }
     };
     let members = group.members.values().map(describe).collect();
     cx.report_result(&group.id, group.generation, members);
-}
-
-/// Such as "billing-1 left (the consumer is being closed)". Clients give reasons since KIP-800.
-pub(super) fn with_reason(client_id: &str, action: &str, reason: Option<&str>) -> String {
-    match reason.filter(|reason| !reason.is_empty()) {
-        Some(reason) => format!("{client_id} {action} ({reason})"),
-        None => format!("{client_id} {action}"),
-    }
 }

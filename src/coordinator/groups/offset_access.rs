@@ -9,7 +9,8 @@ use protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use uuid::Uuid;
 
 use super::commands::Committer;
-use super::consumer::{ConsumerGroup, PROTOCOL_TYPE, parse_subscription};
+use super::consumer::ConsumerGroup;
+use super::consumer_protocol::{PROTOCOL_TYPE, parse_subscription};
 use super::group::{Group, GroupState};
 use super::{Context, Groups};
 use crate::record_form::KEY_STRING_BYTES_MAX;
@@ -58,6 +59,12 @@ impl Groups {
     ) -> Result<(), ErrorCode> {
         if committer.group_id.len() > KEY_STRING_BYTES_MAX {
             return Err(ErrorCode::InvalidGroupId);
+        }
+        // Kafka's Java client commits without an epoch once it has lost its partitions. An empty
+        // group accepts that like a tool's commit, which would undo a test's redelivery.
+        let is_former_member = committer.generation < 0 && !committer.member_id.is_empty();
+        if is_former_member && cx.observers.rewound.contains(committer.group_id) {
+            return Err(ErrorCode::UnknownMemberId);
         }
         if let Some(group) = self.consumer.get(committer.group_id) {
             return group.check_commit(committer, partitions);

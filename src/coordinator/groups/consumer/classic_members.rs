@@ -18,11 +18,10 @@ use protocol::messages::{
     ConsumerProtocolAssignment, ConsumerProtocolSubscription, HeartbeatRequest, JoinGroupResponse,
     LeaveGroupResponse, Message, SyncGroupRequest, SyncGroupResponse,
 };
-use protocol::reader::Reader;
 
-use super::PROTOCOL_TYPE;
 use super::group::ConsumerGroup;
 use super::member::{Member, Profile, blank_profile};
+use crate::groups::consumer_protocol::{PROTOCOL_TYPE, parse_subscription};
 use crate::groups::group::Member as ClassicMember;
 use crate::groups::join::Join;
 use crate::groups::modern::journal::PendingReply;
@@ -33,27 +32,10 @@ use crate::groups::{Context, Groups, membership};
 use crate::machine::RequestId;
 use crate::record_form;
 
-/// The most topics and partitions in a subscription or an assignment. They arrive as bytes, so the
-/// limit for the entries of a request does not cover them.
-const EMBEDDED_ENTRIES_MAX: usize = 1_000_000;
-
 impl From<GroupRefusal> for ErrorCode {
     fn from(refusal: GroupRefusal) -> ErrorCode {
         refusal.0
     }
-}
-
-/// Decodes what classic consumers exchange: a version, then fields. Newer versions only add some.
-pub(in crate::groups) fn parse<M: Message>(bytes: &Bytes) -> Option<M> {
-    let (version, fields) = record_form::split(bytes);
-    let version = Some(version.min(*M::VERSIONS.end())).filter(|version| *version >= 0)?;
-    M::decode(&mut Reader::new(fields).with_entries_max(EMBEDDED_ENTRIES_MAX), version).ok()
-}
-
-pub(in crate::groups) fn parse_subscription(
-    bytes: &Bytes,
-) -> Option<ConsumerProtocolSubscription> {
-    parse(bytes)
 }
 
 /// The partitions of a topic that a classic member names, if the topic exists.

@@ -7,10 +7,10 @@ use std::collections::BTreeSet;
 use protocol::error_code::ErrorCode;
 use protocol::messages::ConsumerProtocolAssignment;
 
-use super::PROTOCOL_TYPE;
-use super::classic_members::{self, owned, parse, parse_subscription, partitions_of};
+use super::classic_members::{self, owned, partitions_of};
 use super::group::ConsumerGroup;
 use super::member::Member;
+use crate::groups::consumer_protocol::{PROTOCOL_TYPE, parse, parse_subscription};
 use crate::groups::group::{Group, GroupState, Member as ClassicMember, Waiting};
 use crate::groups::modern::member::{MemberState, Partitions, Progress};
 use crate::groups::modern::records::{self, Key};

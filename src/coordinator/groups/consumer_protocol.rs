@@ -1,0 +1,25 @@
+//! The subscriptions and assignments that classic consumers embed in their requests.
+
+use bytes::Bytes;
+use protocol::messages::ConsumerProtocolSubscription;
+use protocol::{Message, Reader};
+
+use crate::record_form;
+
+/// The protocol type of consumers, in classic and consumer groups.
+pub(super) const PROTOCOL_TYPE: &str = "consumer";
+
+/// The most topics and partitions in a subscription or an assignment. They arrive as bytes, so the
+/// limit for the entries of a request does not cover them.
+const EMBEDDED_ENTRIES_MAX: usize = 1_000_000;
+
+/// Decodes what classic consumers exchange: a version, then fields. Newer versions only add some.
+pub(super) fn parse<M: Message>(bytes: &Bytes) -> Option<M> {
+    let (version, fields) = record_form::split(bytes);
+    let version = Some(version.min(*M::VERSIONS.end())).filter(|version| *version >= 0)?;
+    M::decode(&mut Reader::new(fields).with_entries_max(EMBEDDED_ENTRIES_MAX), version).ok()
+}
+
+pub(super) fn parse_subscription(bytes: &Bytes) -> Option<ConsumerProtocolSubscription> {
+    parse(bytes)
+}
