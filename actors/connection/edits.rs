@@ -59,6 +59,23 @@ pub(super) fn apply(
     hit
 }
 
+/// Takes the records out of the response to a fetch that was already waiting when a rule was
+/// added. They would escape the rule, which now hits the fetch with which the client asks for them
+/// again.
+pub(super) fn withhold_records(host: &Host, request: &RequestEntry, response: &mut Response) {
+    if !matches!(response, Response::Fetch(_)) {
+        return;
+    }
+    let rules = &host.peers.injected().rules;
+    for rule in rules.candidates(response.api_key(), host.node_id(), &request.client_id) {
+        if rule.added_ms > request.time_ms && !matches!(rule.action, Action::Edit(_)) {
+            fetched_records(response, &rule.spec, &host.image())
+                .into_iter()
+                .for_each(Bytes::clear);
+        }
+    }
+}
+
 fn admits(rule: &Rule, topic: &str, partition: Option<i32>) -> bool {
     rule.topic.as_ref().is_none_or(|wanted| wanted == topic)
         && (rule.partition.is_none() || rule.partition == partition)

@@ -1,8 +1,8 @@
 //! Applies injected faults to connections, to the requests of clients, and to markers.
 //!
 //! Rules are tried oldest first. An error takes the matching items out of a request and leaves the
-//! rest to later rules, then to the handler. Any other effect hits all that is left. The rules that
-//! edit a response are applied by `edits`.
+//! rest to later rules, then to the handler. Any other effect hits all that is left. The rules
+//! that edit a response are applied by `edits`.
 
 mod eviction;
 
@@ -16,6 +16,7 @@ use protocol::Reader;
 use protocol::api::{ApiKey, Request, RequestHeader, Response};
 use protocol::ids::TopicId;
 use protocol::items::{Item, ItemRefusal};
+use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -104,24 +105,37 @@ async fn begin_with_rules(
     if !context.held_requests.any() && !rules.iter().any(|rule| rule.hold.is_some()) {
         return apply_rules(context, request, rules, observation).await;
     }
-    let (place, runtimes) = (context.held_requests.add(), context.broker.host.runtimes.clone());
+    let (mut place, runtimes) =
+        (context.held_requests.add(), context.broker.host.runtimes.clone());
     let disconnected = context.disconnected.as_deref().cloned().unwrap_or_default();
-    let run = Box::pin(async move {
+    let (give_turn, turn) = oneshot::channel();
+    // In a task, because a request that is released must take effect even if its client has gone,
+    // and so must those behind it.
+    let task = runtimes.spawn_data(async move {
+        if turn.await.is_err() && !place.follows_executed_request().await {
+            return Reply::Close;
+        }
         let rules = candidates(&context, &request);
         let started = apply_rules(context, request, rules, observation).await;
-        drop(place);
+        let successor = place.leave();
         let abandoned = async {
             disconnected.cancelled().await;
             sleep(RESPONSES_AFTER_CLOSE).await;
         };
-        tokio::select! {
+        let reply = tokio::select! {
             biased;
             reply = started.finish() => reply,
             () = abandoned => Reply::Close,
+        };
+        if !matches!(reply, Reply::Close) {
+            successor.send(()).ok();
         }
+        reply
     });
-    // In a task, because a request that is released must take effect even if its client has gone.
-    StartedRequest::later(async move { runtimes.spawn_data(run).await.unwrap_or(Reply::Close) })
+    StartedRequest::later(async move {
+        give_turn.send(()).ok();
+        task.await.unwrap_or(Reply::Close)
+    })
 }
 
 /// Boxed, so that the type of every connection's future does not contain all of this.
@@ -301,10 +315,17 @@ impl Faults {
             let mut reply = started.finish().await;
             observation.iter_mut().for_each(|it| it.on_reply(&mut reply));
             drop(released);
+            // The hold promises that the request has taken effect, so it waits for the retry.
+            let has_failed = observation.as_ref().is_some_and(|it| it.has_failed());
             if let Some(rule) = for_response.filter(|rule| rule.action == Action::HoldResponse)
-                && hold(&context, &rule, &mut observation).await.is_none()
+                && !has_failed
             {
-                return Reply::Close;
+                if hold(&context, &rule, &mut observation).await.is_none() {
+                    return Reply::Close;
+                }
+                if context.disconnected.as_ref().is_some_and(|it| it.is_cancelled()) {
+                    return reply;
+                }
             }
             if let Some(observation) = observation.filter(|_| !is_closing) {
                 observation.on_sent(&reply);

@@ -90,10 +90,12 @@ impl Observation {
     /// Notes a reply that is ready, and lets rules edit it.
     pub(super) fn on_reply(&mut self, reply: &mut Reply) {
         let Reply::Response(response) = reply else { return };
+        let are_armed = self.host.peers.injected().rules.are_armed();
+        if let Some(entry) = self.entry.as_ref().filter(|_| are_armed) {
+            edits::withhold_records(&self.host, entry, response);
+        }
         self.note_response(response);
-        if let Some(entry) = &self.entry
-            && self.host.peers.injected().rules.are_armed()
-        {
+        if let Some(entry) = self.entry.as_ref().filter(|_| are_armed) {
             for rule in edits::apply(&self.host, entry, response) {
                 self.note_rule(&rule);
                 if let Action::Edit(Edit::PartitionError(code)) = rule.action {
@@ -106,6 +108,14 @@ impl Observation {
     /// Ends the observation: the connection gets this reply.
     pub(super) fn on_sent(mut self: Box<Self>, reply: &Reply) {
         self.entry().responded = matches!(reply, Reply::Response(_));
+    }
+
+    /// Whether its response has an error, and nothing of it was stored or delivered.
+    pub(super) fn has_failed(&self) -> bool {
+        let is_done = |it: &PartitionEntry| it.stored || !it.offsets().is_empty();
+        self.entry
+            .as_ref()
+            .is_some_and(|it| it.error.is_some() && !it.partitions.iter().any(is_done))
     }
 
     pub(super) fn note_rule(&mut self, rule: &ActiveRule) {
@@ -129,6 +139,7 @@ impl Observation {
     fn note_request(&mut self, request: &Request, version: i16) {
         match request {
             Request::Produce(request) => {
+                self.entry().acks = Some(request.acks);
                 for topic in &request.topic_data {
                     for data in &topic.partition_data {
                         let records = data.records.as_deref().unwrap_or_default();

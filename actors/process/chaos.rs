@@ -65,10 +65,29 @@ impl Chaos {
         // An async function is compiled again by each crate that awaits it.
         Box::pin(async move {
             let began_ms = journal::now_ms();
-            let report = self.carry_out(command.clone()).await?;
+            let rules = &self.cluster.neighbours().injected.rules;
+            let unused = match &command {
+                Command::RemoveRule { rule } => rules.without_hits(|name| name == rule),
+                Command::UndoAll { .. } => self.rules_without_hits(),
+                _ => Vec::new(),
+            };
+            let outcome = self.carry_out(command.clone()).await;
+            let mut report = outcome.map_err(|error| rules::mention_holds(rules, error))?;
+            report.warnings.extend(unused);
             self.add_to_journal(began_ms, &command, &report);
             Ok(report)
         })
+    }
+
+    /// A warning for each rule that should have disturbed a request, and has not. A test that ends
+    /// with such a rule has passed without its fault.
+    pub fn rules_without_hits(&self) -> Vec<String> {
+        self.cluster.neighbours().injected.rules.without_hits(|_| true)
+    }
+
+    /// Whether it belongs to a development cluster.
+    pub(super) fn has_controls(&self) -> bool {
+        self.controls.is_some()
     }
 
     async fn carry_out(&self, command: Command) -> Result<Report, Error> {

@@ -34,6 +34,12 @@ pub use api::ErrorResponse;
 /// Connections per port at a time; further ones wait.
 const CONNECTIONS_MAX: usize = 384;
 
+/// A body is read before its sender is known, so a server accepts only small ones.
+const BODY_BYTES_MAX: usize = 16 << 10;
+
+/// A development cluster also accepts the command `produce`, with its records.
+const DEV_BODY_BYTES_MAX: usize = 2 << 20;
+
 /// Those of them that have passed no access check; a further one displaces an older one.
 const PENDING_MAX: usize = 256;
 
@@ -115,11 +121,16 @@ pub(super) async fn open_port(
     let socket = BoundSocket::bind(&address.host, address.port).await?;
     let listener = socket.listen(config.network.listen_backlog)?;
     chaos.cluster().neighbours().ports.set_http(node, scheme, socket.local_addr());
+    let body_bytes_max = if chaos.has_controls() { DEV_BODY_BYTES_MAX } else { BODY_BYTES_MAX };
     let router = LazyLock::new(move || routes(chaos, console, config));
     let closed = CancellationToken::new();
     let guard = closed.clone().drop_guard();
-    let port =
-        Arc::new(Port { tls, threads: Arc::default(), pending: PendingLogins::new(PENDING_MAX) });
+    let port = Arc::new(Port {
+        tls,
+        threads: Arc::default(),
+        pending: PendingLogins::new(PENDING_MAX),
+        body_bytes_max,
+    });
     listener.serve(AcceptLimits::new(CONNECTIONS_MAX), closed.clone(), move |accepted| {
         let serving = Arc::clone(&port).serve(accepted, router.clone());
         tokio::spawn(closed.clone().run_until_cancelled_owned(serving));
@@ -132,6 +143,7 @@ struct Port {
     tls: Option<TlsContext>,
     threads: Arc<LoginThreads>,
     pending: PendingLogins,
+    body_bytes_max: usize,
 }
 
 impl Port {
@@ -150,15 +162,16 @@ impl Port {
     }
 
     async fn respond(&self, stream: impl Stream + 'static, router: Router, caller: Caller) {
+        let body_bytes_max = self.body_bytes_max;
         let Some(tls) = self.tls.clone() else {
-            return net::serve_http(stream, router, caller).await;
+            return net::serve_http(stream, router, caller, body_bytes_max).await;
         };
         let address = caller.address;
         let connection = Box::pin(async move {
             match Box::pin(tls.accept(stream, HANDSHAKE_TIMEOUT)).await {
                 Ok((stream, _)) => {
                     login_threads::leave(false).await;
-                    net::serve_http(stream, router, caller).await;
+                    net::serve_http(stream, router, caller, body_bytes_max).await;
                 }
                 Err(error) => tracing::debug!(%error, "an HTTPS handshake failed"),
             }

@@ -1,15 +1,32 @@
-//! Counts the requests of a connection that a chaos rule may hold, or that wait behind one.
+//! Keeps the order of a connection's requests that a chaos rule may hold, or that wait behind one.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
 /// Shared by the requests of a connection.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct HeldRequests(Option<Arc<AtomicUsize>>);
+pub(crate) struct HeldRequests(Option<Arc<Queue>>);
 
-/// Counts one request until it is dropped.
+#[derive(Debug, Default)]
+struct Queue {
+    length: AtomicUsize,
+    /// Gets a message once the newest request has been executed.
+    last: Mutex<Option<oneshot::Receiver<()>>>,
+}
+
+/// The place of one request in the queue.
 #[derive(Debug)]
-pub(crate) struct HeldPlace(HeldRequests);
+pub(crate) struct HeldPlace {
+    predecessor: Option<oneshot::Receiver<()>>,
+    successor: oneshot::Sender<()>,
+    _counted: Counted,
+}
+
+#[derive(Debug)]
+struct Counted(HeldRequests);
 
 impl HeldRequests {
     /// For a client's connection. The default is for a link between nodes, and counts nothing.
@@ -19,17 +36,35 @@ impl HeldRequests {
 
     /// Whether a new request has to wait for its turn, so that it overtakes none.
     pub fn any(&self) -> bool {
-        self.0.as_ref().is_some_and(|count| count.load(Ordering::Acquire) > 0)
+        self.0.as_ref().is_some_and(|queue| queue.length.load(Ordering::Acquire) > 0)
     }
 
     pub fn add(&self) -> HeldPlace {
-        self.0.iter().for_each(|count| _ = count.fetch_add(1, Ordering::AcqRel));
-        HeldPlace(self.clone())
+        let (successor, executed) = oneshot::channel();
+        let predecessor = self.0.as_ref().and_then(|queue| {
+            let is_first = queue.length.fetch_add(1, Ordering::AcqRel) == 0;
+            queue.last.lock().replace(executed).filter(|_| !is_first)
+        });
+        HeldPlace { predecessor, successor, _counted: Counted(self.clone()) }
     }
 }
 
-impl Drop for HeldPlace {
+impl HeldPlace {
+    /// Waits for the request before it. False if there is none, or if it has closed the
+    /// connection.
+    pub async fn follows_executed_request(&mut self) -> bool {
+        let Some(predecessor) = self.predecessor.take() else { return false };
+        predecessor.await.is_ok()
+    }
+
+    /// Leaves the queue. The result tells the next request when this one has been executed.
+    pub fn leave(self) -> oneshot::Sender<()> {
+        self.successor
+    }
+}
+
+impl Drop for Counted {
     fn drop(&mut self) {
-        self.0.0.iter().for_each(|count| _ = count.fetch_sub(1, Ordering::AcqRel));
+        self.0.0.iter().for_each(|queue| _ = queue.length.fetch_sub(1, Ordering::AcqRel));
     }
 }

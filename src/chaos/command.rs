@@ -122,9 +122,11 @@ pub enum Command {
     /// Topics that were given at the start are created again.
     Reset {},
     /// Empties topics between two tests while the application keeps running. Waits until the
-    /// groups with members are idle, and moves the other groups to the end. Offsets go on counting.
+    /// groups with members are idle, and moves the other groups to the end. Offsets go on
+    /// counting.
     Clear {
-        /// By default all, except changelogs, mirrored topics and those whose name begins with `_`.
+        /// By default all, except changelogs, mirrored topics and those whose name begins with
+        /// `_`.
         #[serde(default)]
         topics: Vec<String>,
         /// 30 seconds by default.
@@ -138,8 +140,8 @@ pub enum Command {
         #[serde(default)]
         base64: bool,
     },
-    /// Reads all committed records of a topic, at most 10,000, by partition and offset. It joins no
-    /// group.
+    /// Reads all committed records of a topic, at most 10,000, by partition and offset. It joins
+    /// no group.
     Consume {
         topic: String,
         /// First waits until the topic has at least this many.
@@ -157,8 +159,8 @@ pub enum Command {
         /// 30 seconds by default.
         timeout_ms: Option<u32>,
     },
-    /// Waits until these groups exist, no readable record follows their commits, and no transaction
-    /// is open.
+    /// Waits until these groups exist, no readable record follows their commits, and no
+    /// transaction is open.
     AwaitIdle {
         groups: Vec<String>,
         /// 30 seconds by default.

@@ -83,6 +83,8 @@ pub struct RequestEntry {
     pub transactional_id: Option<String>,
     /// The topics and partitions that it names, or that its response has records of.
     pub partitions: Vec<PartitionEntry>,
+    /// For a write: -1 for all replicas, 1 or 0.
+    pub acks: Option<i16>,
     /// Whether it has more partitions than the journal keeps for one request.
     pub truncated: bool,
     /// The first error anywhere in its response, such as `NOT_COORDINATOR`.
@@ -181,6 +183,7 @@ impl RequestEntry {
             group: None,
             transactional_id: None,
             partitions: Vec::new(),
+            acks: None,
             truncated: false,
             error: None,
             rule: None,
@@ -239,7 +242,7 @@ impl EventFilter {
     /// The test for single events, which leaves `after`, `last` and `all` to the journal.
     ///
     /// # Errors
-    /// [`ErrorKind::Invalid`] if a kind is unknown.
+    /// [`ErrorKind::Invalid`] if a kind is unknown, or no event can match.
     pub fn matcher(&self) -> Result<impl Fn(&Event) -> bool, Error> {
         let parse = |name: &str| {
             EventKind::ALL.into_iter().find(|kind| kind.name() == name).ok_or_else(|| {
@@ -249,6 +252,12 @@ impl EventFilter {
         };
         let names = self.kind.iter().flat_map(|list| list.split(','));
         let kinds = names.map(parse).collect::<Result<Vec<_>, _>>()?;
+        let is_outcome = |kind: &EventKind| matches!(kind, EventKind::Commit | EventKind::Abort);
+        if self.group.is_some() && !kinds.is_empty() && kinds.iter().all(is_outcome) {
+            let why = "commit and abort are the ends of transactions, and name no group: a \
+                       group's commits are among the requests, as OffsetCommit";
+            return Err(ErrorKind::Invalid.because(why));
+        }
         Ok(move |event: &Event| {
             (kinds.is_empty() || kinds.contains(&event.kind))
                 && admits(self.node, event.node)

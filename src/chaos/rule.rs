@@ -70,8 +70,8 @@ impl Rule {
 pub enum Effect {
     /// It gets the error code with this name or number, and what the code reports really happens.
     /// After a code that means "perhaps done", the request has been executed. After one that means
-    /// "you are out", the member is removed or the producer is fenced. After any other, nothing has
-    /// been done.
+    /// "you are out", the member is removed or the producer is fenced. After any other, nothing
+    /// has been done.
     #[serde(deserialize_with = "name_or_number")]
     Error(String),
     /// It gets the error code with this name or number, and nothing else happens.

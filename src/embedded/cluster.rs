@@ -1,5 +1,6 @@
 //! A cluster in this process with its own runtime: its start, its addresses and its end.
 
+use std::io::Write;
 use std::path::Path;
 use std::time::Duration;
 
@@ -150,6 +151,10 @@ impl Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         let Some(runtime) = self.runtime.take() else { return };
+        // The libraries for other languages look for these lines in the output of `dev`.
+        for warning in self.nodes.chaos().rules_without_hits() {
+            writeln!(std::io::stderr(), "heliograph: warning: {warning}").ok();
+        }
         outside_runtime(|| {
             let stop = async { tokio::time::timeout(STOP_TIMEOUT, self.nodes.stop()).await };
             if runtime.block_on(stop).is_err() {

@@ -234,8 +234,9 @@ impl Cluster {
         self.execute(Command::ExpireMembers { group: group.to_owned() })
     }
 
-    /// Makes a running group receive up to 100 committed records of each partition again, and waits
-    /// until it has fetched them. The consumers must keep polling on other threads meanwhile.
+    /// Makes a running group receive up to 100 committed records of each partition again, and
+    /// waits until it has fetched them. The consumers must keep polling on other threads
+    /// meanwhile.
     ///
     /// # Errors
     /// `NoMatch` if there is no such group, and `TimedOut` if it has committed or fetched nothing
@@ -280,7 +281,7 @@ impl Cluster {
         let outcome = self.handle.spawn(async move { chaos.execute(command).await }).await;
         let report = outcome.map_err(|error| ErrorKind::Failed.because(error.to_string()))??;
         // Tests rarely look at a report, and often install no subscriber for `tracing`.
-        report.warnings.iter().for_each(|warning| eprintln!("heliograph: {warning}"));
+        report.warnings.iter().for_each(|warning| eprintln!("heliograph: warning: {warning}"));
         Ok(report)
     }
 
@@ -356,8 +357,8 @@ impl Cluster {
         self.execute(Command::Reset {})
     }
 
-    /// Empties these topics, or without any the ordinary ones, while the application keeps running.
-    /// See [`Command::Clear`].
+    /// Empties these topics, or without any the ordinary ones, while the application keeps
+    /// running. See [`Command::Clear`].
     ///
     /// # Errors
     /// `NoMatch` if a topic does not exist, `Invalid` if it is internal or read-only, and
@@ -382,8 +383,8 @@ impl Cluster {
     /// Reads all committed records of a topic, once it has at least `count`.
     ///
     /// # Errors
-    /// `TimedOut` if it has too few after 30 seconds, `NoMatch` if it does not exist and there is no
-    /// `count`, and `Failed` if it has more than 10,000 records or one that is not text.
+    /// `TimedOut` if it has too few after 30 seconds, `NoMatch` if it does not exist and there is
+    /// no `count`, and `Failed` if it has more than 10,000 records or one that is not text.
     pub fn consume(
         &self,
         topic: &str,

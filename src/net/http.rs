@@ -23,8 +23,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a client may take to read the response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Maximum size of a request's head, and of its body.
-const REQUEST_BYTES_MAX: usize = 16 * 1024;
+/// Maximum size of a request's head.
+const HEAD_BYTES_MAX: usize = 16 * 1024;
 
 /// Serves one request and closes the connection. The handler has no time limit, but is dropped if
 /// the client disconnects. `caller` becomes an extension of the request.
@@ -32,16 +32,17 @@ pub async fn serve_http(
     stream: impl Stream,
     router: Router,
     caller: impl Clone + Send + Sync + 'static,
+    body_bytes_max: usize,
 ) {
     let caller = &caller;
     let (router, handled) = (&TowerToHyperService::new(router), &Notify::new());
     let service = service_fn(|request: Request<Incoming>| async move {
         let (mut head, body) = request.into_parts();
         head.extensions.insert(caller.clone());
-        let body = timeout(REQUEST_TIMEOUT, to_bytes(Body::new(body), REQUEST_BYTES_MAX)).await;
+        let body = timeout(REQUEST_TIMEOUT, to_bytes(Body::new(body), body_bytes_max)).await;
         let response = match body {
             Ok(Ok(body)) => router.call(Request::from_parts(head, Body::from(body))).await,
-            Ok(Err(_)) => Ok(StatusCode::PAYLOAD_TOO_LARGE.into_response()),
+            Ok(Err(_)) => Ok(too_large(body_bytes_max).into_response()),
             Err(_elapsed) => Ok(StatusCode::REQUEST_TIMEOUT.into_response()),
         };
         handled.notify_one();
@@ -51,7 +52,7 @@ pub async fn serve_http(
         .timer(TokioTimer::new())
         .header_read_timeout(REQUEST_TIMEOUT)
         .keep_alive(false)
-        .max_buf_size(REQUEST_BYTES_MAX)
+        .max_buf_size(HEAD_BYTES_MAX)
         .serve_connection(TokioIo::new(stream), service);
     let unread = async {
         handled.notified().await;
@@ -61,6 +62,13 @@ pub async fn serve_http(
         served = connection => tracing::debug!(?served, "an HTTP connection has ended"),
         () = unread => tracing::debug!("an HTTP client does not read its response"),
     }
+}
+
+/// An error in the form of the API's own.
+fn too_large(bytes_max: usize) -> impl IntoResponse {
+    let message = format!("a request has at most {} KiB: send less at once", bytes_max / 1024);
+    let error = serde_json::json!({"kind": "invalid", "message": message});
+    (StatusCode::PAYLOAD_TOO_LARGE, axum::Json(error))
 }
 
 #[cfg(test)]
@@ -80,9 +88,9 @@ mod tests {
 
     /// What the server sends until it closes the connection.
     async fn exchange(request: &str) -> String {
-        let (mut client, server) = tokio::io::duplex(REQUEST_BYTES_MAX * 2);
+        let (mut client, server) = tokio::io::duplex(HEAD_BYTES_MAX * 2);
         client.write_all(request.as_bytes()).await.unwrap();
-        serve_http(server, slow_echo(), ()).await;
+        serve_http(server, slow_echo(), (), HEAD_BYTES_MAX).await;
         let mut response = String::new();
         client.read_to_string(&mut response).await.unwrap();
         response
@@ -102,14 +110,14 @@ mod tests {
         assert!(exchange("\0\u{1}\r\n\r\n").await.starts_with("HTTP/1.1 400 "));
         assert_eq!(exchange("GET / HTTP/1.1\r\n").await, "");
         assert!(post(3, "hi").await.starts_with("HTTP/1.1 408 "));
-        let large = "x".repeat(REQUEST_BYTES_MAX + 1);
+        let large = "x".repeat(HEAD_BYTES_MAX + 1);
         assert!(post(large.len(), &large).await.starts_with("HTTP/1.1 413 "));
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_client_that_does_not_read_is_dropped() {
         let (mut client, server) = tokio::io::duplex(4);
-        let served = tokio::spawn(serve_http(server, slow_echo(), ()));
+        let served = tokio::spawn(serve_http(server, slow_echo(), (), HEAD_BYTES_MAX));
         client.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
         timeout(RESPONSE_TIMEOUT * 4, served).await.unwrap().unwrap();
     }

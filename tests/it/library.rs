@@ -44,9 +44,11 @@ fn single_node_grows_moves_its_leaders_and_resets() {
     let cluster = builder("grown", 1).kafka_version("3.9").topic("orders", 1).start().unwrap();
     assert_eq!([cluster.add_node(), cluster.add_node()], [Ok(2), Ok(3)]);
     cluster.move_leader("orders", 0, 2).unwrap();
-    cluster.move_coordinator("billing", 3).unwrap();
+    let moved = cluster.move_coordinator("billing", 3).unwrap();
+    assert!(moved.warnings[0].contains("there is no group 'billing'"), "{moved:?}");
     assert_eq!(cluster.node_id("leader:orders-0"), Ok(2));
-    assert_eq!(cluster.node_id("coordinator:billing"), Ok(3));
+    assert_eq!(moved.hit, ["node/3"]);
+    assert_eq!(chaos_error(cluster.node_id("coordinator:billing")), ChaosErrorKind::NoMatch);
     cluster.create_topic("later", 1).unwrap();
     assert_eq!(cluster.reset().unwrap().hit, ["topic/later", "topic/orders"]);
     assert_eq!(cluster.run_retention(None).unwrap().hit, ["orders-0"]);

@@ -23,8 +23,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 /// Causes the consequence for the sender of a request. Returns false if that was not possible:
-/// its coordinator is elsewhere or unavailable, or the sender lacks the permission for the request.
-/// Without that check, a client could use a rule to evict others.
+/// its coordinator is elsewhere or unavailable, or the sender lacks the permission for the
+/// request. Without that check, a client could use a rule to evict others.
 pub(super) async fn cause(
     context: &RequestContext,
     request: &Request,

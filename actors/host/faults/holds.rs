@@ -65,6 +65,15 @@ impl Hold {
         self.state.lock().end().is_some()
     }
 
+    pub fn has_expired(&self) -> bool {
+        self.state.lock().end() == Some(HoldEnd::Expired)
+    }
+
+    pub fn has_requests(&self) -> bool {
+        let state = self.state.lock();
+        state.end().is_none() && !state.requests.is_empty()
+    }
+
     /// Adds a request, and returns when the hold expires.
     ///
     /// # Errors

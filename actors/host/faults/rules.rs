@@ -80,6 +80,8 @@ pub struct ActiveRule {
     pub spec: Rule,
     pub action: Action,
     pub api: ApiKey,
+    /// On the clock of the journal.
+    pub added_ms: f64,
     nodes: Vec<NodeId>,
     /// The requests that it has chosen. Some become hits only when their effect has happened.
     claims: AtomicU64,
@@ -165,6 +167,7 @@ impl Rules {
             spec,
             action,
             api,
+            added_ms: journal::now_ms(),
             nodes,
             claims: AtomicU64::new(0),
             hits: watch::Sender::new(0),
@@ -201,6 +204,26 @@ impl Rules {
         list.iter()
             .map(|one| RuleInfo { rule: one.spec.clone(), hits: *one.hits.borrow() })
             .collect()
+    }
+
+    /// A warning for each rule with a `selected` name whose fault has not happened.
+    pub fn without_hits(&self, selected: impl Fn(&str) -> bool) -> Vec<String> {
+        let list = self.list.lock();
+        let unused = list.iter().filter(|rule| {
+            rule.action != Action::Count && *rule.hits.borrow() == 0 && selected(&rule.name)
+        });
+        let warn = |rule: &Arc<ActiveRule>| {
+            let (name, api) = (&rule.name, rule.api.name());
+            format!("the rule '{name}' has hit no {api} request, so its fault has not happened")
+        };
+        unused.map(warn).collect()
+    }
+
+    /// The names of the holds in which requests are waiting.
+    pub fn holding(&self) -> Vec<String> {
+        let list = self.list.lock();
+        let holding = list.iter().filter(|it| it.hold.as_ref().is_some_and(Hold::has_requests));
+        holding.map(|rule| rule.name.clone()).collect()
     }
 
     /// The rules that may hit a request, judging by its header.

@@ -41,7 +41,7 @@ pub struct TestedGroup<'a> {
 }
 
 /// The partitions that a group's members have.
-pub fn assigned(group: &GroupDescription) -> BTreeSet<TopicPartition> {
+fn assigned(group: &GroupDescription) -> BTreeSet<TopicPartition> {
     group.members.iter().flat_map(|member| &member.assignment).cloned().collect()
 }
 
@@ -67,7 +67,11 @@ impl<'a> TestedGroup<'a> {
         let group = Box::pin(group.describe()).await.map_err(not_yet)?.ok_or_else(missing)?;
         if !matches!(group.state.as_str(), "Stable" | "Empty") {
             let members = plural(group.members.len(), "member");
-            return Err(self.lacks(format!("is rebalancing ({}, {members})", group.state)));
+            return Err(self.lacks(format!(
+                "is rebalancing ({}, {members}). It may be waiting for a consumer that has \
+                 crashed, until that member's session ends; expire-members ends it at once",
+                group.state
+            )));
         }
         Ok(group)
     }
@@ -94,6 +98,50 @@ impl<'a> TestedGroup<'a> {
         let handle = self.client.admin.group(self.id).of_type(group.group_type);
         let commits = Box::pin(handle.committed(false)).await.map_err(not_yet)?;
         Ok(commits.into_iter().map(|(partition, commit)| (partition, commit.offset)).collect())
+    }
+
+    /// The existing topics that it reads. Members may not have noticed a new topic yet, and those
+    /// that have ended may never have committed in theirs.
+    pub async fn topics(&self, group: &GroupDescription) -> Result<BTreeSet<String>, Error> {
+        let mut topics =
+            BTreeSet::from_iter(group.members.iter().flat_map(|it| it.topics.clone()));
+        topics.extend(assigned(group).iter().map(|at| at.topic.to_string()));
+        if group.members.is_empty() {
+            topics.extend(self.commits(group).await?.keys().map(|at| at.topic.to_string()));
+            let (api, group) = (Some("OffsetFetch".to_owned()), Some(self.id.to_owned()));
+            let filter = RequestFilter { api, group, ..RequestFilter::default() };
+            let journal = self.client.cluster.neighbours().journal();
+            let lookups = journal.into_iter().flat_map(|it| it.requests(&filter).entries);
+            topics.extend(lookups.flat_map(|it| it.partitions).map(|entry| entry.topic));
+        }
+        let image = self.client.image()?;
+        topics.retain(|topic| image.topics.by_name(topic).is_some());
+        Ok(topics)
+    }
+
+    /// The topics besides `known` that its members may be waiting for. In the classic protocol,
+    /// librdkafka subscribes only to topics that exist, and looks for the others every five
+    /// minutes.
+    pub fn awaited_topics(
+        &self,
+        group: &GroupDescription,
+        known: &BTreeSet<String>,
+    ) -> BTreeSet<String> {
+        let api = Some("Metadata".to_owned());
+        let filter = RequestFilter { api, errors: true, ..RequestFilter::default() };
+        let journal = self.client.cluster.neighbours().journal();
+        let mut requests =
+            Vec::from_iter(journal.into_iter().flat_map(|it| it.requests(&filter).entries));
+        // A producer with the same client id would not name the group's topics too.
+        requests.retain(|request| {
+            is_from_member(request, group)
+                && request.partitions.iter().any(|it| known.contains(&it.topic))
+        });
+        let named = requests.into_iter().flat_map(|request| request.partitions);
+        let missing = named.filter(|entry| entry.error.is_some()).map(|entry| entry.topic);
+        missing
+            .filter(|topic| !known.contains(topic) && self.client.partitions_of(topic).is_ok())
+            .collect()
     }
 
     pub async fn wait(&self, members: Option<u32>, deadline: Deadline) -> Result<Report, Error> {

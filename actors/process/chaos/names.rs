@@ -1,5 +1,5 @@
-//! Checks the name of a group or a transactional id. Any text has a coordinator, so a mistaken name
-//! would otherwise hit some node, or no request, and the test would pass.
+//! Checks the name of a group or a transactional id. Any text has a coordinator, so a mistaken
+//! name would otherwise hit some node, or no request, and the test would pass.
 
 use std::time::Duration;
 

@@ -29,6 +29,14 @@ impl Chaos {
             Ok(apis.collect::<Result<Vec<_>, Error>>()?.join(","))
         };
         let api = filter.api.as_ref().map(spelled).transpose()?;
+        let names_group =
+            |name| rules::find_api(name).is_ok_and(|it| it.filters().contains(&"group"));
+        if let (Some(list), Some(_)) = (&api, &filter.group)
+            && !list.split(',').any(names_group)
+        {
+            let why = format!("{list} names no group, so nothing can match: use the client id");
+            return Err(ErrorKind::Invalid.because(why));
+        }
         Ok(self.journal()?.requests(&RequestFilter { api, ..filter.clone() }))
     }
 
@@ -37,7 +45,16 @@ impl Chaos {
     /// # Errors
     /// The journal has nothing about the record, or chaos is off.
     pub fn why(&self, record: &RecordRef) -> Result<Story, Error> {
-        record.story(&self.requests(&record.filter())?, &self.events(&EventFilter::default())?)
+        let (requests, events) =
+            (self.requests(&record.filter())?, self.events(&EventFilter::default())?);
+        let story = record.story(&requests, &events);
+        let Some(note) = rules::holds_note(&self.cluster.neighbours().injected.rules) else {
+            return story;
+        };
+        let note = format!("{note}, and the journal gets a request only when it ends");
+        let mut story = story.map_err(|it| it.kind.because(format!("{} ({note})", it.message)))?;
+        story.lines.push(format!("This may be incomplete: {note}."));
+        Ok(story)
     }
 
     pub(super) fn journal(&self) -> Result<&Arc<Journal>, Error> {

@@ -6,12 +6,13 @@ use chaos::{Effect, Error, ErrorKind, NodeRef, Report, Rule};
 use futures_util::future::join_all;
 use protocol::api::ApiKey;
 use protocol::error_code::{ErrorCode, MirrorErrorCode};
+use protocol::ids::PartitionIndex;
 
 use super::names::Name;
 use super::{checked_delay, resolve};
 use crate::connection::injection::client_apis;
 use crate::host::faults::consequences::Consequence;
-use crate::host::faults::holds::HoldEnd;
+use crate::host::faults::holds::{HeldRequest, Hold, HoldEnd};
 use crate::host::faults::rules::{Action, Edit, Rules, TRANSACTIONAL_APIS, UNTHROTTLED_APIS};
 use crate::process::cluster::ClusterHandle;
 use crate::runtime::clock::wire_millis;
@@ -37,8 +38,13 @@ pub async fn add(cluster: &ClusterHandle, mut rule: Rule) -> Result<Report, Erro
         *named = NodeRef::Id(only.0);
     }
     let image = resolve::newest_image(cluster).unwrap_or_default();
-    let topic = rule.topic.as_ref().filter(|topic| image.topics.by_name(topic).is_none());
-    let mut missing = Vec::from_iter(topic.map(|topic| format!("there is no topic '{topic}'")));
+    let missing = rule.topic.as_ref().and_then(|name| match image.topics.by_name(name) {
+        None => Some(format!("there is no topic '{name}'")),
+        Some(topic) => (rule.partition)
+            .filter(|index| !topic.partitions.contains_key(&PartitionIndex(*index)))
+            .map(|index| format!("there is no partition {name}-{index}")),
+    });
+    let mut missing = Vec::from_iter(missing);
     let names = [
         rule.group.as_deref().map(Name::Group),
         rule.transactional_id.as_deref().map(Name::Transaction),
@@ -58,29 +64,47 @@ pub async fn end_hold(rules: &Rules, name: &str, end: HoldEnd) -> Result<Vec<Str
     let requests = hold.end(end).map_err(|earlier| {
         ErrorKind::Failed.because(match earlier {
             HoldEnd::Released | HoldEnd::Dropped => format!("the hold '{name}' has ended already"),
-            HoldEnd::Expired => format!(
-                "the hold '{name}' has expired after {} ms, and its requests went on: give it a \
-                 longer timeout",
-                hold.timeout.as_millis()
-            ),
+            HoldEnd::Expired => expiry(name, hold),
         })
     })?;
     if requests.is_empty() {
         let why = format!("the hold '{name}' has ended without any request: await it first");
         return Err(ErrorKind::NoMatch.because(why));
     }
-    let lines = requests.iter().map(|(request, has_gone)| {
+    let describe = |(request, has_gone): &(HeldRequest, bool)| {
         let note = match (request.node_stopped.is_cancelled(), has_gone) {
             (true, _) => " (it was lost with its node)",
             (false, true) => " (its client had gone)",
+            (false, false) if !request.finished.is_cancelled() => " (it has not finished yet)",
             (false, false) => "",
         };
         format!("{}{note}", request.description)
-    });
-    let lines = lines.collect();
+    };
     let finished = join_all(requests.iter().map(|(request, _)| request.finished.cancelled()));
     drop(tokio::time::timeout(EXECUTION_WAIT, finished).await);
-    Ok(lines)
+    Ok(requests.iter().map(describe).collect())
+}
+
+fn expiry(name: &str, hold: &Hold) -> String {
+    let timeout_ms = hold.timeout.as_millis();
+    format!(
+        "the hold '{name}' has expired after {timeout_ms} ms, and its requests went on: give it a \
+         longer timeout"
+    )
+}
+
+/// A hold that a test has forgotten is a likely reason for a timeout.
+pub fn mention_holds(rules: &Rules, error: Error) -> Error {
+    match holds_note(rules).filter(|_| error.kind == ErrorKind::TimedOut) {
+        Some(note) => error.kind.because(format!("{} ({note})", error.message)),
+        None => error,
+    }
+}
+
+/// Names the holds that have requests, if there are any.
+pub fn holds_note(rules: &Rules) -> Option<String> {
+    let names = rules.holding();
+    (!names.is_empty()).then(|| format!("requests are being held by {}", names.join(", ")))
 }
 
 /// Waits until a rule has `hits`. A hit counts when its request arrives, or for an error with a
@@ -92,6 +116,9 @@ pub async fn wait(
     timeout_ms: Option<u32>,
 ) -> Result<Vec<String>, Error> {
     let rule = rules.get(&name).ok_or_else(|| no_rule(&name))?;
+    if let Some(hold) = rule.hold.as_ref().filter(|hold| hold.has_expired()) {
+        return Err(ErrorKind::Failed.because(expiry(&name, hold)));
+    }
     let wanted = hits.or(rule.spec.count).unwrap_or(1);
     if let Some(count) = rule.spec.count.filter(|count| *count < wanted) {
         return Err(invalid(format!(

@@ -9,11 +9,19 @@ use axum::http::{StatusCode, header};
 use axum::middleware::Next;
 use axum::response::Response;
 use config::BrokerConfig;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::access;
 use crate::limits::audit_log::{AuditLine, FailureLimit};
 use crate::runtime::clock::Clock;
+
+/// The only field of a response that is logged. The others can be large.
+#[derive(Default, Deserialize)]
+struct Outcome {
+    ok: Option<bool>,
+}
 
 /// The audit log of one port.
 #[derive(Debug, Default)]
@@ -35,7 +43,7 @@ impl HttpAudit {
         }
         let mut line = start_line(config, address, &request);
         let (head, body) = request.into_parts();
-        let (body, mut command) = read_json(body).await;
+        let (body, mut command) = read_json::<Value>(body).await;
         if let Some(records) = command.get_mut("records") {
             *records = records.as_array().map_or(0, Vec::len).into();
         }
@@ -43,13 +51,13 @@ impl HttpAudit {
         line.on_authorized();
         let response = next.run(Request::from_parts(head, body.into())).await;
         let (head, body) = response.into_parts();
-        let (body, result) = read_json(body).await;
+        let (body, outcome) = read_json::<Outcome>(body).await;
         let status = head.status;
         if status.is_client_error() && status != StatusCode::CONFLICT {
             // Valid commands contain no secrets, but a malformed body might, so it is not logged.
             line.request.clear();
             line.write_failure(status.to_string(), &self.failures, Clock::System.now());
-        } else if result["ok"] == false {
+        } else if outcome.ok == Some(false) {
             line.write("failed for some or all topics".to_owned());
         } else {
             line.write(if status.is_success() { "ok".to_owned() } else { status.to_string() });
@@ -82,7 +90,7 @@ fn start_line(config: &BrokerConfig, address: IpAddr, request: &Request) -> Audi
 
 /// Reads a body that is already in memory. Returns its bytes and its parsed JSON, which is null if
 /// the body is not valid JSON.
-async fn read_json(body: Body) -> (Bytes, Value) {
+async fn read_json<T: DeserializeOwned + Default>(body: Body) -> (Bytes, T) {
     let bytes = to_bytes(body, usize::MAX).await.unwrap_or_default();
     let json = serde_json::from_slice(&bytes).unwrap_or_default();
     (bytes, json)

@@ -1,8 +1,8 @@
 //! Empties topics between two tests whose application keeps running.
 //!
 //! A running consumer keeps its position, which a reset would make point at another record. So
-//! topics keep their ids and offsets, and only their log start is raised. Nothing is deleted before
-//! the running groups have processed it.
+//! topics keep their ids and offsets, and only their log start is raised. Nothing is deleted
+//! before the running groups have processed it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -53,7 +53,7 @@ impl Controls {
 }
 
 /// The names of the topics to empty.
-fn select(image: &MetadataImage, named: &[String]) -> Result<Vec<String>, Error> {
+fn select(image: &MetadataImage, named: &[String]) -> Result<BTreeSet<String>, Error> {
     for name in named {
         let missing = || ErrorKind::NoMatch.because(format!("there is no topic '{name}'"));
         let topic = image.topics.by_name(name).ok_or_else(missing)?;
@@ -71,7 +71,7 @@ fn select(image: &MetadataImage, named: &[String]) -> Result<Vec<String>, Error>
             && topic.mirror.is_none()
     };
     let ordinary = image.topics.iter().filter(is_ordinary).map(|topic| topic.name.to_string());
-    Ok(if named.is_empty() { ordinary.collect() } else { named.to_vec() })
+    Ok(if named.is_empty() { ordinary.collect() } else { named.iter().cloned().collect() })
 }
 
 /// If the running groups are idle, returns the new log starts, and the groups without members.

@@ -13,7 +13,7 @@ use protocol::messages::{ListTransactionsRequest, ListTransactionsResponse};
 use protocol::record::Record;
 
 use super::expiry::UNFINISHED;
-use crate::process::chaos::groups::{self, TestedGroup};
+use crate::process::chaos::groups::TestedGroup;
 use crate::process::chaos::test_client::{Deadline, TestClient, not_yet};
 
 /// How far an idle group has read.
@@ -21,6 +21,8 @@ pub struct Progress {
     /// All partitions of the topics that it reads.
     pub partitions: Vec<TopicPartition>,
     pub commits: Offsets,
+    /// Topics that it has looked for before they existed, and does not read.
+    awaited_topics: BTreeSet<String>,
 }
 
 /// Waits until the groups are idle.
@@ -36,15 +38,29 @@ pub async fn wait(
     }
     let attempt = || async {
         let (progress, _) = check(client, groups).await?;
-        match groups.iter().zip(progress).find(|(_, it)| it.partitions.is_empty()) {
-            Some((id, _)) => {
-                Err(not_yet(format!("group '{id}' has no partitions and no commits")))
+        let mut warnings = Vec::new();
+        for (id, Progress { partitions, commits, awaited_topics }) in groups.iter().zip(progress) {
+            if partitions.is_empty() {
+                return Err(not_yet(format!("group '{id}' has no partitions and no commits")));
             }
-            None => Ok(()),
+            warnings.extend(awaited_topics.iter().map(|topic| {
+                format!(
+                    "group '{id}' may not have noticed the topic '{topic}', which did not exist \
+                     when its client looked for it: create topics before the application starts"
+                )
+            }));
+            if commits.is_empty() {
+                let topics = client::admin::offsets::topic_names(&partitions).join(", ");
+                warnings.push(format!(
+                    "group '{id}' is idle only because there is nothing to read in {topics}"
+                ));
+            }
         }
+        Ok(warnings)
     };
-    deadline.wait(attempt).await?;
-    Ok(Vec::from_iter(groups.iter().map(|id| format!("group/{id}"))).into())
+    let warnings = deadline.wait(attempt).await?;
+    let hit = groups.iter().map(|id| format!("group/{id}")).collect();
+    Ok(Report { hit, warnings, ..Report::default() })
 }
 
 /// If the groups are idle, returns the progress of each, and the ends of their partitions.
@@ -56,12 +72,8 @@ pub async fn check(
     for id in groups {
         let group = TestedGroup::new(client, id);
         let description = group.settled().await?;
-        let used = match description.members.is_empty() {
-            true => group.commits(&description).await?.into_keys().collect(),
-            false => groups::assigned(&description),
-        };
-        let topics = BTreeSet::from_iter(used.iter().map(|at| at.topic.as_str()));
-        let partitions = topics.into_iter().map(|topic| client.partitions_of(topic));
+        let topics = group.topics(&description).await?;
+        let partitions = topics.iter().map(|topic| client.partitions_of(topic));
         described.push((group, description, partitions.collect::<Result<Vec<_>, _>>()?.concat()));
     }
     let all = BTreeSet::from_iter(described.iter().flat_map(|(.., partitions)| partitions));
@@ -84,7 +96,9 @@ pub async fn check(
             };
             client.visit_records(at, commit.unwrap_or(0).max(starts[at])..end, &mut fail).await?;
         }
-        progress.push(Progress { partitions, commits });
+        let topics = partitions.iter().map(|at| at.topic.to_string()).collect();
+        let awaited_topics = group.awaited_topics(&description, &topics);
+        progress.push(Progress { partitions, commits, awaited_topics });
     }
     check_transactions(client).await?;
     let written = client.offsets(&all, OffsetSpec::Latest(Isolation::Uncommitted)).await?;

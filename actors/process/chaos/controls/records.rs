@@ -21,7 +21,7 @@ use crate::runtime::clock::Clock;
 /// The most records that one command writes or reads.
 const RECORDS_MAX: usize = 10_000;
 
-/// The most bytes of keys and values that one command reads.
+/// The most bytes of keys, values and headers that one command reads.
 const READ_BYTES_MAX: usize = 32 << 20;
 
 /// A batch ends once it has this many bytes, which is the default of Kafka's `batch.size`.
@@ -196,6 +196,7 @@ pub async fn consume(
                 .chain(headers)
                 .map(Bytes::len)
                 .sum::<usize>();
+            bytes += record.headers.len() * size_of::<Header>();
             if records.len() == RECORDS_MAX || bytes > READ_BYTES_MAX {
                 let limit = format!("{RECORDS_MAX} records or {} MiB", READ_BYTES_MAX >> 20);
                 let why = format!("{topic} has more than {limit}: read it with a Kafka client");

@@ -6,9 +6,10 @@ use protocol::error_code::ErrorCode;
 use protocol::ids::{TopicName, TopicPartition};
 use protocol::messages::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, ConsumerProtocolAssignment,
-    DescribeGroupsRequest, DescribeGroupsResponse, ShareGroupDescribeRequest,
-    ShareGroupDescribeResponse, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse,
-    consumer_group_describe_response, streams_group_describe_response,
+    ConsumerProtocolSubscription, DescribeGroupsRequest, DescribeGroupsResponse,
+    ShareGroupDescribeRequest, ShareGroupDescribeResponse, StreamsGroupDescribeRequest,
+    StreamsGroupDescribeResponse, consumer_group_describe_response,
+    streams_group_describe_response,
 };
 
 use super::Group;
@@ -46,6 +47,8 @@ pub struct Member {
     pub client_id: String,
     /// With a leading slash, as Java prints addresses.
     pub host: String,
+    /// The topics that it subscribes to by name. Empty in a streams group.
+    pub topics: Vec<String>,
     /// Sorted.
     pub assignment: Vec<TopicPartition>,
     /// The member epoch and the target assignment; `None` in a classic group.
@@ -149,6 +152,7 @@ impl Group {
             instance_id: member.instance_id,
             client_id: member.client_id,
             host: member.client_host,
+            topics: Vec::new(),
             assignment: partitions(member.assignment),
             progress: Some((member.member_epoch, partitions(member.target_assignment))),
             is_upgraded: None,
@@ -182,6 +186,7 @@ impl Group {
             instance_id: member.instance_id,
             client_id: member.client_id,
             host: member.client_host,
+            topics: member.subscribed_topic_names,
             assignment: partitions(member.assignment),
             progress: Some((member.member_epoch, partitions(member.target_assignment))),
             is_upgraded: (member.member_type >= 0).then_some(member.member_type == 1),
@@ -209,6 +214,7 @@ impl Group {
                 id: member.member_id,
                 client_id: member.client_id,
                 host: member.client_host,
+                topics: member.subscribed_topic_names,
                 assignment: sorted(topics.map(|it| (it.topic_name, it.partitions))),
                 ..Member::default()
             }
@@ -236,6 +242,9 @@ impl Group {
             instance_id: member.group_instance_id,
             client_id: member.client_id,
             host: member.client_host,
+            topics: versioned::<ConsumerProtocolSubscription>(&member.member_metadata)
+                .filter(|_| has_consumers)
+                .map_or_else(Vec::new, |(subscription, _)| subscription.topics),
             assignment: assigned(&member.member_assignment)
                 .filter(|_| has_consumers)
                 .unwrap_or_default(),
