@@ -4,7 +4,9 @@
 use std::io::{Seek, Write};
 use std::time::Duration;
 
-use heliograph::{Cluster, ClusterBuilder, Error, MirroredPair, Report, Result};
+use heliograph::{
+    Cluster, ClusterBuilder, Command, Error, MirroredPair, NewRecord, Report, Result,
+};
 use regex::Regex;
 use serde_json::{Value, from_value, json};
 
@@ -38,6 +40,18 @@ impl ScenarioStep<'_> {
             fields[*name] = value.clone();
         }
         fields
+    }
+
+    /// The step as a command of the HTTP API, for the options that the methods leave out.
+    fn command(&self, names: &[&str]) -> Command {
+        let mut fields = self.fields(names);
+        fields["command"] = json!(self.call.replace('_', "-"));
+        from_value(fields).unwrap()
+    }
+
+    /// Whether it has no options but these.
+    fn has_only(&self, names: &[&str]) -> bool {
+        self.options.as_object().unwrap().keys().all(|name| names.contains(&name.as_str()))
     }
 }
 
@@ -103,20 +117,22 @@ fn call(cluster: &Cluster, step: &ScenarioStep<'_>) -> Result<Value> {
         "node_id" => json!(cluster.node_id(arg(0))?),
         "add_node" => json!(cluster.add_node()?),
         "inject" => json!(cluster.inject(from_value(step.fields(&["api", "effect"])).unwrap())?),
-        _ => json!(command(cluster, step)?.hit),
+        "events" => json!(cluster.events(&from_value(step.options.clone()).unwrap())?),
+        "requests" => json!(cluster.requests(&from_value(step.options.clone()).unwrap())?),
+        "why" => json!(cluster.why(arg(0).as_str())?),
+        "consume" if step.has_only(&["count"]) => {
+            json!(cluster.consume(&arg(0), step.options["count"].as_u64())?)
+        }
+        "consume" => json!(cluster.execute(step.command(&["topic"]))?.records),
+        _ if step.on.ends_with(".chaos") => json!(fault(cluster, step)?.hit),
+        _ => json!(control(cluster, step)?.hit),
     })
 }
 
-fn command(cluster: &Cluster, step: &ScenarioStep<'_>) -> Result<Report> {
+fn fault(cluster: &Cluster, step: &ScenarioStep<'_>) -> Result<Report> {
     let arg = |index: usize| text(&step.args[index]);
-    let option = |name: &str| step.options[name].as_str();
-    let is_plain = step.options == json!({});
-    // For the options that the methods leave out.
-    let execute = |names: &[&str]| {
-        let mut fields = step.fields(names);
-        fields["command"] = json!(step.call.replace('_', "-"));
-        cluster.execute(from_value(fields).unwrap())
-    };
+    let is_plain = step.has_only(&[]);
+    let execute = |names: &[&str]| cluster.execute(step.command(names));
     match step.call {
         "kill" => cluster.kill(arg(0)),
         "panic" => cluster.panic(arg(0)),
@@ -142,9 +158,43 @@ fn command(cluster: &Cluster, step: &ScenarioStep<'_>) -> Result<Report> {
         "await_rule" if is_plain => cluster.await_rule(&arg(0)),
         "await_rule" => execute(&["rule"]),
         "remove_rule" => cluster.remove_rule(&arg(0)),
+        "release" => cluster.release(&arg(0)),
+        "drop_held" => cluster.drop_held(&arg(0)),
+        "rebalance" if is_plain => cluster.rebalance(&arg(0)),
+        "redeliver" if is_plain => cluster.redeliver(&arg(0)),
+        "rebalance" | "redeliver" => execute(&["group"]),
+        "expire_members" => cluster.expire_members(&arg(0)),
         "undo_all" if is_plain => cluster.undo_all(),
         "undo_all" => execute(&[]),
+        name => panic!("the library lacks {name}"),
+    }
+}
+
+fn control(cluster: &Cluster, step: &ScenarioStep<'_>) -> Result<Report> {
+    let arg = |index: usize| text(&step.args[index]);
+    let option = |name: &str| step.options[name].as_str();
+    let is_plain = step.has_only(&[]);
+    let execute = |names: &[&str]| cluster.execute(step.command(names));
+    match step.call {
         "reset" => cluster.reset(),
+        "clear" if step.has_only(&["topics"]) => cluster.clear(&strings(&step.options["topics"])),
+        "clear" => execute(&[]),
+        "produce" if is_plain => cluster.produce(&arg(0), records(&step.args[1])),
+        "produce" => {
+            let (topic, records) = (arg(0), records(&step.args[1]));
+            let base64 = step.options["base64"] == true;
+            cluster.execute(Command::Produce { topic, records, base64 })
+        }
+        "await_group" if step.has_only(&["members"]) => {
+            let members: Option<u32> = from_value(step.options["members"].clone()).unwrap();
+            cluster.await_group(&arg(0), members)
+        }
+        "await_group" => execute(&["group"]),
+        "await_records" if is_plain => cluster.await_records(&arg(0), arg(1).parse().unwrap()),
+        "await_records" => execute(&["topic", "count"]),
+        "await_idle" if is_plain => cluster.await_idle(&strings(&step.args[0])),
+        "await_idle" => execute(&["groups"]),
+        "remove_node" => cluster.remove_node(arg(0)),
         "run_retention" => cluster.run_retention(option("topic")),
         "run_compaction" => cluster.run_compaction(option("topic")),
         "expire_offsets" => cluster.expire_offsets(option("group")),
@@ -153,6 +203,18 @@ fn command(cluster: &Cluster, step: &ScenarioStep<'_>) -> Result<Report> {
         "move_coordinator" => cluster.move_coordinator(&arg(0), arg(1)),
         name => panic!("the library lacks {name}"),
     }
+}
+
+/// The items of a list, which may be absent.
+fn strings(list: &Value) -> Vec<&str> {
+    list.as_array().into_iter().flatten().map(|item| item.as_str().unwrap()).collect()
+}
+
+fn records(list: &Value) -> Vec<NewRecord> {
+    let convert = |item: &Value| {
+        item.as_str().map_or_else(|| from_value(item.clone()).unwrap(), NewRecord::from)
+    };
+    list.as_array().unwrap().iter().map(convert).collect()
 }
 
 /// The library comes without the binary, and so has no method for this.

@@ -8,6 +8,8 @@ import (
 	"maps"
 	"net/http"
 	"net/url"
+	"os"
+	"reflect"
 	"strconv"
 	"strings"
 	"testing"
@@ -16,6 +18,8 @@ import (
 
 // Longer than a command waits by default.
 const requestTimeout = 2 * time.Minute
+
+const warningPrefix = "heliograph: warning:"
 
 // It uses no proxy, and keeps no goroutines that a check for leaks would find.
 var httpClient = http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
@@ -54,14 +58,22 @@ func Leader(topic string, partition int) Target {
 // Coordinator is the node that coordinates a group when the command runs.
 func Coordinator(group string) Target { return Target("coordinator:" + group) }
 
+// Transaction is the node that coordinates a transactional id when the command runs.
+func Transaction(id string) Target { return Target("transaction:" + id) }
+
 // Mirror is the near end of a mirror's link to its [Source].
 func Mirror(name string) Target { return Target("mirror:" + name) }
 
 // Effect is what [Chaos.Inject] does to a request.
 type Effect struct{ value any }
 
-// ErrorCode responds with an error, such as "NOT_ENOUGH_REPLICAS", without executing the request.
+// ErrorCode responds with an error, such as "NOT_ENOUGH_REPLICAS", and what the code reports
+// really happens. After a code that means "perhaps done", the request has been executed. After one
+// that means "you are out", the member is removed or the producer is fenced.
 func ErrorCode(name string) Effect { return Effect{map[string]any{"error": name}} }
+
+// BareErrorCode responds with an error, and nothing else happens.
+func BareErrorCode(name string) Effect { return Effect{map[string]any{"bare_error": name}} }
 
 // Delay executes the request after this time.
 func Delay(d time.Duration) Effect { return Effect{map[string]any{"delay_ms": d.Milliseconds()}} }
@@ -71,6 +83,23 @@ func CloseConnection() Effect { return Effect{"close"} }
 
 // LoseResponse executes the request, and closes the connection in place of the response.
 func LoseResponse() Effect { return Effect{"lose_response"} }
+
+// Hold makes the request wait before it is executed, until [Chaos.Release] or [Chaos.DropHeld].
+func Hold() Effect { return Effect{"hold"} }
+
+// HoldResponse executes the request, and holds its response as [Hold] holds a request.
+func HoldResponse() Effect { return Effect{"hold_response"} }
+
+// Throttle executes the request, and its response asks the client to pause for this time.
+func Throttle(d time.Duration) Effect {
+	return Effect{map[string]any{"throttle_ms": d.Milliseconds()}}
+}
+
+// Corrupt gives the first batch in the response to a fetch a wrong checksum.
+func Corrupt() Effect { return Effect{"corrupt"} }
+
+// CountOnly does nothing to the request. The rule only counts it.
+func CountOnly() Effect { return Effect{"count"} }
 
 // MarshalJSON encodes the effect for the HTTP API.
 func (e Effect) MarshalJSON() ([]byte, error) { return json.Marshal(e.value) }
@@ -108,17 +137,21 @@ type RuleStatus struct {
 	Hits int            `json:"hits"`
 }
 
+// report is the response to a command.
+type report struct {
+	Hit      []string
+	Warnings []string
+	Records  []StoredRecord
+}
+
 // Command sends any command of the HTTP API, and returns what it hit. A refusal is a [*ChaosError].
+// Warnings are printed to the standard error.
 func (c *Chaos) Command(ctx context.Context, name string, fields map[string]any) ([]string, error) {
-	command := map[string]any{"command": name}
-	maps.Copy(command, fields)
-	body, err := json.Marshal(command)
-	if err != nil {
-		return nil, err
+	result, err := c.execute(ctx, name, fields)
+	for _, warning := range result.Warnings {
+		fmt.Fprintln(os.Stderr, warningPrefix, warning)
 	}
-	var report struct{ Hit []string }
-	err = c.request(ctx, http.MethodPost, "/api/chaos", body, &report)
-	return report.Hit, err
+	return result.Hit, err
 }
 
 // Status returns the nodes, and the faults and rules in effect.
@@ -139,7 +172,7 @@ func (c *Chaos) NodeID(t testing.TB, node Target) int {
 	return ids[0]
 }
 
-func (c *Chaos) send(t testing.TB, name string, fields map[string]any, more ...CommandOption) []string {
+func (c *Chaos) send(t testing.TB, name string, fields map[string]any, more ...CommandOption) report {
 	t.Helper()
 	for _, option := range more {
 		fields[option.field] = option.value
@@ -148,9 +181,29 @@ func (c *Chaos) send(t testing.TB, name string, fields map[string]any, more ...C
 	timeout := requestTimeout + time.Duration(waitMs)*time.Millisecond
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	hit, err := c.Command(ctx, name, fields)
+	result, err := c.execute(ctx, name, fields)
 	must(t, err)
-	return hit
+	for _, warning := range result.Warnings {
+		t.Log(warningPrefix, warning)
+	}
+	return result
+}
+
+func (c *Chaos) execute(ctx context.Context, name string, fields map[string]any) (report, error) {
+	command := map[string]any{"command": name}
+	maps.Copy(command, fields)
+	// The API refuses null in place of a list.
+	for field, value := range command {
+		if list := reflect.ValueOf(value); list.Kind() == reflect.Slice && list.IsNil() {
+			command[field] = []any{}
+		}
+	}
+	result := report{Records: []StoredRecord{}}
+	body, err := json.Marshal(command)
+	if err == nil {
+		err = c.request(ctx, http.MethodPost, "/api/chaos", body, &result)
+	}
+	return result, err
 }
 
 func (c *Chaos) get(path string, result any) error {

@@ -190,6 +190,11 @@ func (c *Cluster) stopAfter(t testing.TB, name string) {
 		} else if t.Failed() {
 			t.Logf("Output of the Heliograph %s:\n%s", name, c.Output())
 		}
+		for _, line := range strings.Split(c.Output(), "\n") {
+			if strings.HasPrefix(line, warningPrefix) {
+				t.Log(line)
+			}
+		}
 	})
 }
 

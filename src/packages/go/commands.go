@@ -10,61 +10,61 @@ import (
 // Kill kills actors. Their supervisors restart them, however often that happens.
 func (c *Chaos) Kill(t testing.TB, actors string) []string {
 	t.Helper()
-	return c.send(t, "kill", map[string]any{"actors": actors})
+	return c.send(t, "kill", map[string]any{"actors": actors}).Hit
 }
 
 // Panic makes actors panic. That counts towards restart limits, and so can escalate.
 func (c *Chaos) Panic(t testing.TB, actors string) []string {
 	t.Helper()
-	return c.send(t, "panic", map[string]any{"actors": actors})
+	return c.send(t, "panic", map[string]any{"actors": actors}).Hit
 }
 
 // Pause holds the mailboxes of actors. Work that needs no message, such as a fetch, goes on.
 func (c *Chaos) Pause(t testing.TB, actors string) []string {
 	t.Helper()
-	return c.send(t, "pause", map[string]any{"actors": actors})
+	return c.send(t, "pause", map[string]any{"actors": actors}).Hit
 }
 
 // Resume ends a pause.
 func (c *Chaos) Resume(t testing.TB, actors string) []string {
 	t.Helper()
-	return c.send(t, "resume", map[string]any{"actors": actors})
+	return c.send(t, "resume", map[string]any{"actors": actors}).Hit
 }
 
 // Crash ends a node like "kill -9". Nobody notifies the controller.
 func (c *Chaos) Crash(t testing.TB, node Target) []string {
 	t.Helper()
-	return c.send(t, "crash", map[string]any{"node": node})
+	return c.send(t, "crash", map[string]any{"node": node}).Hit
 }
 
 // Stop stops a node cleanly, after it has handed over its leaderships.
 func (c *Chaos) Stop(t testing.TB, node Target) []string {
 	t.Helper()
-	return c.send(t, "stop", map[string]any{"node": node})
+	return c.send(t, "stop", map[string]any{"node": node}).Hit
 }
 
 // Start starts a node that is down, on its old ports.
 func (c *Chaos) Start(t testing.TB, node Target) []string {
 	t.Helper()
-	return c.send(t, "start", map[string]any{"node": node})
+	return c.send(t, "start", map[string]any{"node": node}).Hit
 }
 
 // Restart stops a node cleanly, and starts it again.
 func (c *Chaos) Restart(t testing.TB, node Target) []string {
 	t.Helper()
-	return c.send(t, "restart", map[string]any{"node": node})
+	return c.send(t, "restart", map[string]any{"node": node}).Hit
 }
 
 // Freeze suspends a node like SIGSTOP: its sockets stay open, but it is silent.
 func (c *Chaos) Freeze(t testing.TB, node Target) []string {
 	t.Helper()
-	return c.send(t, "freeze", map[string]any{"node": node})
+	return c.send(t, "freeze", map[string]any{"node": node}).Hit
 }
 
 // Thaw ends a freeze.
 func (c *Chaos) Thaw(t testing.TB, node Target) []string {
 	t.Helper()
-	return c.send(t, "thaw", map[string]any{"node": node})
+	return c.send(t, "thaw", map[string]any{"node": node}).Hit
 }
 
 // Cut cuts a link silently.
@@ -76,7 +76,7 @@ func (c *Chaos) Thaw(t testing.TB, node Target) []string {
 //   - [WithReset]: closes connections, so that callers fail fast.
 func (c *Chaos) Cut(t testing.TB, from Target, to Target, options ...CommandOption) []string {
 	t.Helper()
-	return c.send(t, "cut", map[string]any{"from": from, "to": to}, options...)
+	return c.send(t, "cut", map[string]any{"from": from, "to": to}, options...).Hit
 }
 
 // Slow adds latency to a link.
@@ -85,7 +85,7 @@ func (c *Chaos) Cut(t testing.TB, from Target, to Target, options ...CommandOpti
 //   - [WithOneWay]: affects only what "from" sends to "to".
 func (c *Chaos) Slow(t testing.TB, from Target, to Target, delay time.Duration, options ...CommandOption) []string {
 	t.Helper()
-	return c.send(t, "slow", map[string]any{"from": from, "to": to, "delay_ms": delay.Milliseconds()}, options...)
+	return c.send(t, "slow", map[string]any{"from": from, "to": to, "delay_ms": delay.Milliseconds()}, options...).Hit
 }
 
 // Heal removes the faults of a link. One without faults is no match.
@@ -94,7 +94,7 @@ func (c *Chaos) Slow(t testing.TB, from Target, to Target, delay time.Duration, 
 //   - [WithOneWay]: affects only what "from" sends to "to".
 func (c *Chaos) Heal(t testing.TB, from Target, to Target, options ...CommandOption) []string {
 	t.Helper()
-	return c.send(t, "heal", map[string]any{"from": from, "to": to}, options...)
+	return c.send(t, "heal", map[string]any{"from": from, "to": to}, options...).Hit
 }
 
 // Disk sets the condition of the disk that holds a node's logs.
@@ -103,7 +103,7 @@ func (c *Chaos) Heal(t testing.TB, from Target, to Target, options ...CommandOpt
 //   - [WithDelay]: for "slow": the time for each write or sync, 100 ms by default.
 func (c *Chaos) Disk(t testing.TB, node Target, fault DiskFault, options ...CommandOption) []string {
 	t.Helper()
-	return c.send(t, "disk", map[string]any{"node": node, "fault": fault}, options...)
+	return c.send(t, "disk", map[string]any{"node": node, "fault": fault}, options...).Hit
 }
 
 // Inject adds a rule for the requests of clients. Returns its name.
@@ -111,32 +111,66 @@ func (c *Chaos) Disk(t testing.TB, node Target, fault DiskFault, options ...Comm
 // Its options:
 //   - [WithClientID]: the exact "client.id" of the sender.
 //   - [WithCount]: the rule expires after this many hits: by default after one, or never if
-//     "share" is set.
+//     "share" is set or the effect is "count". A hold has neither a count nor a share.
 //   - [WithGroup]: a consumer group that the request names.
 //   - [WithName]: identifies the rule when it is awaited or removed; generated if absent.
 //   - [WithNode]: the node that receives the request, resolved when the rule is added.
 //   - [WithPartition]: the index of a partition that the request names.
 //   - [WithShare]: the share of the matching requests that are hit, above 0 and at most 1.
+//   - [WithTimeout]: for a hold: it expires this long after its first request, 60 seconds by
+//     default.
 //   - [WithTopic]: a topic that the request names. It need not exist yet.
+//   - [WithTransactionalID]: a transactional id that the request names.
 func (c *Chaos) Inject(t testing.TB, api string, effect Effect, options ...CommandOption) string {
 	t.Helper()
-	return c.send(t, "inject", map[string]any{"api": api, "effect": effect}, options...)[0]
+	return c.send(t, "inject", map[string]any{"api": api, "effect": effect}, options...).Hit[0]
 }
 
-// AwaitRule waits until a rule has hit "hits" requests: by default its "count", or one.
+// AwaitRule waits until a rule has hit "hits" requests: by default its "count", or one. The
+// requests of a hold count once they are being held.
 //
 // Its options:
 //   - [WithHits]
 //   - [WithTimeout]: 30 seconds by default.
 func (c *Chaos) AwaitRule(t testing.TB, rule string, options ...CommandOption) []string {
 	t.Helper()
-	return c.send(t, "await-rule", map[string]any{"rule": rule}, options...)
+	return c.send(t, "await-rule", map[string]any{"rule": rule}, options...).Hit
+}
+
+// Release ends a hold, and lets its requests continue. Returns a line for each, which says if its
+// client had already gone. Fails if the hold has held nothing, or has expired.
+func (c *Chaos) Release(t testing.TB, rule string) []string {
+	t.Helper()
+	return c.send(t, "release", map[string]any{"rule": rule}).Hit
+}
+
+// DropHeld ends a hold like "release", but closes the connections of its requests.
+func (c *Chaos) DropHeld(t testing.TB, rule string) []string {
+	t.Helper()
+	return c.send(t, "drop-held", map[string]any{"rule": rule}).Hit
 }
 
 // RemoveRule removes a rule.
 func (c *Chaos) RemoveRule(t testing.TB, rule string) []string {
 	t.Helper()
-	return c.send(t, "remove-rule", map[string]any{"rule": rule})
+	return c.send(t, "remove-rule", map[string]any{"rule": rule}).Hit
+}
+
+// Rebalance makes every member of a group revoke all its partitions. Returns once the members have
+// partitions again, so they must keep polling meanwhile.
+//
+// Its options:
+//   - [WithTimeout]: 30 seconds by default.
+func (c *Chaos) Rebalance(t testing.TB, group string, options ...CommandOption) []string {
+	t.Helper()
+	return c.send(t, "rebalance", map[string]any{"group": group}, options...).Hit
+}
+
+// ExpireMembers removes all members of a group, as if their sessions had timed out. Those that
+// still run lose their partitions at their next heartbeat, and join again.
+func (c *Chaos) ExpireMembers(t testing.TB, group string) []string {
+	t.Helper()
+	return c.send(t, "expire-members", map[string]any{"group": group}).Hit
 }
 
 // UndoAll removes every fault, starts the nodes that are down, and waits until each partition has
@@ -146,14 +180,87 @@ func (c *Chaos) RemoveRule(t testing.TB, rule string) []string {
 //   - [WithTimeout]: 60 seconds by default; 0 does not wait.
 func (c *Chaos) UndoAll(t testing.TB, options ...CommandOption) []string {
 	t.Helper()
-	return c.send(t, "undo-all", map[string]any{}, options...)
+	return c.send(t, "undo-all", map[string]any{}, options...).Hit
+}
+
+// Redeliver makes a running group receive records again that it has committed, as after a lost
+// commit. Returns once the members have fetched them, so they must keep polling meanwhile.
+//
+// Its options:
+//   - [WithCount]: the most records to repeat in each partition, 100 by default.
+//   - [WithTimeout]: 30 seconds by default.
+func (c *Chaos) Redeliver(t testing.TB, group string, options ...CommandOption) []string {
+	t.Helper()
+	return c.send(t, "redeliver", map[string]any{"group": group}, options...).Hit
+}
+
+// AwaitGroup waits until a group is stable, and its members have partitions.
+//
+// Its options:
+//   - [WithMembers]: exactly this many members; by default at least one.
+//   - [WithTimeout]: 30 seconds by default.
+func (c *Cluster) AwaitGroup(t testing.TB, group string, options ...CommandOption) []string {
+	t.Helper()
+	return c.Chaos.send(t, "await-group", map[string]any{"group": group}, options...).Hit
 }
 
 // Reset removes every fault, aborts open transactions, and deletes all mirrors, topics and groups.
 // Topics that were given at the start are created again.
 func (c *Cluster) Reset(t testing.TB) []string {
 	t.Helper()
-	return c.Chaos.send(t, "reset", map[string]any{})
+	return c.Chaos.send(t, "reset", map[string]any{}).Hit
+}
+
+// Clear empties topics between two tests while the application keeps running. Waits until the
+// groups with members are idle, and moves the other groups to the end. Offsets go on counting.
+//
+// Its options:
+//   - [WithTimeout]: 30 seconds by default.
+//   - [WithTopics]: by default all, except changelogs, mirrored topics and those whose name begins
+//     with "_".
+func (c *Cluster) Clear(t testing.TB, options ...CommandOption) []string {
+	t.Helper()
+	return c.Chaos.send(t, "clear", map[string]any{}, options...).Hit
+}
+
+// Produce writes records to a topic. Returns their places, such as "orders-0@42".
+//
+// Its options:
+//   - [WithBase64]: keys, values and the values of headers are base64 instead of text.
+func (c *Cluster) Produce(t testing.TB, topic string, records []NewRecord, options ...CommandOption) []string {
+	t.Helper()
+	return c.Chaos.send(t, "produce", map[string]any{"topic": topic, "records": records}, options...).Hit
+}
+
+// Consume reads all committed records of a topic, at most 10,000, by partition and offset. It
+// joins no group.
+//
+// Its options:
+//   - [WithBase64]: keys, values and the values of headers are base64 instead of text.
+//   - [WithCount]: first waits until the topic has at least this many.
+//   - [WithTimeout]: 30 seconds by default.
+func (c *Cluster) Consume(t testing.TB, topic string, options ...CommandOption) []StoredRecord {
+	t.Helper()
+	return c.Chaos.send(t, "consume", map[string]any{"topic": topic}, options...).Records
+}
+
+// AwaitRecords waits until a topic has at least "count" committed records.
+//
+// Its options:
+//   - [WithTimeout]: 30 seconds by default.
+func (c *Cluster) AwaitRecords(t testing.TB, topic string, count int, options ...CommandOption) []string {
+	t.Helper()
+	return c.Chaos.send(t, "await-records", map[string]any{"topic": topic, "count": count}, options...).Hit
+}
+
+// AwaitIdle waits until these groups exist, no readable record follows their commits, and no
+// transaction is open.
+//
+// Its options:
+//   - [WithTimeout]: 30 seconds by default.
+func (c *Cluster) AwaitIdle(t testing.TB, groups []string, options ...CommandOption) []string {
+	t.Helper()
+	return c.Chaos.send(t, "await-idle", map[string]any{"groups": groups}, options...).Hit
 }
 
 // RunRetention deletes the segments that are past their retention, in one topic or in all.
@@ -162,7 +269,7 @@ func (c *Cluster) Reset(t testing.TB) []string {
 //   - [WithTopic]
 func (c *Cluster) RunRetention(t testing.TB, options ...CommandOption) []string {
 	t.Helper()
-	return c.Chaos.send(t, "run-retention", map[string]any{}, options...)
+	return c.Chaos.send(t, "run-retention", map[string]any{}, options...).Hit
 }
 
 // RunCompaction compacts one topic or all, including the active segments.
@@ -171,7 +278,7 @@ func (c *Cluster) RunRetention(t testing.TB, options ...CommandOption) []string 
 //   - [WithTopic]
 func (c *Cluster) RunCompaction(t testing.TB, options ...CommandOption) []string {
 	t.Helper()
-	return c.Chaos.send(t, "run-compaction", map[string]any{}, options...)
+	return c.Chaos.send(t, "run-compaction", map[string]any{}, options...).Hit
 }
 
 // ExpireOffsets expires the offsets of one group or of all, as if their retention time had passed.
@@ -180,7 +287,7 @@ func (c *Cluster) RunCompaction(t testing.TB, options ...CommandOption) []string
 //   - [WithGroup]
 func (c *Cluster) ExpireOffsets(t testing.TB, options ...CommandOption) []string {
 	t.Helper()
-	return c.Chaos.send(t, "expire-offsets", map[string]any{}, options...)
+	return c.Chaos.send(t, "expire-offsets", map[string]any{}, options...).Hit
 }
 
 // ExpireTransactions aborts one open transaction or all, as if they had timed out.
@@ -189,26 +296,38 @@ func (c *Cluster) ExpireOffsets(t testing.TB, options ...CommandOption) []string
 //   - [WithTransactionalID]
 func (c *Cluster) ExpireTransactions(t testing.TB, options ...CommandOption) []string {
 	t.Helper()
-	return c.Chaos.send(t, "expire-transactions", map[string]any{}, options...)
+	return c.Chaos.send(t, "expire-transactions", map[string]any{}, options...).Hit
 }
 
 // AddNode adds a broker with the next id. Returns its id.
 func (c *Cluster) AddNode(t testing.TB) int {
 	t.Helper()
-	return idOf(t, c.Chaos.send(t, "add-node", map[string]any{})[0])
+	return idOf(t, c.Chaos.send(t, "add-node", map[string]any{}).Hit[0])
+}
+
+// RemoveNode moves a broker's replicas to the other brokers, and removes it for good.
+func (c *Cluster) RemoveNode(t testing.TB, node Target) []string {
+	t.Helper()
+	return c.Chaos.send(t, "remove-node", map[string]any{"node": node}).Hit
 }
 
 // MoveLeader makes a node the preferred and current leader of a partition. If it has no replica,
 // it gets that of the old leader.
 func (c *Cluster) MoveLeader(t testing.TB, topic string, partition int, node Target) []string {
 	t.Helper()
-	return c.Chaos.send(t, "move-leader", map[string]any{"topic": topic, "partition": partition, "node": node})
+	return c.Chaos.send(t, "move-leader", map[string]any{"topic": topic, "partition": partition, "node": node}).Hit
 }
 
-// MoveCoordinator makes a node the coordinator of a group, and of those that share its partition.
-func (c *Cluster) MoveCoordinator(t testing.TB, group string, node Target) []string {
+// MoveCoordinator makes a node the coordinator of a group or a transactional id, and of those that
+// share its partition.
+func (c *Cluster) MoveCoordinator(t testing.TB, name string, node Target) []string {
 	t.Helper()
-	return c.Chaos.send(t, "move-coordinator", map[string]any{"group": group, "node": node})
+	return c.Chaos.send(t, "move-coordinator", map[string]any{"name": name, "node": node}).Hit
+}
+
+// WithBase64 is an option of [Cluster.Produce], [Cluster.Consume].
+func WithBase64() CommandOption {
+	return CommandOption{"base64", true}
 }
 
 // WithClientID is an option of [Chaos.Inject].
@@ -216,7 +335,7 @@ func WithClientID(clientID string) CommandOption {
 	return CommandOption{"client_id", clientID}
 }
 
-// WithCount is an option of [Chaos.Inject].
+// WithCount is an option of [Chaos.Inject], [Chaos.Redeliver], [Cluster.Consume].
 func WithCount(count int) CommandOption {
 	return CommandOption{"count", count}
 }
@@ -239,6 +358,11 @@ func WithGroup(group string) CommandOption {
 // WithHits is an option of [Chaos.AwaitRule].
 func WithHits(hits int) CommandOption {
 	return CommandOption{"hits", hits}
+}
+
+// WithMembers is an option of [Cluster.AwaitGroup].
+func WithMembers(members int) CommandOption {
+	return CommandOption{"members", members}
 }
 
 // WithName is an option of [Chaos.Inject].
@@ -271,7 +395,9 @@ func WithShare(share float64) CommandOption {
 	return CommandOption{"share", share}
 }
 
-// WithTimeout is an option of [Chaos.AwaitRule], [Chaos.UndoAll].
+// WithTimeout is an option of [Chaos.Inject], [Chaos.AwaitRule], [Chaos.Rebalance],
+// [Chaos.UndoAll], [Chaos.Redeliver], [Cluster.AwaitGroup], [Cluster.Clear], [Cluster.Consume],
+// [Cluster.AwaitRecords], [Cluster.AwaitIdle].
 func WithTimeout(timeout time.Duration) CommandOption {
 	return CommandOption{"timeout_ms", timeout.Milliseconds()}
 }
@@ -281,7 +407,12 @@ func WithTopic(topic string) CommandOption {
 	return CommandOption{"topic", topic}
 }
 
-// WithTransactionalID is an option of [Cluster.ExpireTransactions].
+// WithTopics is an option of [Cluster.Clear].
+func WithTopics(topics ...string) CommandOption {
+	return CommandOption{"topics", topics}
+}
+
+// WithTransactionalID is an option of [Chaos.Inject], [Cluster.ExpireTransactions].
 func WithTransactionalID(transactionalID string) CommandOption {
 	return CommandOption{"transactional_id", transactionalID}
 }

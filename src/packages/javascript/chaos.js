@@ -1,16 +1,9 @@
 // The faults of a cluster, as commands of its HTTP API.
 'use strict'
 
+const { camelCase, snakeCase } = require('./arguments.js')
 const { Faults } = require('./commands.js')
 const { ChaosError } = require('./errors.js')
-
-// The API refuses unknown fields, so a misspelt option is an error and not ignored.
-function snakeCase(fields) {
-  if (typeof fields !== 'object' || fields === null) return fields
-  const rename = name => name.replace(/[A-Z]/g, letter => `_${letter.toLowerCase()}`)
-  return Object.fromEntries(
-    Object.entries(fields).map(([name, value]) => [rename(name), snakeCase(value)]))
-}
 
 class Chaos extends Faults {
   #request
@@ -20,8 +13,12 @@ class Chaos extends Faults {
     this.#request = request
   }
 
-  async command(command, fields = {}) {
-    return (await this.#request('/api/chaos', { command, ...snakeCase(fields) })).hit
+  async command(command, fields) { return (await this.report(command, fields)).hit }
+
+  async report(command, fields = {}) {
+    const report = await this.#request('/api/chaos', { command, ...snakeCase(fields) })
+    for (const warning of report.warnings ?? []) console.warn(`heliograph: warning: ${warning}`)
+    return camelCase(report)
   }
 
   status() { return this.#request('/api/chaos') }

@@ -3,9 +3,12 @@
 
 const { spawn } = require('node:child_process')
 const fs = require('node:fs')
+const http = require('node:http')
 const { tmpdir } = require('node:os')
 const { join } = require('node:path')
+const { text } = require('node:stream/consumers')
 const { setTimeout: sleep } = require('node:timers/promises')
+const { camelCase, snakeCase } = require('./arguments.js')
 const { Chaos } = require('./chaos.js')
 const { Controls } = require('./commands.js')
 const { ChaosError, HeliographError } = require('./errors.js')
@@ -15,6 +18,8 @@ const OUTPUT_BYTES_MAX = 64 * 1024
 const STOP_MS = 30_000
 // Longer than a chaos command waits by default.
 const REQUEST_MS = 120_000
+// Node.js runs a timer with a longer delay at once.
+const TIMER_MS_MAX = 2 ** 31 - 1
 
 function commandLine({ nodes = 3, topics = {}, settings = {}, tls, users = {}, acls, args = [],
   kafkaVersion, ...unknown }) {
@@ -33,6 +38,14 @@ function commandLine({ nodes = 3, topics = {}, settings = {}, tls, users = {}, a
     ...(kafkaVersion ? [`--kafka-version=${kafkaVersion}`] : []),
     ...(tls ? ['--tls'] : []), ...(acls ? ['--acls'] : []), ...args,
   ]
+}
+
+// It does not use `fetch`, which gives up on a response after five minutes.
+async function exchange(url, body, options) {
+  const response = await new Promise((resolve, reject) => {
+    http.request(url, { ...options, agent: false }, resolve).on('error', reject).end(body)
+  })
+  return { status: response.statusCode, content: await text(response) }
 }
 
 class Cluster extends Controls {
@@ -90,6 +103,12 @@ class Cluster extends Controls {
     return runTool(tool, ['--bootstrap-server', this.bootstrap, ...login, ...args], options)
   }
 
+  events(filter) { return this.#page('/api/events', filter) }
+
+  requests(filter) { return this.#page('/api/requests', filter) }
+
+  why(record) { return this.#query('/api/why', { record }) }
+
   get output() {
     if (this.#lastOutput !== undefined) return this.#lastOutput
     const bytes = Buffer.alloc(OUTPUT_BYTES_MAX)
@@ -101,6 +120,8 @@ class Cluster extends Controls {
     const isFirst = !this.#stopped
     this.#stopped ??= this.#end('SIGTERM')
     await this.#stopped
+    const warnings = isFirst && this.output.match(/^heliograph: warning: .*/gm)
+    if (warnings) console.warn(warnings.join('\n'))
     const { code, signal } = this.#exit
     if (isFirst && code !== 0) throw this.#error(`ended with ${describeExit(code, signal)}`)
   }
@@ -156,19 +177,30 @@ class Cluster extends Controls {
     return new HeliographError(`heliograph dev ${what}:\n${this.output}`, cause && { cause })
   }
 
+  async #page(path, filter) {
+    const { entries, dropped, next } = await this.#query(path, filter)
+    // They are not enumerable, so that a page is deeply equal to a plain array of its entries.
+    return Object.defineProperties(entries, { dropped: { value: dropped }, next: { value: next } })
+  }
+
+  async #query(path, parameters = {}) {
+    // An array becomes its items with commas between them, as the API expects.
+    const given = Object.entries(snakeCase(parameters)).filter(([, value]) => value !== undefined)
+    return camelCase(await this.#request(`${path}?${new URLSearchParams(given)}`))
+  }
+
   async #request(path, body) {
     const token = this.#ready.http_token
-    const response = await fetch(this.http + path, {
+    const { status, content } = await exchange(this.http + path, body && JSON.stringify(body), {
       method: body ? 'POST' : 'GET',
       headers: {
         'Content-Type': 'application/json',
         ...(token && { Authorization: `Bearer ${token}` }),
       },
-      body: body && JSON.stringify(body),
-      signal: AbortSignal.timeout(REQUEST_MS + (body?.timeout_ms ?? 0)),
+      signal: AbortSignal.timeout(Math.min(REQUEST_MS + (body?.timeout_ms ?? 0), TIMER_MS_MAX)),
     }).catch(cause => { throw this.#error(`does not respond at ${this.http}`, cause) })
-    const result = await response.json()
-    if (!response.ok) throw new ChaosError(result.kind, result.message)
+    const result = JSON.parse(content)
+    if (status !== 200) throw new ChaosError(result.kind, result.message)
     return result
   }
 }

@@ -71,6 +71,15 @@ export class Cluster extends Controls {
   /** Runs a tool against this cluster and returns its output: `run('kafka-topics', ['--list'])`. */
   run(tool: string, args?: string[],
     options?: { input?: string, timeoutMs?: number }): Promise<string>
+  /** The journal's faults, restarts, changes of leaders, rebalances and ends of transactions. */
+  events(filter?: EventFilter): Promise<Page<Event>>
+  /** The journal's requests of clients. */
+  requests(filter?: RequestFilter): Promise<Page<RequestEntry>>
+  /**
+   * Who has written a record such as `orders-0@42`, to whom it was delivered, and who has
+   * committed past it. Rejects with ChaosError if the journal has no request for the record.
+   */
+  why(record: string): Promise<Story>
   /** Ends the cluster and deletes its data. Rejects if it had failed. */
   stop(): Promise<void>
 }
@@ -100,12 +109,17 @@ export class MirroredPair {
 
 /** A node: its id, or what it does when the command runs. */
 export type Target =
-  number | `leader:${string}-${number}` | `coordinator:${string}` | 'controller' | 'all'
+  | number | `leader:${string}-${number}` | `coordinator:${string}` | `transaction:${string}`
+  | 'controller' | 'all'
 
 /** One end of a link. */
 export type Endpoint = Target | 'clients' | `mirror:${string}` | 'source'
 
-export type Effect = 'close' | 'lose_response' | { error: string | number } | { delayMs: number }
+/** What a rule does to a request. `heliograph guide faults` explains each. */
+export type Effect =
+  | 'close' | 'lose_response' | 'hold' | 'hold_response' | 'corrupt' | 'count'
+  | { error: string | number } | { bareError: string | number }
+  | { delayMs: number } | { throttleMs: number }
 
 /** What a command has hit, such as `['node/2']`. If that is nothing, it rejects with ChaosError. */
 export type Hit = Promise<string[]>
@@ -114,8 +128,142 @@ export type Hit = Promise<string[]>
 export interface Chaos extends Faults {
   /** Sends any command of the HTTP API. */
   command(command: string, fields?: Record<string, unknown>): Hit
+  /** Like `command`, but returns the whole report. Its warnings have already been printed. */
+  report(command: string, fields?: Record<string, unknown>):
+    Promise<{ hit: string[], warnings?: string[], records?: StoredRecord[] }>
   /** The nodes, and the faults and rules in effect. */
   status(): Promise<Record<string, any>>
   /** The id of the node that currently is, for example, `leader:orders-0`. */
   nodeId(node: Target): Promise<number>
+}
+
+/** A record to write. In its place, a string is a record that has only this value. */
+export interface NewRecord {
+  key?: string | null
+  /** Absent or null for a tombstone. */
+  value?: string | null
+  headers?: Record<string, string>
+  /** By default the partition that Kafka's Java client chooses for the key, or 0 without a key. */
+  partition?: number
+}
+
+/** A record that `consume` has read. */
+export interface StoredRecord {
+  partition: number
+  offset: number
+  /** Milliseconds since 1970. */
+  timestampMs: number
+  key: string | null
+  value: string | null
+  /** In their order. A key can occur more than once. */
+  headers: { key: string, value: string | null }[]
+}
+
+/** The entries of the journal that a query has selected, oldest first. */
+export interface Page<Entry> extends Array<Entry> {
+  /** Whether the journal was full, and has dropped entries that might have matched. */
+  readonly dropped: boolean
+  /** As `after` in a later query, it selects only what has been added since this one. */
+  readonly next: number
+}
+
+/** An entry must match everything that is set. */
+export interface JournalFilter {
+  /** Only what was added after the query that returned this number as `next`. */
+  after?: number
+  /** Only this many of the newest ones. */
+  last?: number
+  node?: number
+  topic?: string
+  partition?: number
+  group?: string
+  transactionalId?: string
+}
+
+export interface EventFilter extends JournalFilter {
+  kind?: EventKind | readonly EventKind[]
+  /** Also the events of Kafka's internal topics, which are otherwise left out unless named. */
+  all?: boolean
+}
+
+export interface RequestFilter extends JournalFilter {
+  /** One API, such as `Produce`, or several. */
+  api?: string | readonly string[]
+  clientId?: string
+  /** Only requests that got an error. */
+  errors?: boolean
+  /** Also idle fetches and heartbeats, which are otherwise left out unless `api` names them. */
+  all?: boolean
+}
+
+export type EventKind =
+  | 'fault' | 'fault-end' | 'control' | 'restart' | 'topic-created' | 'topic-deleted' | 'leader'
+  | 'isr' | 'rebalance' | 'rebalance-end' | 'commit' | 'abort'
+
+/** Something that has happened in the cluster. */
+export interface Event {
+  /** Milliseconds since 1970, with a fraction. */
+  timeMs: number
+  kind: EventKind
+  text: string
+  node: number | null
+  topic: string | null
+  partition: number | null
+  group: string | null
+  transactionalId: string | null
+}
+
+/** A client's request. The journal gets it when it has ended. */
+export interface RequestEntry {
+  /** When it arrived, in milliseconds since 1970, with a fraction. */
+  timeMs: number
+  /** From its arrival until its response was ready. */
+  durationMs: number
+  node: number
+  clientId: string
+  api: string
+  version: number
+  group: string | null
+  transactionalId: string | null
+  partitions: PartitionEntry[]
+  /** For a write: -1 for all replicas, 1 or 0. */
+  acks: number | null
+  /** Whether it has more partitions than the journal keeps for one request. */
+  truncated: boolean
+  /** The first error anywhere in its response, such as `NOT_COORDINATOR`. */
+  error: string | null
+  /** The last rule that has hit it. */
+  rule: string | null
+  /** False if its connection ended first, or if it is a write with `acks=0`. */
+  responded: boolean
+}
+
+/** One partition of a request, or a topic that it names without partitions. */
+export interface PartitionEntry {
+  topic: string
+  partition: number | null
+  /** The first offset that was written or fetched, or the one that was committed or looked up. */
+  offset: number | null
+  /** How many offsets were written or delivered. */
+  count: number | null
+  /** The broker has stored a write or a commit, even if the client got an error or no response. */
+  stored: boolean
+  error: string | null
+}
+
+/** What the journal knows about one record. */
+export interface Story {
+  /** The client id of each request that has stored it. An idempotent retry counts too. */
+  writtenBy: string[]
+  /**
+   * The client id of each fetch whose response contained it. A consumer may discard a response,
+   * so its application can have seen the record less often.
+   */
+  deliveredTo: string[]
+  /** The groups whose last commit is past it. */
+  committedBy: string[]
+  /** Whether the journal has dropped entries, so that parts of the story may be missing. */
+  dropped: boolean
+  /** The story for people: a summary, and then what happened when. */
+  lines: string[]
 }

@@ -1,9 +1,14 @@
 """The Python and the npm package, from their sources: what test_scenarios.py leaves out."""
 
+import json
 import os
+import re
+import shutil
 import signal
 import subprocess
 import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import harness
@@ -13,7 +18,7 @@ from harness.commands import guides
 from harness.packages import package_sources
 
 sys.path.append(str(package_sources.PYTHON))
-from heliograph import Cluster, HeliographError, MirroredPair  # noqa: E402
+from heliograph import Cluster, HeliographError, MirroredPair, failure_report  # noqa: E402
 
 pytestmark = pytest.mark.mirroring
 
@@ -76,6 +81,118 @@ def test_secured_pair_mirrors_a_new_topic_and_drains():
         assert [(row["topic"], row["lastMirroredOffset"]) for row in rows] == [("later", 0)]
         with pytest.raises(HeliographError, match="has failed over"):
             pair.catch_up()
+
+
+@pytest.fixture(scope="module")
+def shared_cluster():
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("HELIOGRAPH_BIN", str(harness.heliograph_binary().resolve()))
+        with Cluster(1, topics={"orders": 1}) as cluster:
+            yield cluster
+
+
+@pytest.fixture
+def cluster(shared_cluster):
+    yield shared_cluster
+    shared_cluster.reset()
+
+
+def test_single_name_or_record_is_a_list_of_one(cluster):
+    assert cluster.produce("orders", "one") == ["orders-0@0"]
+    assert cluster.produce("orders", {"key": "gone"}) == ["orders-0@1"]
+    assert cluster.produce("orders", map(str, [2, 3])) == ["orders-0@2", "orders-0@3"]
+    assert [it["value"] for it in cluster.consume("orders")] == ["one", None, "2", "3"]
+    assert cluster.clear("orders") == ["topic/orders"]
+    with pytest.raises(HeliographError, match="billing"):
+        cluster.await_idle("billing", timeout_ms=1)
+    with pytest.raises(TypeError, match="base64=True"):
+        cluster.produce("orders", [b"bytes"])
+
+
+def test_warning_is_printed_at_once(cluster, capsys):
+    cluster.chaos.inject("Heartbeat", "count", group="misspelt")
+    assert re.match("heliograph: warning: .*misspelt", capsys.readouterr().err)
+
+
+def test_rule_without_a_hit_gives_a_warning_at_the_end():
+    with (pytest.warns(RuntimeWarning, match="has hit no Produce request"),
+          Cluster(nodes=1) as cluster):
+        cluster.chaos.inject("Produce", "close")
+
+
+def test_held_request_is_released_and_found_in_the_journal(cluster):
+    before = cluster.requests().next
+    rule = cluster.chaos.inject("Produce", "hold")
+    with ThreadPoolExecutor() as pool:
+        pool.submit(cluster.run, "kafka-console-producer", "--topic", "orders", input="held")
+        cluster.chaos.await_rule(rule)
+        assert cluster.consume("orders") == []
+        cluster.chaos.release(rule)
+    requests = cluster.requests(after=before, api=["Produce", "EndTxn"])
+    assert [(it["rule"], it["responded"]) for it in requests] == [(rule, True)]
+    assert not requests.dropped
+
+
+def test_saved_journal_says_that_entries_were_dropped(cluster, monkeypatch, tmp_path):
+    page = cluster.requests()
+    page.dropped = True
+    monkeypatch.setattr(cluster, "requests", lambda **_: page)
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
+    failure_report.describe(cluster, "full")
+    (file,) = tmp_path.iterdir()
+    assert "dropped" in json.loads(file.read_text().splitlines()[0])["note"]
+
+
+@pytest.fixture(scope="module")
+def failed_run(tmp_path_factory):
+    """What pytest prints about each test of failing.py, and the files that it leaves."""
+    directory = tmp_path_factory.mktemp("failed")
+    (directory / "tmp").mkdir()
+    shutil.copy(Path(__file__).parent / "python" / "failing.py", directory)
+    done = subprocess.run(
+        [sys.executable, "-m", "pytest", "-p", "heliograph.pytest_plugin", "failing.py"],
+        cwd=directory, text=True, capture_output=True, timeout=140,
+        env={**package_sources.environment(), "TMPDIR": str(directory / "tmp"), "TZ": "IST-5:30"})
+    assert "3 failed, 1 passed, 1 warning, 1 error" in done.stdout, done.stdout + done.stderr
+    _, *parts = re.split(r"(?m)^_+ (.+) _+$", done.stdout)
+    return dict(zip(parts[::2], parts[1::2], strict=True)), set((directory / "tmp").iterdir())
+
+
+def saved_journals(printed):
+    return [Path(it) for it in re.findall(r"The whole journal is in (.+)", printed)]
+
+
+def test_failed_test_shows_the_last_events_and_saves_the_journal(failed_run):
+    printed = failed_run[0]["test_fails[a/b]"]
+    lines = re.findall(r"(?m)^(\d\d:\d\d:\d\d\.\d{3}) (\S+) +(.+)", printed)
+    assert len(lines) == 15
+    (file,) = saved_journals(printed)
+    entries = [json.loads(line) for line in file.read_text().splitlines()]
+    assert {"topic-created", "Metadata"} <= {it.get("kind") or it["api"] for it in entries}
+    (refused,) = [it for it in entries if it.get("error") == "INVALID_RECORD"]
+    minute = time.strftime("%H:%M", time.gmtime(refused["time_ms"] / 1000))
+    assert [(at[:5], text) for at, kind, text in lines if kind == "Produce"] == [
+        (minute, "shop -> node 1 orders-0 INVALID_RECORD [refuse]")]
+
+
+def test_failed_test_of_a_pair_saves_both_journals(failed_run):
+    printed = failed_run[0]["test_fails_with_a_pair"]
+    assert re.search("(?s)Journal of the Heliograph source.*Heliograph destination", printed)
+    source, destination = saved_journals(printed)
+    assert "at-the-source" in source.read_text()
+    assert "at-the-source" not in destination.read_text()
+
+
+def test_failure_is_still_reported_if_the_cluster_is_gone(failed_run):
+    printed = failed_run[0]["test_fails_after_its_cluster_has_ended"]
+    assert "Failed: the real failure" in printed
+    assert "The journal could not be saved: heliograph dev does not respond" in printed
+
+
+def test_only_failed_tests_leave_journals(failed_run):
+    reports, files = failed_run
+    assert saved_journals(reports["ERROR at setup of test_has_a_broken_fixture"])
+    assert files == set(saved_journals("".join(reports.values())))
 
 
 PARENTS = {

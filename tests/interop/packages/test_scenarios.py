@@ -63,8 +63,13 @@ def runner(request, tmp_path_factory):
 
 
 @pytest.fixture(scope="module")
-def commands():
-    return generate.read_commands(harness.heliograph_binary())
+def document():
+    return generate.read_document(harness.heliograph_binary())
+
+
+@pytest.fixture(scope="module")
+def commands(document):
+    return generate.parse_commands(document)
 
 
 @pytest.mark.parametrize("scenario", SCENARIOS)
@@ -99,6 +104,19 @@ def test_scenarios_use_every_method_and_option_of_the_python_package():
     assert methods - {step["call"] for step in STEPS} == {"client_config", "command"}
     used = {option for step in STEPS if step["on"] == "new" for option in step["options"]}
     assert options - used == {"arguments", "timeout"}
+
+
+@pytest.mark.parametrize("query", ["events", "requests"])
+def test_scenarios_use_every_filter_of_the_http_api(document, query):
+    filters = {it["name"] for it in document["paths"][f"/api/{query}"]["get"]["parameters"]}
+    assert {name for step in STEPS if step["call"] == query for name in step["options"]} == filters
+
+
+def test_scenarios_use_every_effect_of_the_http_api(document):
+    variants = document["components"]["schemas"]["Effect"]["oneOf"]
+    effects = [step["args"][1] for step in STEPS if step["call"] == "inject"]
+    used = {it if isinstance(it, str) else next(iter(it)) for it in effects}
+    assert used == {name for it in variants for name in it.get("enum") or it["properties"]}
 
 
 def test_generated_code_is_up_to_date(commands):

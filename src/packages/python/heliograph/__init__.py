@@ -7,10 +7,13 @@
 `heliograph guide test-api` describes this package and its pytest fixtures.
 """
 
+from .arguments import NewRecord
 from .chaos import Chaos
 from .cluster import Cluster, Node
 from .errors import ChaosError, HeliographError
 from .pair import MirroredPair
 from .program import binary
+from .results import Event, Page, RequestEntry, StoredRecord, Story
 
-__all__ = ["Chaos", "ChaosError", "Cluster", "HeliographError", "MirroredPair", "Node", "binary"]
+__all__ = ["Chaos", "ChaosError", "Cluster", "Event", "HeliographError", "MirroredPair",
+           "NewRecord", "Node", "Page", "RequestEntry", "StoredRecord", "Story", "binary"]

@@ -1,10 +1,12 @@
 """The faults of a cluster. `heliograph guide faults` explains each."""
 
+import sys
 from collections.abc import Callable
 from typing import Any
 from urllib.parse import quote
 
-from .commands import Faults, Target
+from .arguments import Target
+from .commands import Faults
 from .errors import ChaosError
 
 Request = Callable[[str, dict[str, Any] | None], Any]
@@ -21,8 +23,7 @@ class Chaos(Faults):
 
     def command(self, command: str, /, **fields: Any) -> list[str]:
         """Sends any command of the HTTP API. Fields that are None are left out."""
-        given = {name: value for name, value in fields.items() if value is not None}
-        return list(self._request("/api/chaos", {"command": command, **given})["hit"])
+        return list(self._send(command, fields)["hit"])
 
     def status(self) -> dict[str, Any]:
         """The nodes, and the faults and rules in effect."""
@@ -35,5 +36,9 @@ class Chaos(Faults):
             raise ChaosError("invalid", f"'{node}' is not a single node")
         return int(ids[0])
 
-    def _send(self, command: str, fields: dict[str, Any]) -> list[str]:
-        return self.command(command, **fields)
+    def _send(self, command: str, fields: dict[str, Any]) -> dict[str, Any]:
+        given = {name: value for name, value in fields.items() if value is not None}
+        report = dict(self._request("/api/chaos", {"command": command, **given}))
+        for warning in report.get("warnings", []):
+            print(f"heliograph: warning: {warning}", file=sys.stderr, flush=True)
+        return report

@@ -10,15 +10,18 @@ import tempfile
 import time
 import urllib.error
 import urllib.request
+import warnings
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import Any, NoReturn, cast
+from urllib.parse import urlencode
 
 from .chaos import Chaos
 from .commands import Controls
 from .errors import ChaosError, HeliographError
 from .program import binary
+from .results import Event, Page, RequestEntry, Story
 
 _OUTPUT_BYTES_MAX = 64 * 1024
 _STOP_SECONDS = 30
@@ -110,6 +113,45 @@ class Cluster(Controls):
             raise HeliographError(f"{tool} ended with exit code {done.returncode}:\n{printed}")
         return _decode(done.stdout)
 
+    def events(self, *, after: int | None = None, last: int | None = None,
+               kind: str | Sequence[str] | None = None, node: int | None = None,
+               topic: str | None = None, partition: int | None = None, group: str | None = None,
+               transactional_id: str | None = None, all: bool = False) -> Page[Event]:
+        """The faults, restarts, changes of leaders, rebalances and outcomes of transactions in the
+        journal that match every filter.
+
+        after: Only what was added after the query that returned this number as `next`.
+        last: Only this many of the newest ones.
+        kind: One kind, such as "rebalance", or several.
+        all: Also the events of Kafka's internal topics, which are otherwise left out unless named.
+        """
+        return Page(self._query(
+            "/api/events", after=after, last=last, kind=_joined(kind), node=node, topic=topic,
+            partition=partition, group=group, transactional_id=transactional_id, all=all))
+
+    def requests(self, *, after: int | None = None, last: int | None = None,
+                 api: str | Sequence[str] | None = None, client_id: str | None = None,
+                 node: int | None = None, topic: str | None = None, partition: int | None = None,
+                 group: str | None = None, transactional_id: str | None = None,
+                 errors: bool = False, all: bool = False) -> Page[RequestEntry]:
+        """The requests of clients in the journal that match every filter.
+
+        after: Only what was added after the query that returned this number as `next`.
+        last: Only this many of the newest ones.
+        api: One API, such as "Produce", or several.
+        errors: Only requests that got an error.
+        all: Also idle fetches and heartbeats, which are otherwise left out unless `api` has them.
+        """
+        return Page(self._query(
+            "/api/requests", after=after, last=last, api=_joined(api), client_id=client_id,
+            node=node, topic=topic, partition=partition, group=group,
+            transactional_id=transactional_id, errors=errors, all=all))
+
+    def why(self, record: str) -> Story:
+        """Who has written a record such as "orders-0@42", to whom it was delivered, and who has
+        committed past it. Raises ChaosError if the journal has no request for the record."""
+        return cast(Story, self._query("/api/why", record=record))
+
     @property
     def output(self) -> str:
         """The last 64 KB that the cluster has printed."""
@@ -123,6 +165,10 @@ class Cluster(Controls):
         """Ends the cluster and deletes its data. Raises HeliographError if it had failed."""
         if self._last_output is None:
             self._end()
+            for line in self.output.splitlines():
+                if line.startswith("heliograph: warning: "):
+                    # Unlike the standard error, pytest also shows this for a test that passes.
+                    warnings.warn(line, RuntimeWarning, stacklevel=2)
             if self._process.returncode != 0:
                 raise self._error(f"ended with exit code {self._process.returncode}")
 
@@ -177,14 +223,18 @@ class Cluster(Controls):
     def _error(self, what: str) -> HeliographError:
         return HeliographError(f"heliograph dev {what}:\n{self.output}")
 
-    def _send(self, command: str, fields: dict[str, Any]) -> list[str]:
-        return self.chaos.command(command, **fields)
+    def _send(self, command: str, fields: dict[str, Any]) -> dict[str, Any]:
+        return self.chaos._send(command, fields)
+
+    def _query(self, path: str, **parameters: str | int | bool | None) -> Any:
+        given = {name: _text(value) for name, value in parameters.items() if value is not None}
+        return self._request(f"{path}?{urlencode(given)}", None)
 
     def _request(self, path: str, body: dict[str, Any] | None) -> Any:
         headers = {"Content-Type": "application/json"}
         if token := self._ready.get("http_token"):
             headers["Authorization"] = f"Bearer {token}"
-        data = None if body is None else json.dumps(body).encode()
+        data = None if body is None else json.dumps(body, default=_refuse).encode()
         request = urllib.request.Request(self.http + path, data, headers)
         seconds = _REQUEST_SECONDS + (body or {}).get("timeout_ms", 0) / 1000
         without_proxy = urllib.request.build_opener(urllib.request.ProxyHandler({}))
@@ -201,6 +251,15 @@ class Cluster(Controls):
 
 def _text(value: str | int | bool) -> str:
     return str(value).lower() if isinstance(value, bool) else str(value)
+
+
+def _joined(names: str | Sequence[str] | None) -> str | None:
+    return names if names is None or isinstance(names, str) else ",".join(names)
+
+
+def _refuse(value: object) -> NoReturn:
+    advice = ": give text, or base64 with base64=True" if isinstance(value, bytes) else ""
+    raise TypeError(f"a command cannot contain {type(value).__name__}{advice}")
 
 
 def _decode(printed: bytes) -> str:

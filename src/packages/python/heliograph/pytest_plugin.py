@@ -3,15 +3,23 @@
 The marker `heliograph` takes the options of `Cluster`, on a test, a class or a module:
 
     @pytest.mark.heliograph(nodes=1, topics={"orders": 6})
+
+The report of a failed test shows the last events of its clusters, and the paths of files with
+their whole journals.
 """
 
+import re
 import sys
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
+from contextlib import contextmanager
 from typing import Any
 
 import pytest
 
-from . import Chaos, Cluster, MirroredPair
+from . import Chaos, Cluster, MirroredPair, failure_report
+
+# A test's running clusters, by the names that its report gives them.
+_CLUSTERS = pytest.StashKey[dict[str, Cluster]]()
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -19,12 +27,22 @@ def pytest_configure(config: pytest.Config) -> None:
                             "the fixtures heliograph_cluster and heliograph_pair")
 
 
+@pytest.hookimpl(hookwrapper=True)
+def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
+    """Reads the journal before any fixture is closed, so that it ends with the failure."""
+    report = (yield).get_result()
+    if report.failed:
+        for name, cluster in item.stash.get(_CLUSTERS, {}).items():
+            prefix = re.sub(r"[^\w-]+", "_", f"heliograph-{item.name[:60]}-{name}-", flags=re.A)
+            text = failure_report.describe(cluster, prefix)
+            report.sections.append((f"Journal of the Heliograph {name}", text))
+
+
 @pytest.fixture
 def heliograph_cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
     """A running cluster, by default of three nodes."""
-    with Cluster(**_options(request)) as cluster:
+    with Cluster(**_options(request)) as cluster, _reported(request, cluster=cluster):
         yield cluster
-        _report("cluster", cluster)
 
 
 @pytest.fixture
@@ -36,10 +54,9 @@ def heliograph_chaos(heliograph_cluster: Cluster) -> Chaos:
 @pytest.fixture
 def heliograph_pair(request: pytest.FixtureRequest) -> Iterator[MirroredPair]:
     """A source cluster, and a destination that mirrors all its topics."""
-    with MirroredPair(**_options(request)) as pair:
+    with (MirroredPair(**_options(request)) as pair,
+          _reported(request, source=pair.source, destination=pair.destination)):
         yield pair
-        _report("source", pair.source)
-        _report("destination", pair.destination)
 
 
 def _options(request: pytest.FixtureRequest) -> dict[str, Any]:
@@ -52,6 +69,13 @@ def _options(request: pytest.FixtureRequest) -> dict[str, Any]:
     return options
 
 
-def _report(name: str, cluster: Cluster) -> None:
-    """pytest shows this if the test has failed."""
-    print(f"Output of the Heliograph {name}:\n{cluster.output}", file=sys.stderr)
+@contextmanager
+def _reported(request: pytest.FixtureRequest, **clusters: Cluster) -> Iterator[None]:
+    """Adds the journals and the output of these clusters to the report, if the test fails."""
+    running = request.node.stash.setdefault(_CLUSTERS, {})
+    running.update(clusters)
+    yield
+    for name, cluster in clusters.items():
+        del running[name]
+        # pytest shows this only if the test has failed.
+        print(f"Output of the Heliograph {name}:\n{cluster.output}", file=sys.stderr)

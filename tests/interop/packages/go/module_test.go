@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -70,6 +71,35 @@ func TestClientsGetTheCAAndTheirLogin(t *testing.T) {
 		if got := cluster.ClientConfig(t, user)["sasl.password"]; got != want {
 			t.Errorf("user %q: got %q, want %q", user, got, want)
 		}
+	}
+}
+
+func TestTombstoneDiffersFromAnEmptyValue(t *testing.T) {
+	t.Parallel()
+	cluster := heliograph.Start(t, heliograph.Options{Nodes: 1, Topics: map[string]int{"orders": 1}})
+	cluster.Produce(t, "orders", []heliograph.NewRecord{{Key: "a"}, {Key: "b", Tombstone: true}})
+	records := cluster.Consume(t, "orders")
+	if len(records) != 2 || records[0].Tombstone || !records[1].Tombstone {
+		t.Fatalf("got %+v, want an empty value and a tombstone", records)
+	}
+}
+
+// recorder keeps what a test logs.
+type recorder struct {
+	testing.TB
+	logged string
+}
+
+func (r *recorder) Log(args ...any) { r.logged += fmt.Sprintln(args...) }
+
+func TestWarningIsLoggedAndNilListIsEmpty(t *testing.T) {
+	t.Parallel()
+	cluster := heliograph.Start(t, heliograph.Options{Nodes: 1})
+	cluster.Clear(t, heliograph.WithTopics())
+	test := &recorder{TB: t}
+	cluster.Chaos.Inject(test, "Heartbeat", heliograph.CountOnly(), heliograph.WithGroup("misspelt"))
+	if !strings.Contains(test.logged, "misspelt") {
+		t.Fatalf("got %q, want a warning about the group", test.logged)
 	}
 }
 

@@ -34,6 +34,35 @@ test('a failed tool and a stopped cluster are reported', async t => {
   await failsWith(cluster.chaos.status(), /does not respond/)
 })
 
+test('a single name or record is a list of one, and a warning is printed', async t => {
+  const cluster = await Cluster.start({ nodes: 1, topics: { orders: 1 } })
+  t.after(() => cluster.stop())
+  assert.deepEqual(await cluster.produce('orders', 'one'), ['orders-0@0'])
+  assert.deepEqual(await cluster.produce('orders', { key: 'gone' }), ['orders-0@1'])
+  assert.deepEqual((await cluster.consume('orders')).map(record => record.value), ['one', null])
+  assert.deepEqual(await cluster.clear({ topics: 'orders' }), ['topic/orders'])
+  await failsWith(cluster.awaitIdle('billing', { timeoutMs: 1 }), /billing/)
+  await assert.rejects(cluster.produce('orders', [Buffer.from('bytes')]), /base64: true/)
+  const warn = t.mock.method(console, 'warn', () => {})
+  await cluster.chaos.inject('Heartbeat', 'count', { group: 'misspelt' })
+  assert.match(warn.mock.calls[0].arguments[0], /warning: .*misspelt/)
+})
+
+test('a held request is dropped, and found in the journal', async t => {
+  const cluster = await Cluster.start({ nodes: 1, topics: { orders: 1 } })
+  t.after(() => cluster.stop())
+  const { next } = await cluster.requests()
+  const rule = await cluster.chaos.inject('Produce', 'hold')
+  const producer = cluster.run('kafka-console-producer', ['--topic', 'orders'], { input: 'held' })
+  await cluster.chaos.awaitRule(rule, { timeoutMs: 2 ** 32 - 1 })
+  await cluster.chaos.dropHeld(rule)
+  await producer
+  const requests = await cluster.requests({ after: next, api: ['Produce', 'EndTxn'] })
+  assert.deepEqual(requests.map(it => [it.rule, it.responded]), [[rule, false], [null, true]])
+  assert.deepEqual(await cluster.requests({ clientId: 'nobody', topic: undefined }), [])
+  await failsWith(cluster.requests({ client: 'misspelt' }), /client/)
+})
+
 test('a secured pair mirrors a new topic and drains', async t => {
   const pair = await MirroredPair.start({
     nodes: 1, tls: true, acls: true, users: { admin: 'a=b:c', alice: 'secret' },

@@ -5,7 +5,7 @@ import sys
 from operator import attrgetter
 from types import SimpleNamespace
 
-from heliograph import ChaosError, Cluster, HeliographError, MirroredPair
+from heliograph import ChaosError, Cluster, HeliographError, MirroredPair, Page
 
 started = SimpleNamespace()
 
@@ -14,7 +14,8 @@ def execute(on, call, args, options):
     if on == "new":
         return setattr(started, call, {"cluster": Cluster, "pair": MirroredPair}[call](**options))
     member = attrgetter(f"{on}.{call}")(started)
-    return member(*args, **options) if callable(member) else member
+    result = member(*args, **options) if callable(member) else member
+    return {"entries": result, **vars(result)} if isinstance(result, Page) else result
 
 
 for line in sys.stdin:

@@ -25,6 +25,7 @@ type test struct{ testing.TB }
 type failure string
 
 func (test) Helper()           {}
+func (test) Log(...any)        {}
 func (test) Cleanup(func())    {}
 func (test) Fatal(args ...any) { panic(failure(fmt.Sprint(args...))) }
 
@@ -35,12 +36,14 @@ var started struct {
 
 // Reflection cannot find functions by their names.
 var functions = map[string]any{
+	"base64":           heliograph.WithBase64,
 	"client_id":        heliograph.WithClientID,
 	"count":            heliograph.WithCount,
 	"delay_ms":         heliograph.WithDelay,
 	"dial":             heliograph.WithDial,
 	"group":            heliograph.WithGroup,
 	"hits":             heliograph.WithHits,
+	"members":          heliograph.WithMembers,
 	"name":             heliograph.WithName,
 	"node":             heliograph.WithNode,
 	"one_way":          heliograph.WithOneWay,
@@ -49,12 +52,19 @@ var functions = map[string]any{
 	"share":            heliograph.WithShare,
 	"timeout_ms":       heliograph.WithTimeout,
 	"topic":            heliograph.WithTopic,
+	"topics":           heliograph.WithTopics,
 	"transactional_id": heliograph.WithTransactionalID,
 
+	"effect bare_error":    heliograph.BareErrorCode,
 	"effect close":         heliograph.CloseConnection,
+	"effect corrupt":       heliograph.Corrupt,
+	"effect count":         heliograph.CountOnly,
 	"effect delay_ms":      heliograph.Delay,
 	"effect error":         heliograph.ErrorCode,
+	"effect hold":          heliograph.Hold,
+	"effect hold_response": heliograph.HoldResponse,
 	"effect lose_response": heliograph.LoseResponse,
+	"effect throttle_ms":   heliograph.Throttle,
 }
 
 func main() {
@@ -87,6 +97,10 @@ func execute(s step) any {
 		return nil
 	case s.Options["drain"] == true:
 		return started.Pair.FailOverAfterDrain(test{})
+	case s.Call == "events":
+		s = step{s.On, s.Call, []any{fill(heliograph.EventFilter{}, s.Options)}, nil}
+	case s.Call == "requests":
+		s = step{s.On, s.Call, []any{fill(heliograph.RequestFilter{}, s.Options)}, nil}
 	case s.Options["input"] != nil:
 		s = step{s.On, "run_with_input", append([]any{s.Options["input"]}, s.Args...), nil}
 	}
@@ -128,7 +142,7 @@ func call(function reflect.Value, args ...any) any {
 	signature, values := function.Type(), []reflect.Value{}
 	for i, arg := range args {
 		wanted := signature.In(min(i, signature.NumIn()-1))
-		if wanted.Kind() == reflect.Slice {
+		if signature.IsVariadic() && i >= signature.NumIn()-1 {
 			wanted = wanted.Elem()
 		}
 		values = append(values, reflect.ValueOf(translate(arg, wanted)).Convert(wanted))
@@ -147,6 +161,25 @@ func translate(arg any, wanted reflect.Type) any {
 		if id, ok := arg.(float64); ok {
 			return heliograph.ID(int(id))
 		}
+		if id, ok := strings.CutPrefix(arg.(string), "transaction:"); ok {
+			return heliograph.Transaction(id)
+		}
+	case []string:
+		var names []string
+		for _, name := range arg.([]any) {
+			names = append(names, name.(string))
+		}
+		return names
+	case []heliograph.NewRecord:
+		var records []heliograph.NewRecord
+		for _, record := range arg.([]any) {
+			if value, ok := record.(string); ok {
+				records = append(records, heliograph.Values(value)...)
+			} else {
+				records = append(records, fill(heliograph.NewRecord{}, record.(map[string]any)))
+			}
+		}
+		return records
 	case heliograph.Effect:
 		if name, ok := arg.(string); ok {
 			return construct("effect "+name, true)
@@ -164,13 +197,16 @@ func construct(name string, value any) any {
 	if !ok {
 		panic("the runner lacks " + name)
 	}
+	if list, ok := value.([]any); ok {
+		return call(reflect.ValueOf(function), list...)
+	}
 	if value == true {
 		return call(reflect.ValueOf(function))
 	}
 	return call(reflect.ValueOf(function), value)
 }
 
-func clusterOptions(given map[string]any) (options heliograph.Options) {
+func clusterOptions(given map[string]any) heliograph.Options {
 	passwords, _ := given["users"].(map[string]any)
 	var users []heliograph.User
 	for name, password := range passwords {
@@ -178,12 +214,17 @@ func clusterOptions(given map[string]any) (options heliograph.Options) {
 	}
 	sort.Slice(users, func(a, b int) bool { return users[a].Name < users[b].Name })
 	given["users"] = users
+	return fill(heliograph.Options{}, given)
+}
+
+// fill sets the given fields of a struct.
+func fill[T any](target T, given map[string]any) T {
 	for name, value := range given {
 		text, err := json.Marshal(value)
 		check(err)
-		check(json.Unmarshal(text, member(reflect.ValueOf(&options), name).Addr().Interface()))
+		check(json.Unmarshal(text, member(reflect.ValueOf(&target), name).Addr().Interface()))
 	}
-	return options
+	return target
 }
 
 func check(err error) {
