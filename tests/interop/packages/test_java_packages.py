@@ -7,12 +7,14 @@ import shutil
 import socket
 import subprocess
 import zipfile
+from pathlib import Path
 from xml.etree import ElementTree
 
 import harness
 import pytest
 from harness.commands import guides
 from harness.packages import java_packages, package_sources
+from harness.protocol import wire
 
 pytestmark = pytest.mark.mirroring
 
@@ -32,25 +34,98 @@ def installed(tmp_path_factory):
     return java_packages.install(tmp_path_factory.mktemp("dist"))
 
 
-def check_reports(directory, printed, passed, failed, refused=0):
+@pytest.fixture(scope="module")
+def extension_run(java, tmp_path_factory):
+    """Runs ExtensionTest. Returns the directory with its reports and journals, and its output."""
+    directory = tmp_path_factory.mktemp("reports")
+    done = subprocess.run([*java, *PARALLEL, f"-Djava.io.tmpdir={directory}",
+                           "org.junit.platform.console.ConsoleLauncher",
+                           "execute", "-c", "ExtensionTest", "--reports-dir", directory],
+                          env=package_sources.environment(), capture_output=True, text=True)
+    assert " 0 containers failed" in done.stdout
+    return directory, done.stderr
+
+
+def check_reports(directory, printed, passed, failed, refused=0, stuck=0):
     """Only the tests that should fail did, and only their clusters' output was printed."""
     cases = [case for file in directory.glob("TEST-*.xml")
              for case in ElementTree.parse(file).iter("testcase")]
     failures = [child.get("message", child.text) for case in cases for child in case
                 if child.tag in ("failure", "error", "skipped")]
+    reasons = ["on purpose, with", "belongs to another process", "clearBetweenTests failed"]
+    counts = [sum(reason in failure for failure in failures) for reason in reasons]
+    assert [len(cases) - len(failures), *counts] == [passed, failed, refused, stuck], failures
+    assert sum(counts) == len(failures), failures
     shown = re.findall(r"Output of the Heliograph .*\n(?:.*\n)*?.* cluster {2,}(\S+)", printed)
-    started = [it for it in failures if "belongs to another process" not in it]
-    assert sorted(started) == sorted(f"on purpose, with {cluster}" for cluster in shown)
-    counts = len(cases) - len(failures), len(started), len(failures) - len(started)
-    assert counts == (passed, failed, refused), printed[-10_000:]
+    named = [cluster for it in failures for cluster in it.partition(reasons[0])[2].split()]
+    assert set(named) <= set(shown) and len(shown) == len(named) + stuck
 
 
-def test_extension_serves_parallel_tests_and_shows_the_output_after_a_failure(java, tmp_path):
-    done = subprocess.run([*java, *PARALLEL, "org.junit.platform.console.ConsoleLauncher",
-                           "execute", "-c", "ExtensionTest", "--reports-dir", tmp_path],
-                          env=package_sources.environment(), capture_output=True, text=True)
-    check_reports(tmp_path, done.stderr, passed=9, failed=1)
-    assert " 0 containers failed" in done.stdout
+def failure_report(printed, test):
+    """The last events that were printed for a failed test, and the entries of its journal."""
+    report = printed.partition(f"Output of the Heliograph {test}")[2].split("Output of the")[0]
+    lines, file = re.search(r"in UTC\):\n(.*)The whole journal is in (\S+)", report, re.S).groups()
+    return lines.splitlines(), [json.loads(line) for line in Path(file).read_text().splitlines()]
+
+
+def test_extension_serves_parallel_tests_and_shows_the_output_after_a_failure(extension_run):
+    check_reports(*extension_run, passed=11, failed=3)
+
+
+def test_failed_test_prints_the_last_events_and_saves_the_journal(extension_run):
+    _, printed = extension_run
+    lines, entries = failure_report(printed, "cluster of failsAfterMoreEventsThanAreShown")
+    assert len(lines) == 15
+    assert all(re.match(r"\d\d:\d\d:\d\d\.\d{3} \S+ +\S", line) for line in lines), lines
+    shown = "\n".join(lines)
+    assert re.search(r" Produce +\S+ -> node 1 orders-0 INVALID_RECORD \[refuse\]", shown)
+    assert "sync-19" in shown and "sync-0" not in shown and " Metadata " not in shown
+    assert any("sync-0" in entry.get("text", "") for entry in entries)
+    assert {"Metadata", "Produce"} <= {entry.get("api") for entry in entries}
+    assert entries == sorted(entries, key=lambda entry: round(entry["time_ms"] * 1000))
+
+
+def test_failed_test_of_a_pair_saves_both_journals(extension_run):
+    _, printed = extension_run
+    for side, has_crashed in [("source", True), ("destination", False)]:
+        lines, entries = failure_report(printed, f"{side} of failsWithAPair")
+        assert any(line.split()[1] == "fault" for line in lines) == has_crashed
+        assert any(entry.get("kind") == "topic-created" for entry in entries)
+
+
+def test_only_failed_tests_with_a_running_cluster_leave_a_journal(extension_run):
+    directory, printed = extension_run
+    assert len(list(directory.glob("heliograph-journal-*.jsonl"))) == 3
+    assert printed.count("The journal could not be saved: ") == 1
+
+
+def test_warning_of_a_command_is_printed(extension_run):
+    _, printed = extension_run
+    assert re.search("^heliograph: warning: .*misspelled", printed, re.M)
+
+
+@pytest.mark.long
+def test_saved_journal_begins_with_a_note_if_entries_were_dropped(java, tmp_path):
+    def call(on, name, **options):
+        request = {"on": on, "call": name, "args": [], "options": options}
+        print(json.dumps(request), file=jvm.stdin, flush=True)
+        return json.loads(jvm.stdout.readline())["result"]
+
+    # A full journal must fit beside an application in Gradle's default heap of 512 MB.
+    with subprocess.Popen([*java, "-Xmx200m", f"-Djava.io.tmpdir={tmp_path}",
+                           "io.heliograph.ScenarioRunner"], env=package_sources.environment(),
+                          stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as jvm:
+        call("new", "cluster", nodes=1)
+        with wire.Connection(call("cluster", "bootstrap")) as connection:
+            frame = connection.frame(wire.API_VERSIONS, 0, b"", flexible=False)
+            for _ in range(600):
+                connection.send_raw(frame * 100)
+                for _ in range(100):
+                    connection.receive(int.from_bytes(connection.receive(4), "big"))
+        assert "The whole journal is in" in call("cluster", "failure_report")
+    (file,) = tmp_path.glob("heliograph-journal-*.jsonl")
+    first, *_, last = file.read_text().splitlines()
+    assert "dropped" in json.loads(first)["note"] and json.loads(last)["api"] == "ApiVersions"
 
 
 @pytest.mark.long
@@ -98,14 +173,17 @@ def test_spring_example_passes_with_the_binary_of_the_jar(installed, boot, tmp_p
     project = java_packages.copy_example(tmp_path, boot)
     tests = project / "src/test/java"
     shutil.copytree(java_packages.TESTS / "spring", tests / "example", dirs_exist_ok=True)
+    options = [*java_packages.SHORT_RUN, f"-Djava.io.tmpdir={tmp_path}"]
 
     # Both JVMs find the cache of the binary empty.
     with socket.create_server(("127.0.0.1", 0)) as taken:
         printed = java_packages.maven_test(
-            project, "-DforkCount=2", f"-DargLine={' '.join(java_packages.SHORT_RUN)}",
+            project, "-DforkCount=2", f"-DargLine={' '.join(options)}",
             "-Dmaven.test.failure.ignore", f"-Dfixed.port={harness.free_ports(1)[0]}",
             f"-Dtaken.port={taken.getsockname()[1]}")
-    check_reports(project / "target/surefire-reports", printed, passed=8, failed=2, refused=1)
+    check_reports(project / "target/surefire-reports", printed,
+                  passed=22, failed=2, refused=1, stuck=1)
+    assert len(list(tmp_path.glob("heliograph-journal-*.jsonl"))) == 3
     assert [file.name for file in project.glob("cache/heliograph/*/*")] == ["heliograph"]
 
 

@@ -1,7 +1,9 @@
 import static java.util.concurrent.TimeUnit.SECONDS;
+import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertNotSame;
+import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertSame;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
@@ -12,6 +14,9 @@ import io.heliograph.ChaosException;
 import io.heliograph.Cluster;
 import io.heliograph.HeliographException;
 import io.heliograph.MirroredPair;
+import io.heliograph.NewRecord;
+import io.heliograph.Rule;
+import io.heliograph.Target;
 import io.heliograph.junit.HeliographTest;
 import java.time.Duration;
 import java.util.List;
@@ -36,9 +41,16 @@ class ExtensionTest {
     }
 
     @Test
-    void failsOnPurpose(Cluster cluster) {
+    void failsWithoutAJournal(Cluster cluster) {
         cluster.close();
         fail("on purpose, with " + cluster.clusterId());
+    }
+
+    @Test
+    void failsWithAPair(MirroredPair pair) {
+        pair.source().chaos().crash(Target.ALL);
+        fail("on purpose, with " + pair.source().clusterId() + " "
+                + pair.destination().clusterId());
     }
 
     @Test
@@ -68,7 +80,7 @@ class ExtensionTest {
     }
 
     @Nested
-    @HeliographTest(nodes = 1, topics = "orders", shared = true)
+    @HeliographTest(nodes = 1, topics = {"orders", "binary"}, shared = true)
     class Shared {
         static Cluster shared;
 
@@ -89,6 +101,35 @@ class ExtensionTest {
         void specialCharactersSurviveTheRoundTrip(Chaos chaos) {
             var name = "a\"b\\c\n\u0001\u00e9";
             assertContains(name, assertThrows(ChaosException.class, () -> chaos.removeRule(name)));
+        }
+
+        @Test
+        void failsAfterMoreEventsThanAreShown(Cluster cluster, Chaos chaos) {
+            for (var number = 0; number < 20; number++) {
+                chaos.removeRule(chaos.inject(Rule.close("SyncGroup").name("sync-" + number)));
+            }
+            chaos.inject(Rule.error("Produce", "INVALID_RECORD").name("refuse"));
+            assertThrows(HeliographException.class, () -> cluster.run("kafka-console-producer",
+                    List.of("--topic=orders"), "one\n", Duration.ofMinutes(1)));
+            fail("on purpose, with " + cluster.clusterId());
+        }
+
+        @Test
+        void ruleForAnUnknownGroupPrintsAWarning(Chaos chaos) {
+            chaos.inject(Rule.countOnly("Heartbeat").group("misspelled"));
+        }
+
+        @Test
+        void bytesAndTombstonesSurviveTheRoundTrip(Cluster cluster) {
+            byte[] bytes = {0, -1, -128};
+            cluster.produce("binary", NewRecord.of(bytes).key(bytes).header("id", bytes),
+                    NewRecord.tombstone().key("\u00e9"));
+            var records = cluster.consume("binary");
+            assertArrayEquals(bytes, records.get(0).keyBytes());
+            assertArrayEquals(bytes, records.get(0).valueBytes());
+            assertArrayEquals(bytes, records.get(0).headers().get(0).valueBytes());
+            assertEquals("\u00e9", records.get(1).key());
+            assertNull(records.get(1).value());
         }
 
         @Test

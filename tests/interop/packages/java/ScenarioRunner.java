@@ -6,7 +6,10 @@ import java.io.BufferedReader;
 import java.io.InputStreamReader;
 import java.lang.reflect.InvocationTargetException;
 import java.time.Duration;
+import java.time.Instant;
 import java.util.ArrayList;
+import java.util.Base64;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
@@ -50,11 +53,13 @@ public final class ScenarioRunner {
             return null;
         }
         var receiver = receiver(on);
+        var isBase64 = options.remove("base64") != null;
+        options.replaceAll(
+                (key, value) -> key.endsWith("_ms") ? Duration.ofMillis((Long) value) : value);
+        if (name.equals("slow")) {
+            args.set(2, Duration.ofMillis((Long) args.get(2)));
+        }
         switch (name) {
-            case "nodes" -> {
-                return ((Cluster) receiver).nodes().stream()
-                        .map(node -> Map.of("id", node.id(), "address", node.address())).toList();
-            }
             case "stop" -> name = receiver instanceof Chaos ? "stop" : "close";
             case "inject" -> args = List.of(rule((String) args.get(0), args.get(1), options));
             case "run" -> args = List.of(args.get(0), args.subList(1, args.size()),
@@ -67,9 +72,13 @@ public final class ScenarioRunner {
                     options.getOrDefault("hits", 1), options.getOrDefault("timeout_ms", MINUTE)));
             case "fail_over" ->
                     args = options.isEmpty() ? args : List.of(options.get("drain"), MINUTE);
+            case "produce" -> args.set(1, records((List<?>) args.get(1), isBase64));
+            case "events", "requests" ->
+                    args = options.isEmpty() ? args : List.of(configure(new Filter(), options));
+            case "clear" -> args.addAll(options.isEmpty() ? List.of(List.of()) : options.values());
             default -> args.addAll(options.values());
         }
-        return invoke(receiver, name, args);
+        return toJson(invoke(receiver, name, args), isBase64);
     }
 
     private static Object receiver(String path) throws Throwable {
@@ -101,20 +110,86 @@ public final class ScenarioRunner {
 
     private static Object rule(String api, Object effect, Map<String, Object> options)
             throws Throwable {
-        Object rule;
-        if (!(effect instanceof Map<?, ?> fields)) {
-            rule = effect.equals("close") ? Rule.close(api) : Rule.loseResponse(api);
-        } else if (fields.get("error") instanceof String error) {
-            rule = Rule.error(api, error);
-        } else {
-            rule = Rule.delay(api, Duration.ofMillis((Long) fields.get("delay_ms")));
-        }
-        for (var name : options.keySet()) {
-            rule = invoke(rule, name, List.of(options.get(name)));
-        }
-        return rule;
+        var field = effect instanceof Map<?, ?> fields ? fields.entrySet().iterator().next()
+                : Map.entry(effect, "");
+        var rule = switch ((String) field.getKey()) {
+            case "error" -> Rule.error(api, (String) field.getValue());
+            case "bare_error" -> Rule.bareError(api, (String) field.getValue());
+            case "delay_ms" -> Rule.delay(api, Duration.ofMillis((Long) field.getValue()));
+            case "throttle_ms" -> Rule.throttle(api, Duration.ofMillis((Long) field.getValue()));
+            case "close" -> Rule.close(api);
+            case "lose_response" -> Rule.loseResponse(api);
+            case "hold" -> Rule.hold(api);
+            case "hold_response" -> Rule.holdResponse(api);
+            case "corrupt" -> Rule.corrupt(api);
+            case "count" -> Rule.countOnly(api);
+            default -> throw new IllegalArgumentException("unknown effect " + effect);
+        };
+        return configure(rule, options);
     }
 
+    private static Object records(List<?> given, boolean isBase64) throws Throwable {
+        if (!isBase64 && given.stream().allMatch(String.class::isInstance)) {
+            return given;
+        }
+        var records = new ArrayList<>();
+        for (var item : given) {
+            var fields = new HashMap<>(
+                    item instanceof Map ? Json.object(item) : Map.of("value", item));
+            var value = (String) fields.remove("value");
+            var record = isBase64 ? NewRecord.of(Base64.getDecoder().decode(value))
+                    : NewRecord.of(value);
+            var headers = Json.object(fields.getOrDefault("headers", Map.of()));
+            fields.remove("headers");
+            for (var key : headers.keySet()) {
+                record = record.header(key, (String) headers.get(key));
+            }
+            records.add(configure(record, fields));
+        }
+        return records.toArray(NewRecord[]::new);
+    }
+
+    /** Calls the method for each option of an immutable object, such as a rule. */
+    private static Object configure(Object object, Map<String, Object> options) throws Throwable {
+        for (var name : options.keySet()) {
+            var value = options.get(name);
+            var args = value.equals(true) ? List.of() : List.of(value);
+            object = invoke(object, name.replaceAll("_ms$", ""), args);
+        }
+        return object;
+    }
+
+    /** Gives the library's records the form that they have in the HTTP API. */
+    private static Object toJson(Object value, boolean isBase64) throws Throwable {
+        if (value instanceof List<?> list) {
+            var items = new ArrayList<>();
+            for (var item : list) {
+                items.add(toJson(item, isBase64));
+            }
+            return items;
+        } else if (!(value instanceof Record)) {
+            return value;
+        }
+        var fields = new HashMap<String, Object>();
+        for (var component : value.getClass().getRecordComponents()) {
+            var name = component.getName().replace("Bytes", "").replaceAll("[A-Z]", "_$0")
+                    .toLowerCase(Locale.ROOT);
+            var field = component.getAccessor().invoke(value);
+            if (field instanceof Instant time) {
+                fields.put(name + "_ms", time.toEpochMilli());
+            } else if (field instanceof Duration duration) {
+                fields.put(name + "_ms", duration.toMillis());
+            } else if (field instanceof byte[] bytes) {
+                fields.put(name, isBase64 ? Base64.getEncoder().encodeToString(bytes)
+                        : invoke(value, name, List.of()));
+            } else {
+                fields.put(name, toJson(field, isBase64));
+            }
+        }
+        return fields;
+    }
+
+    /** Calls the first method of that name whose parameters take the arguments. */
     private static Object invoke(Object receiver, String name, List<?> args) throws Throwable {
         for (var method : receiver.getClass().getMethods()) {
             var types = method.getParameterTypes();
@@ -126,6 +201,8 @@ public final class ScenarioRunner {
                 }
                 try {
                     return method.invoke(receiver, typed);
+                } catch (IllegalArgumentException wrongTypes) {
+                    // Another overload may fit.
                 } catch (InvocationTargetException error) {
                     throw error.getCause();
                 }
@@ -135,10 +212,12 @@ public final class ScenarioRunner {
     }
 
     private static Object convert(Object value, Class<?> type) {
-        if (type == int.class) {
-            return ((Number) value).intValue();
-        } else if (type == Duration.class && value instanceof Long milliseconds) {
-            return Duration.ofMillis(milliseconds);
+        if (type == int.class && value instanceof Long number) {
+            return number.intValue();
+        } else if (type == String[].class && value instanceof List<?> list) {
+            return list.toArray(String[]::new);
+        } else if (type == String[].class && value instanceof String one) {
+            return new String[] {one};
         } else if (type == Chaos.Disk.class) {
             return Chaos.Disk.valueOf(value.toString().toUpperCase(Locale.ROOT));
         }

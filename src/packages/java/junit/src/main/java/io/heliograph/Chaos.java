@@ -1,6 +1,7 @@
 package io.heliograph;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
+import static java.util.stream.Collectors.joining;
 
 import java.io.IOException;
 import java.net.HttpURLConnection;
@@ -18,7 +19,8 @@ import java.util.Map;
  * each fault.
  *
  * <p>Commands return what they hit, such as ["node/2"], and throw {@link ChaosException} if that
- * is nothing.
+ * is nothing. Their warnings go to standard error. Unless they are given a timeout, those that
+ * wait for a rule or a group fail after 30 seconds.
  */
 public final class Chaos {
     /** Longer than a command waits by default. */
@@ -43,27 +45,23 @@ public final class Chaos {
 
     Chaos(Child process, URI http, String token) {
         this.process = process;
-        this.address = http.resolve("/api/chaos");
+        this.address = http.resolve("/api/");
         this.token = token;
     }
 
     /** Sends any command of the HTTP API. */
     public List<String> command(String command, Map<String, ?> fields) {
-        var body = new HashMap<String, Object>(fields);
-        body.put("command", command);
-        var hit = (List<?>) Json.object(request("", body)).get("hit");
-        return hit.stream().map(String.class::cast).toList();
+        return Json.strings(execute(command, fields).get("hit"));
     }
 
     /** The nodes, and the faults and rules in effect, as the HTTP API reports them. */
     public Map<String, Object> status() {
-        return Json.object(request("", Map.of()));
+        return Json.object(query("chaos", Map.of()));
     }
 
     /** The id of the node that has a role now. */
     public int nodeId(Target node) {
-        var query = "/resolve?node=" + URLEncoder.encode(node.name(), UTF_8);
-        var ids = (List<?>) request(query, Map.of());
+        var ids = (List<?>) query("chaos/resolve", Map.of("node", node));
         if (ids.size() != 1) {
             throw new ChaosException("invalid", "'" + node + "' is not a single node");
         }
@@ -164,9 +162,65 @@ public final class Chaos {
                 Map.of("rule", rule, "hits", hits, "timeout_ms", timeout.toMillis()));
     }
 
+    /**
+     * Ends a hold, and lets its requests continue. Returns a line for each, which says if its
+     * client had already gone. Fails if the hold has held nothing, or has expired.
+     */
+    public List<String> release(String rule) {
+        return command("release", Map.of("rule", rule));
+    }
+
+    /** Ends a hold like {@link #release}, but closes the connections of its requests. */
+    public List<String> dropHeld(String rule) {
+        return command("drop-held", Map.of("rule", rule));
+    }
+
     /** Removes a rule. */
     public List<String> removeRule(String rule) {
         return command("remove-rule", Map.of("rule", rule));
+    }
+
+    /**
+     * Makes every member of a group revoke all its partitions. Returns once the members have
+     * partitions again, so they must keep polling in another thread.
+     */
+    public List<String> rebalance(String group) {
+        return command("rebalance", Map.of("group", group));
+    }
+
+    /** Like {@link #rebalance(String)}, with a time limit. */
+    public List<String> rebalance(String group, Duration timeout) {
+        return command("rebalance", Map.of("group", group, "timeout_ms", timeout.toMillis()));
+    }
+
+    /** Removes all members of a group, as if their sessions had timed out. */
+    public List<String> expireMembers(String group) {
+        return command("expire-members", Map.of("group", group));
+    }
+
+    /**
+     * Makes a running group receive up to 100 committed records of each partition again, as after
+     * a lost commit. Returns once the members have fetched them, so they must keep polling in
+     * another thread.
+     */
+    public List<String> redeliver(String group) {
+        return command("redeliver", Map.of("group", group));
+    }
+
+    /** Like {@link #redeliver(String)}, for at most this many records of each partition. */
+    public List<String> redeliver(String group, long count) {
+        return command("redeliver", Map.of("group", group, "count", count));
+    }
+
+    /** Like {@link #redeliver(String)}, with a time limit. */
+    public List<String> redeliver(String group, Duration timeout) {
+        return command("redeliver", Map.of("group", group, "timeout_ms", timeout.toMillis()));
+    }
+
+    /** Like {@link #redeliver(String, long)}, with a time limit. */
+    public List<String> redeliver(String group, long count, Duration timeout) {
+        return command("redeliver",
+                Map.of("group", group, "count", count, "timeout_ms", timeout.toMillis()));
     }
 
     /** Removes every fault, starts the nodes that are down, and waits for the recovery. */
@@ -177,6 +231,24 @@ public final class Chaos {
     /** Like {@link #undoAll()}, with a limit for the recovery. */
     public List<String> undoAll(Duration timeout) {
         return command("undo-all", Map.of("timeout_ms", timeout.toMillis()));
+    }
+
+    /** Sends a command, prints its warnings, and returns its whole report. */
+    Map<String, Object> execute(String command, Map<String, ?> fields) {
+        var body = new HashMap<String, Object>(fields);
+        body.put("command", command);
+        var report = Json.object(request("chaos", body));
+        Json.strings(report.getOrDefault("warnings", List.of()))
+                .forEach(warning -> System.err.println("heliograph: warning: " + warning));
+        return report;
+    }
+
+    /** Reads a route below /api. */
+    Object query(String route, Map<String, ?> parameters) {
+        var query = parameters.entrySet().stream()
+                .map(it -> it.getKey() + "=" + URLEncoder.encode(it.getValue().toString(), UTF_8))
+                .collect(joining("&"));
+        return request(query.isEmpty() ? route : route + "?" + query, Map.of());
     }
 
     private static Map<String, Object> link(Target from, Target to, Link[] options) {

@@ -6,6 +6,7 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
@@ -18,7 +19,8 @@ import java.util.UUID;
  * {@link #close}, or with this JVM, even if that is killed. Threads may share it.
  *
  * <p>{@code heliograph guide test-api} explains {@link #reset} and the other controls. They return
- * once their work is done, with what they hit.
+ * once their work is done, with what they hit. Unless it is given a timeout, a wait fails after
+ * 30 seconds, with a {@link ChaosException} that says what was still missing.
  */
 public final class Cluster implements AutoCloseable {
     static final Duration TIMEOUT = Duration.ofMinutes(1);
@@ -76,10 +78,8 @@ public final class Cluster implements AutoCloseable {
 
     /** The nodes that the cluster started with. */
     public List<Node> nodes() {
-        return ((List<?>) ready.get("nodes")).stream().map(Json::object)
-                .map(node -> new Node(((Number) node.get("id")).intValue(),
-                        (String) node.get("address"), URI.create((String) node.get("http"))))
-                .toList();
+        return Json.objects(ready.get("nodes"), node -> new Node(Json.integer(node.get("id")),
+                (String) node.get("address"), URI.create((String) node.get("http"))));
     }
 
     /** With TLS, the certificate of the CA. */
@@ -135,6 +135,120 @@ public final class Cluster implements AutoCloseable {
         return Child.run(command, input, timeout);
     }
 
+    /** Writes records without keys to partition 0. Returns their places, such as "orders-0@42". */
+    public List<String> produce(String topic, String... values) {
+        return produce(topic, Arrays.stream(values).map(NewRecord::of).toArray(NewRecord[]::new));
+    }
+
+    /** Writes records that can have keys, headers, a partition and binary content. */
+    public List<String> produce(String topic, NewRecord... records) {
+        var fields = Arrays.stream(records).map(record -> record.fields).toList();
+        return chaos.command("produce", Map.of("topic", topic, "records", fields, "base64", true));
+    }
+
+    /** Reads all committed records of a topic, at most 10,000, by partition and offset. */
+    public List<StoredRecord> consume(String topic) {
+        return read(Map.of("topic", topic, "base64", true));
+    }
+
+    /** Like {@link #consume(String)}, but first waits until there are at least this many. */
+    public List<StoredRecord> consume(String topic, long count) {
+        return read(Map.of("topic", topic, "base64", true, "count", count));
+    }
+
+    /** Like {@link #consume(String, long)}, with a time limit. */
+    public List<StoredRecord> consume(String topic, long count, Duration timeout) {
+        return read(Map.of(
+                "topic", topic, "base64", true, "count", count, "timeout_ms", timeout.toMillis()));
+    }
+
+    /** Waits until a group is stable with at least one member, and its members have partitions. */
+    public List<String> awaitGroup(String group) {
+        return chaos.command("await-group", Map.of("group", group));
+    }
+
+    /** Like {@link #awaitGroup(String)}, for exactly this many members. */
+    public List<String> awaitGroup(String group, int members) {
+        return chaos.command("await-group", Map.of("group", group, "members", members));
+    }
+
+    /** Like {@link #awaitGroup(String)}, with a time limit. */
+    public List<String> awaitGroup(String group, Duration timeout) {
+        return chaos.command("await-group",
+                Map.of("group", group, "timeout_ms", timeout.toMillis()));
+    }
+
+    /** Like {@link #awaitGroup(String, int)}, with a time limit. */
+    public List<String> awaitGroup(String group, int members, Duration timeout) {
+        return chaos.command("await-group",
+                Map.of("group", group, "members", members, "timeout_ms", timeout.toMillis()));
+    }
+
+    /** Waits until a topic has at least this many committed records. */
+    public List<String> awaitRecords(String topic, long count) {
+        return chaos.command("await-records", Map.of("topic", topic, "count", count));
+    }
+
+    /** Like {@link #awaitRecords(String, long)}, with a time limit. */
+    public List<String> awaitRecords(String topic, long count, Duration timeout) {
+        return chaos.command("await-records",
+                Map.of("topic", topic, "count", count, "timeout_ms", timeout.toMillis()));
+    }
+
+    /**
+     * Waits until these groups exist, no readable record follows their commits, and no transaction
+     * is open.
+     */
+    public List<String> awaitIdle(String... groups) {
+        return chaos.command("await-idle", Map.of("groups", List.of(groups)));
+    }
+
+    /** Like {@link #awaitIdle(String...)}, with a time limit. */
+    public List<String> awaitIdle(List<String> groups, Duration timeout) {
+        return chaos.command("await-idle",
+                Map.of("groups", groups, "timeout_ms", timeout.toMillis()));
+    }
+
+    /** The journal's events, such as faults, changes of leaders and rebalances. */
+    public Journal.Page<Journal.Event> events() {
+        return events(new Filter());
+    }
+
+    /** The journal's events that match a filter. */
+    public Journal.Page<Journal.Event> events(Filter filter) {
+        return Journal.Page.of(chaos.query("events", filter.fields), Journal.Event::of);
+    }
+
+    /** The clients' requests in the journal, without idle fetches and heartbeats. */
+    public Journal.Page<Journal.Request> requests() {
+        return requests(new Filter());
+    }
+
+    /** The clients' requests that match a filter. */
+    public Journal.Page<Journal.Request> requests(Filter filter) {
+        return Journal.Page.of(chaos.query("requests", filter.fields), Journal.Request::of);
+    }
+
+    /** Tells who wrote a record, such as "orders-0@42", who got it, and who committed past it. */
+    public Journal.Story why(String record) {
+        return Journal.Story.of(Json.object(chaos.query("why", Map.of("record", record))));
+    }
+
+    /**
+     * Empties topics while the application keeps running. It first waits until the groups with
+     * members are idle, and moves the other groups to the end. Offsets go on counting, and faults
+     * stay. Without names, it empties all topics except changelogs, mirrored topics and those
+     * whose name begins with an underscore.
+     */
+    public List<String> clear(String... topics) {
+        return chaos.command("clear", Map.of("topics", List.of(topics)));
+    }
+
+    /** Like {@link #clear(String...)}, with a time limit. */
+    public List<String> clear(List<String> topics, Duration timeout) {
+        return chaos.command("clear", Map.of("topics", topics, "timeout_ms", timeout.toMillis()));
+    }
+
     /**
      * Undoes all faults, and deletes all mirrors, topics and groups. The topics that the cluster
      * started with are created again, empty.
@@ -188,20 +302,34 @@ public final class Cluster implements AutoCloseable {
         return Integer.parseInt(chaos.command("add-node", Map.of()).get(0).replace("node/", ""));
     }
 
+    /** Moves a node's replicas to the other nodes, and removes it for good. */
+    public List<String> removeNode(Target node) {
+        return chaos.command("remove-node", Map.of("node", node));
+    }
+
     /** Makes a node the leader of a partition. */
     public List<String> moveLeader(String topic, int partition, Target node) {
         return chaos.command("move-leader",
                 Map.of("topic", topic, "partition", partition, "node", node));
     }
 
-    /** Makes a node the coordinator of a group. */
-    public List<String> moveCoordinator(String group, Target node) {
-        return chaos.command("move-coordinator", Map.of("group", group, "node", node));
+    /** Makes a node the coordinator of a group, or with "transaction:ID" of a transactional id. */
+    public List<String> moveCoordinator(String name, Target node) {
+        return chaos.command("move-coordinator", Map.of("name", name, "node", node));
     }
 
     /** The last 64 KB that the cluster has printed. */
     public String output() {
         return process.output();
+    }
+
+    /**
+     * Saves the journal to a file in java.io.tmpdir, and returns a text that explains a failed
+     * test: the cluster's output, its last events, and the path of that file. If the journal
+     * cannot be saved, the text says why.
+     */
+    public String failureReport() {
+        return output() + FailureReport.describeJournal(chaos);
     }
 
     /** Ends the cluster and deletes its data. Throws {@link HeliographException} if it failed. */
@@ -210,8 +338,15 @@ public final class Cluster implements AutoCloseable {
         if (!isClosed) {
             isClosed = true;
             process.stop();
+            output().lines().filter(line -> line.startsWith("heliograph: warning: "))
+                    .forEach(System.err::println);
             process.checkExitCode();
         }
+    }
+
+    private List<StoredRecord> read(Map<String, ?> fields) {
+        var records = chaos.execute("consume", fields).getOrDefault("records", List.of());
+        return Json.objects(records, StoredRecord::of);
     }
 
     private Map<String, Object> awaitReady(Path file, Duration timeout) {

@@ -2,10 +2,12 @@ package io.heliograph;
 
 import static java.util.stream.Collectors.joining;
 
+import java.math.BigDecimal;
 import java.util.ArrayList;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.function.Function;
 
 /**
  * Reads and writes the binary's JSON, as maps, lists, strings, longs, doubles and booleans. A
@@ -36,6 +38,18 @@ final class Json {
         return (Map<String, Object>) value;
     }
 
+    static List<String> strings(Object array) {
+        return ((List<?>) array).stream().map(String.class::cast).toList();
+    }
+
+    static <T> List<T> objects(Object array, Function<Map<String, Object>, T> convert) {
+        return ((List<?>) array).stream().map(Json::object).map(convert).toList();
+    }
+
+    static Integer integer(Object value) {
+        return value == null ? null : ((Number) value).intValue();
+    }
+
     static String write(Object value) {
         if (value instanceof Map<?, ?> map) {
             return map.entrySet().stream()
@@ -45,22 +59,30 @@ final class Json {
         if (value instanceof List<?> list) {
             return list.stream().map(Json::write).collect(joining(",", "[", "]"));
         }
+        if (value instanceof Double number && Double.isFinite(number)) {
+            // A time in a saved journal is hard to read with an exponent.
+            return BigDecimal.valueOf(number).toPlainString();
+        }
         if (value == null || value instanceof Number || value instanceof Boolean) {
             return String.valueOf(value);
         }
-        return value.toString().chars().mapToObj(Json::escape).collect(joining("", "\"", "\""));
-    }
-
-    private static String escape(int unit) {
-        var isPlain = unit >= ' ' && unit != '"' && unit != '\\';
-        return isPlain ? String.valueOf((char) unit) : "\\u%04x".formatted(unit);
+        var quoted = new StringBuilder("\"");
+        for (var unit : value.toString().toCharArray()) {
+            if (unit >= ' ' && unit != '"' && unit != '\\') {
+                quoted.append(unit);
+            } else {
+                quoted.append("\\u%04x".formatted((int) unit));
+            }
+        }
+        return quoted.append('"').toString();
     }
 
     private Object value() {
         if (accept('{')) {
             var fields = new LinkedHashMap<Object, Object>();
             while (!accept('}')) {
-                var name = value();
+                // A full journal repeats the same few names a million times.
+                var name = String.valueOf(value()).intern();
                 accept(':');
                 fields.put(name, value());
                 accept(',');

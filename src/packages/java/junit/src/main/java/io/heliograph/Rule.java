@@ -27,14 +27,51 @@ public final class Rule {
         return new Rule(Map.of("api", api, "effect", "lose_response"));
     }
 
-    /** Responds with one of Kafka's errors, given by its name. */
+    /**
+     * Responds with one of Kafka's errors, given by its name. What the error reports really
+     * happens: after REQUEST_TIMED_OUT the request has been executed, and after UNKNOWN_MEMBER_ID
+     * the member is removed.
+     */
     public static Rule error(String api, String error) {
         return new Rule(Map.of("api", api, "effect", Map.of("error", error)));
+    }
+
+    /** Responds with one of Kafka's errors, and does nothing else. */
+    public static Rule bareError(String api, String error) {
+        return new Rule(Map.of("api", api, "effect", Map.of("bare_error", error)));
     }
 
     /** Delays the request. */
     public static Rule delay(String api, Duration delay) {
         return new Rule(Map.of("api", api, "effect", Map.of("delay_ms", delay.toMillis())));
+    }
+
+    /**
+     * Holds every matching request before it is executed, until {@link Chaos#release} or
+     * {@link Chaos#dropHeld}.
+     */
+    public static Rule hold(String api) {
+        return new Rule(Map.of("api", api, "effect", "hold"));
+    }
+
+    /** Like {@link #hold}, but executes each request and holds its response. */
+    public static Rule holdResponse(String api) {
+        return new Rule(Map.of("api", api, "effect", "hold_response"));
+    }
+
+    /** Executes the request, and asks the client to pause for this long. */
+    public static Rule throttle(String api, Duration pause) {
+        return new Rule(Map.of("api", api, "effect", Map.of("throttle_ms", pause.toMillis())));
+    }
+
+    /** For a fetch that returns records: gives its first batch a wrong checksum. */
+    public static Rule corrupt(String api) {
+        return new Rule(Map.of("api", api, "effect", "corrupt"));
+    }
+
+    /** Only counts every matching request, for {@link Chaos#awaitRule(String)}. */
+    public static Rule countOnly(String api) {
+        return new Rule(Map.of("api", api, "effect", "count"));
     }
 
     /** Names the rule. By default the cluster does. */
@@ -75,6 +112,16 @@ public final class Rule {
     /** Matches only requests for this group. */
     public Rule group(String group) {
         return with("group", group);
+    }
+
+    /** Matches only requests for this transactional id. */
+    public Rule transactionalId(String transactionalId) {
+        return with("transactional_id", transactionalId);
+    }
+
+    /** For a hold: it expires this long after its first request, by default after a minute. */
+    public Rule timeout(Duration timeout) {
+        return with("timeout_ms", timeout.toMillis());
     }
 
     private Rule with(String name, Object value) {

@@ -31,6 +31,11 @@ public record Target(String name) {
         return new Target("coordinator:" + group);
     }
 
+    /** The coordinator of a transactional id. */
+    public static Target transaction(String transactionalId) {
+        return new Target("transaction:" + transactionalId);
+    }
+
     /** A mirror; only as the end of a link. */
     public static Target mirror(String name) {
         return new Target("mirror:" + name);

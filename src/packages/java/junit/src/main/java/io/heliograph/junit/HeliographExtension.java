@@ -45,7 +45,7 @@ final class HeliographExtension implements ParameterResolver, AfterEachCallback,
     public void afterEach(ExtensionContext context) {
         context.getExecutionException()
                 .filter(error -> !(error instanceof TestAbortedException))
-                .ifPresent(error -> clusters(context).printOutput(context.getDisplayName()));
+                .ifPresent(error -> clusters(context).printReport(context.getDisplayName()));
     }
 
     @Override
@@ -94,14 +94,14 @@ final class HeliographExtension implements ParameterResolver, AfterEachCallback,
             return pair;
         }
 
-        synchronized void printOutput(String test) {
+        synchronized void printReport(String test) {
             var format = "Output of the Heliograph %s of %s:%n%s";
             if (cluster != null) {
-                System.err.printf(format, "cluster", test, cluster.output());
+                System.err.printf(format, "cluster", test, cluster.failureReport());
             }
             if (pair != null) {
-                System.err.printf(format, "source", test, pair.source().output());
-                System.err.printf(format, "destination", test, pair.destination().output());
+                System.err.printf(format, "source", test, pair.source().failureReport());
+                System.err.printf(format, "destination", test, pair.destination().failureReport());
             }
         }
 

@@ -11,7 +11,8 @@ import org.junit.jupiter.api.extension.ExtendWith;
 /**
  * Provides parameters of the types {@link io.heliograph.Cluster}, {@link io.heliograph.Chaos} (of
  * that cluster) and {@link io.heliograph.MirroredPair}, which start when first needed. If a test
- * fails, their output is printed to standard error.
+ * fails, their output and their last events are printed to standard error, with the path of a file
+ * that has the whole journal.
  *
  * <p>The annotation closest to a test applies: on the method, its class, or an enclosing class.
  */

@@ -46,7 +46,7 @@ record BrokerOptions(EmbeddedHeliograph annotation, Environment environment) {
             builder.kafkaVersion(version);
         }
         return new HeliographBroker(builder.start(), topics, annotation.partitions(),
-                Duration.ofSeconds(annotation.adminTimeout()));
+                Duration.ofSeconds(annotation.adminTimeout()), annotation.clearBetweenTests());
     }
 
     /** Leaves unknown placeholders in place: they do no harm in a setting that is ignored. */

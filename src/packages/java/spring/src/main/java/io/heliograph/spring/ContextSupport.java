@@ -2,6 +2,7 @@ package io.heliograph.spring;
 
 import java.util.HashMap;
 import java.util.List;
+import java.util.stream.Stream;
 import org.springframework.beans.factory.support.DefaultSingletonBeanRegistry;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.core.env.MapPropertySource;
@@ -25,11 +26,20 @@ final class ContextSupport implements ContextCustomizerFactory, TestExecutionLis
     }
 
     @Override
+    public void beforeTestMethod(TestContext test) {
+        brokers(test).forEach(HeliographBroker::beforeTest);
+    }
+
+    @Override
     public void afterTestMethod(TestContext test) {
-        if (test.getTestException() != null && test.hasApplicationContext()) {
-            test.getApplicationContext().getBeanProvider(HeliographBroker.class)
-                    .forEach(broker -> broker.printOutput(test.getTestMethod().getName()));
-        }
+        var name = test.getTestMethod().getName();
+        brokers(test).forEach(broker -> broker.afterTest(name, test.getTestException()));
+    }
+
+    private static Stream<HeliographBroker> brokers(TestContext test) {
+        return test.hasApplicationContext()
+                ? test.getApplicationContext().getBeanProvider(HeliographBroker.class).stream()
+                : Stream.empty();
     }
 
     /** Part of the key of Spring's cache: classes with equal options can share a context. */

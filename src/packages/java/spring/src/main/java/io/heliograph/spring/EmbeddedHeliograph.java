@@ -14,7 +14,8 @@ import org.springframework.test.context.aot.DisabledInAotMode;
  * Takes the place of {@code @EmbeddedKafka}. It starts a cluster that lives as long as the
  * application context, and adds three beans: an {@code EmbeddedKafkaBroker}, its
  * {@link io.heliograph.Cluster} and its {@link io.heliograph.Chaos}. A JUnit class without a
- * context gets them as parameters. If a test fails, the cluster's output goes to standard error.
+ * context gets them as parameters. If a test fails, the cluster's output and its last events go to
+ * standard error, with the path of a file that has the whole journal.
  *
  * <p>Topics, broker properties and the Kafka version may contain {@code ${placeholders}}.
  */
@@ -63,6 +64,17 @@ public @interface EmbeddedHeliograph {
 
     /** Offers only the API versions and features of this Kafka release, such as "3.9". */
     String kafkaVersion() default "";
+
+    /**
+     * After each test and its {@code @AfterEach} methods, undoes all faults and empties the topics
+     * with {@link io.heliograph.Cluster#clear(String...)}, while the application keeps running.
+     * The tests that share the cluster must therefore not run in parallel. A test fails if it
+     * leaves a group with members that does not become idle, so it must close its own consumers.
+     *
+     * <p>What the application writes at its start stays until the first test has ended, because
+     * its listeners may not have joined their groups when that test begins.
+     */
+    boolean clearBetweenTests() default false;
 
     /** Has no effect; it lets tests that were written for {@code @EmbeddedKafka} compile. */
     boolean controlledShutdown() default false;

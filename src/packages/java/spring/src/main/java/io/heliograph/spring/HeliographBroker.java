@@ -18,6 +18,7 @@ import org.apache.kafka.clients.admin.NewTopic;
 import org.apache.kafka.clients.consumer.Consumer;
 import org.apache.kafka.common.KafkaException;
 import org.apache.kafka.common.errors.InterruptException;
+import org.opentest4j.TestAbortedException;
 import org.springframework.kafka.test.EmbeddedKafkaBroker;
 
 /** A running cluster behind Spring's interface, which KafkaTestUtils takes. */
@@ -29,13 +30,17 @@ final class HeliographBroker implements EmbeddedKafkaBroker {
     private final Set<String> addedNames = new CopyOnWriteArraySet<>();
     private final String previousBrokers;
     private final int partitions;
+    private final boolean clearsBetweenTests;
     private volatile Duration adminTimeout;
+    private volatile boolean hasLeftovers;
 
-    HeliographBroker(Cluster cluster, List<String> topics, int partitions, Duration adminTimeout) {
+    HeliographBroker(Cluster cluster, List<String> topics, int partitions, Duration adminTimeout,
+            boolean clearsBetweenTests) {
         this.cluster = cluster;
         this.declared = topics;
         this.partitions = partitions;
         this.adminTimeout = adminTimeout;
+        this.clearsBetweenTests = clearsBetweenTests;
         previousBrokers = System.setProperty(SPRING_EMBEDDED_KAFKA_BROKERS, cluster.bootstrap());
     }
 
@@ -43,8 +48,30 @@ final class HeliographBroker implements EmbeddedKafkaBroker {
         return cluster;
     }
 
-    void printOutput(String test) {
-        System.err.printf("Output of the Heliograph cluster of %s:%n%s", test, cluster.output());
+    /** Tries again if the last clear failed, so that no test reads the records of another. */
+    void beforeTest() {
+        if (hasLeftovers) {
+            clear();
+        }
+    }
+
+    /** Clears after a test, not before the next, so that a stuck listener fails the right one. */
+    void afterTest(String test, Throwable thrown) {
+        var hasFailed = thrown != null && !(thrown instanceof TestAbortedException);
+        if (hasFailed) {
+            printReport(test);
+        }
+        try {
+            // With leftovers the test has not run, because beforeTest has just failed.
+            if (clearsBetweenTests && !hasLeftovers) {
+                clear();
+            }
+        } catch (HeliographException error) {
+            if (!hasFailed) {
+                printReport(test);
+            }
+            throw error;
+        }
     }
 
     @Override
@@ -181,6 +208,23 @@ final class HeliographBroker implements EmbeddedKafkaBroker {
     @Override
     public EmbeddedKafkaBroker brokerListProperty(String property) {
         throw alreadyRunning("bootstrapServersProperty");
+    }
+
+    private void clear() {
+        hasLeftovers = true;
+        try {
+            cluster.chaos().undoAll();
+            cluster.clear();
+        } catch (HeliographException error) {
+            throw new HeliographException(
+                    "clearBetweenTests failed: " + error.getMessage(), error);
+        }
+        hasLeftovers = false;
+    }
+
+    private void printReport(String test) {
+        System.err.printf(
+                "Output of the Heliograph cluster of %s:%n%s", test, cluster.failureReport());
     }
 
     private static IllegalStateException alreadyRunning(String attribute) {

@@ -7,6 +7,7 @@ import java.util.Optional;
 import org.junit.jupiter.api.extension.AfterAllCallback;
 import org.junit.jupiter.api.extension.AfterEachCallback;
 import org.junit.jupiter.api.extension.BeforeAllCallback;
+import org.junit.jupiter.api.extension.BeforeEachCallback;
 import org.junit.jupiter.api.extension.ExtendWith;
 import org.junit.jupiter.api.extension.ExtensionContext;
 import org.junit.jupiter.api.extension.ExtensionContext.Namespace;
@@ -20,14 +21,19 @@ import org.springframework.test.context.TestContextAnnotationUtils;
 import org.springframework.test.context.junit.jupiter.SpringExtension;
 
 /** Implements {@link EmbeddedHeliograph} for JUnit classes without an application context. */
-final class StandaloneExtension
-        implements BeforeAllCallback, ParameterResolver, AfterEachCallback, AfterAllCallback {
+final class StandaloneExtension implements BeforeAllCallback, BeforeEachCallback,
+        ParameterResolver, AfterEachCallback, AfterAllCallback {
     private static final List<Class<?>> TYPES =
             List.of(EmbeddedKafkaBroker.class, Cluster.class, Chaos.class);
 
     @Override
     public void beforeAll(ExtensionContext context) {
         broker(context);
+    }
+
+    @Override
+    public void beforeEach(ExtensionContext context) {
+        broker(context).ifPresent(HeliographBroker::beforeTest);
     }
 
     @Override
@@ -44,8 +50,8 @@ final class StandaloneExtension
 
     @Override
     public void afterEach(ExtensionContext context) {
-        context.getExecutionException().flatMap(error -> broker(context))
-                .ifPresent(broker -> broker.printOutput(context.getDisplayName()));
+        var thrown = context.getExecutionException().orElse(null);
+        broker(context).ifPresent(broker -> broker.afterTest(context.getDisplayName(), thrown));
     }
 
     @Override
