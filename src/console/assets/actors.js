@@ -1,12 +1,13 @@
-// The Actors view: the supervision trees of this process, below a timeline of restarts.
+// The Actors view: the supervision trees of this process, below a timeline of events.
 
 import { watch } from "./api.js";
 import { recordsChart, scope } from "./cluster.js";
 import { h } from "./dom.js";
 import { chaosNotice, faultsCard, nodeActions, openActor } from "./faults.js";
-import { UNKNOWN, clock, compare, count, duration, plural } from "./format.js";
-import { past, recordRestarts } from "./history.js";
+import { UNKNOWN, compare, count, duration, plural } from "./format.js";
+import { recordRestarts } from "./history.js";
 import { Paging, loaded, table } from "./table.js";
+import { timeline } from "./timeline.js";
 import { badge, button, card, empty, heading, icon, name, status } from "./widgets.js";
 
 // The supervisors that start open, and come first: their children are the ones to play with.
@@ -24,12 +25,14 @@ export function actorsView() {
     toggled: new Set(),
     tabStops: new Map(),
   };
+  const drawTimeline = timeline();
   return (cluster) => {
     const { paging, parent } = view;
     const trees = watch("actors", { received: recordRestarts });
     // The limit in the subject keeps this query apart from that of the trees.
     const matches = (paging.filter || parent) &&
       watch("actors", { subject: { parent, limit: paging.page.limit }, page: paging.page });
+    const { card: timelineCard, marks } = drawTimeline(cluster);
     const latest = (path) => [trees, matches].flatMap((query) => query?.data?.actors ?? [])
       .find((actor) => actor.path === path);
     const open = (actor) => openActor(actor, cluster, latest);
@@ -40,30 +43,15 @@ export function actorsView() {
       heading("Actors", { detail, actions: paging.search("Filter actors") }),
       chaosNotice(cluster),
       loaded(trees, ({ actors, undo }) => [
-        h("div.activity", throughput(cluster), timeline(cluster), faultsCard(undo, cluster)),
+        h("div.activity", throughput(cluster, marks), timelineCard, faultsCard(undo, cluster)),
         matches ? matchList(matches, view, open) : nodeCards(actors, { view, cluster, open }),
       ]),
     ];
   };
 }
 
-function throughput(cluster) {
-  const marks = past.events.map((event) => ({ ...event, label: describe(event) })).reverse();
+function throughput(cluster, marks) {
   return card("Records per second", { note: scope(cluster) }, recordsChart(cluster, marks));
-}
-
-function describe({ label, subject }) {
-  return `${label} ${subject}`;
-}
-
-function timeline(cluster) {
-  const hint = cluster.chaos === "allowed" && "Kill an actor, and watch it come back.";
-  const item = (event) => h("li", { key: event.key, title: describe(event) },
-    h("div.inline", status(event.label, event.tone), h("time.note", clock(event.time))),
-    h("span.mono.muted", name(event.subject)));
-  return card("Timeline", {}, past.events.length === 0
-    ? empty("No restarts", hint)
-    : h("ol.feed.timeline", { tabindex: 0, "aria-label": "Events" }, past.events.map(item)));
 }
 
 function condition(actor) {

@@ -88,18 +88,26 @@ export async function post(path, body) {
  * The latest `{data, error}` of a route; both are null at first. `subject` says what is read, and
  * `page` which part of it: while another page loads, the previous one stays. `received` is called
  * with each response. With `follow: false` the route is read only when its parameters or the
- * `revision` change.
+ * `revision` change. `cursor` returns more parameters for each request. If a route that
+ * `isOptional` is denied, its polling ends, and the user stays signed in.
  */
-export function watch(path, { subject = {}, page = {}, received, revision, follow = true } = {}) {
+export function watch(path, { subject = {}, page = {}, follow = true, ...options } = {}) {
+  const { received, revision, cursor, isOptional } = options;
   const identity = withParameters(path, subject);
   const url = withParameters(path, { ...subject, ...page });
+  const nextUrl = () => withParameters(path, { ...subject, ...page, ...cursor?.() });
   if (!queries.has(identity)) queries.set(identity, { data: null, error: null });
   const query = queries.get(identity);
   const isDue = query.url !== url || query.revision !== revision || (follow && !query.follow);
   if (!follow && query.follow && query.data) cancel(query);
-  Object.assign(query, { url, received, revision, follow, isWatched: true });
+  Object.assign(query, { url, nextUrl, received, revision, follow, isOptional, isWatched: true });
   if (isDue) poll(query);
   return query;
+}
+
+/** Whether an error says that this token may not use a route. */
+export function isDenied(error) {
+  return ["unauthorized", "forbidden"].includes(error?.kind);
 }
 
 /** Calls `draw`, and ends the polling of what it did not watch. */
@@ -127,17 +135,17 @@ function cancel(query) {
 
 async function poll(query) {
   cancel(query);
-  if (document.hidden) return;
+  if (document.hidden || (query.isOptional && isDenied(query.error))) return;
   const { signal } = (query.pending = new AbortController());
   const started = performance.now();
-  const outcome = await request(query.url, { signal, timeoutMs: READ_TIMEOUT_MS }).then(
+  const outcome = await request(query.nextUrl(), { signal, timeoutMs: READ_TIMEOUT_MS }).then(
     (data) => ({ data, error: null }),
     (error) => ({ error }),
   );
   if (signal.aborted) return;
   Object.assign(query, outcome, { pending: null });
   if (outcome.error?.kind === "no-match") query.data = null;
-  if (outcome.error?.kind === "unauthorized") session.isRefused = true;
+  if (outcome.error?.kind === "unauthorized" && !query.isOptional) session.isRefused = true;
   if (outcome.data) query.received?.(outcome.data);
   // A slow route is polled less often, so that the console does not keep a busy cluster busier.
   const pause = Math.min(Math.max(POLL_MS, performance.now() - started), 3 * POLL_MS);

@@ -4,7 +4,6 @@ import { post } from "./api.js";
 import { announce, closeDialog, openDialog } from "./dialog.js";
 import { h } from "./dom.js";
 import { count, duration, words } from "./format.js";
-import { now, recordEvent } from "./history.js";
 import { button, card, empty, facts, notice } from "./widgets.js";
 
 const CHAOS_HINTS = {
@@ -21,32 +20,30 @@ export function chaosNotice(cluster) {
   return hint && notice("info", ...hint);
 }
 
-/** Sends a chaos command, and puts it on the timeline. `label` says what it did. */
-async function execute(command, label, subject, tone = "bad") {
-  const time = now();
+/** Sends a chaos command, and announces its result. `label` says what it did. */
+async function execute(command, label, subject) {
   try {
     await post("chaos", command);
-    recordEvent({ time, label, subject, tone });
     announce("good", `${label} ${subject}`);
   } catch (error) {
     announce("bad", error.message);
   }
 }
 
-function action(label, effect, command, done, subject, tone) {
-  return { label, effect, run: () => execute(command, done, subject, tone) };
+function action(label, effect, command, done, subject) {
+  return { label, effect, run: () => execute(command, done, subject) };
 }
 
 /** What can be done to a node in its present state, the most common first. */
 export function nodeActions({ path, uptime_ms, frozen }) {
   const node = path.split("/")[1];
-  const simple = (command, effect, done, tone) =>
-    action(words(command), effect, { command, node }, done, path, tone);
+  const simple = (command, effect, done) =>
+    action(words(command), effect, { command, node }, done, path);
   const cut = (label, effect, to, subject) =>
     action(label, effect, { command: "cut", from: node, to }, "Cut", subject);
-  if (uptime_ms === null) return [simple("start", "Uses the same ports as before.", "Started", "info")];
+  if (uptime_ms === null) return [simple("start", "Uses the same ports as before.", "Started")];
   const crash = simple("crash", "Like kill -9. It stays down until you start it.", "Crashed");
-  if (frozen) return [simple("thaw", "Ends the freeze.", "Thawed", "info"), crash];
+  if (frozen) return [simple("thaw", "Ends the freeze.", "Thawed"), crash];
   return [
     crash,
     cut("Cut", "Silently drops its traffic with other nodes.", "all", `${path} from its peers`),
@@ -58,15 +55,15 @@ export function nodeActions({ path, uptime_ms, frozen }) {
 }
 
 function actorActions({ path, paused }, cluster) {
-  const simple = (command, effect, done, tone) =>
-    action(words(command), effect, { command, actors: path }, done, path, tone);
+  const simple = (command, effect, done) =>
+    action(words(command), effect, { command, actors: path }, done, path);
   const [, , kind, mirror] = path.split("/");
   const cut = { command: "cut", from: `mirror:${mirror}`, to: "source" };
   return [
     simple("kill", "Its supervisor restarts it.", "Killed"),
     simple("panic", "Like Kill, but counts towards restart limits.", "Caused a panic in"),
     paused
-      ? simple("resume", "Delivers the messages that were held.", "Resumed", "info")
+      ? simple("resume", "Delivers the messages that were held.", "Resumed")
       : simple("pause", "Holds its messages until you resume it.", "Paused"),
     kind === "mirror" && cluster.mirrors > 0 && action("Cut",
       "Silently drops the mirror's traffic with its source.", cut, "Cut",
@@ -101,13 +98,13 @@ export function openActor(actor, cluster, latest) {
 /** `faults` are the entries of `undo` in the response of `api/actors`. */
 export function faultsCard(faults, cluster) {
   const disabled = cluster.chaos !== "allowed";
-  const undoAll = () => execute({ command: "undo-all", timeout_ms: 0 }, "Undid", "all", "info");
+  const undoAll = () => execute({ command: "undo-all", timeout_ms: 0 }, "Undid", "all");
   const actions = !cluster.read_only && button("Undo all", undoAll, {
     kind: "small", disabled: disabled || faults.length === 0,
   });
   const item = ({ fault, command }) => h("li", { key: fault },
     h("span.status.bad.wrapped", fault),
-    !cluster.read_only && button("Undo", () => execute(command, "Undid", fault, "info"), {
+    !cluster.read_only && button("Undo", () => execute(command, "Undid", fault), {
       kind: "small", disabled, "aria-label": `Undo ${fault}`,
     }));
   return card("Active faults", { actions }, faults.length === 0

@@ -1,9 +1,10 @@
-// The Groups view: all groups, and the members and lag of one.
+// The Groups view: all groups, and the members, lag and rebalances of one.
 
 import { watch } from "./api.js";
 import { h } from "./dom.js";
 import { UNKNOWN, count, plural, words } from "./format.js";
 import { Paging, loaded, table } from "./table.js";
+import { rebalances } from "./timeline.js";
 import { bootstrap } from "./topics.js";
 import { card, empty, figures, heading, link, name, status } from "./widgets.js";
 
@@ -45,7 +46,8 @@ function groupTable(groups) {
 
 function groupDetails(group) {
   const [offsets, members] = [new Paging(), new Paging()];
-  return () => {
+  const drawRebalances = rebalances(group);
+  return (cluster) => {
     const query = watch("group", { subject: { name: group }, page: offsets.page });
     return [
       heading(group, { parent: "Groups", detail: query.data && groupState(query.data) }),
@@ -56,6 +58,7 @@ function groupDetails(group) {
         card("Offsets", {}, offsets.list(data.total, offsetTable(data),
           empty("No offsets", "The group has no partitions, and has committed nothing."))),
       ]),
+      drawRebalances(cluster),
     ];
   };
 }

@@ -1,22 +1,21 @@
-// The last ten minutes, as this page saw them: the server keeps no history. All times are by the
-// server's clock.
+// The last ten minutes, as this page saw them: the server keeps no history of its figures. All
+// times are by the server's clock.
 
 const KEPT_MS = 600_000;
-const EVENTS_MAX = 200;
+const RESTARTS_MAX = 200;
 
 // A rate is an average over at least and at most this long.
 const INTERVAL_MS_MIN = 500;
 const INTERVAL_MS_MAX = 8000;
 
-/** Points `[time, value]` per second, and events `{key, time, label, subject, tone}`. */
-export const past = { records: [], bytes_in: [], bytes_out: [], events: [] };
+/** Points `[time, value]` per second, and restarts as events `{time_ms, kind, text}`. */
+export const past = { records: [], bytes_in: [], bytes_out: [], restarts: [] };
 
 const mirrorPasts = new Map();
 let restartsSeen = new Map();
 let previous = null;
 let clusterId = null;
 let clockOffset = 0;
-let eventCount = 0;
 
 function append(points, time, value) {
   if (points.at(-1)?.[0] > time) points.length = 0;
@@ -83,15 +82,9 @@ export function recordRestarts({ restarts }) {
     const identity = `${number} ${path}`;
     // The actors of a restarted node count from zero again, so the time has to match, too.
     const isOld = Math.abs(restartsSeen.get(identity) - at_ms) < 250;
-    if (!isOld) recordEvent({ time: at_ms, label: "Restarted", subject: path, tone: "good" });
+    if (!isOld) past.restarts.push({ time_ms: at_ms, kind: "restart", text: path });
     seen.set(identity, at_ms);
   }
   restartsSeen = seen;
-}
-
-/** Adds an event to the timeline, which is ordered newest first. */
-export function recordEvent(event) {
-  past.events.unshift({ key: eventCount++, ...event });
-  past.events.sort((left, right) => right.time - left.time);
-  past.events.splice(EVENTS_MAX);
+  past.restarts.sort((left, right) => right.time_ms - left.time_ms).splice(RESTARTS_MAX);
 }

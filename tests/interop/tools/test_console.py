@@ -10,7 +10,7 @@ import harness
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
-from harness.clients import load
+from harness.clients import load, transactions
 from harness.clusters import servers
 from harness.commands import browser
 from harness.mirroring.backfill import read
@@ -83,6 +83,10 @@ def figure(page, label):
     return page.locator(".figure", has=page.get_by_text(label, exact=True)).locator(".value")
 
 
+def events(page, title="Timeline"):
+    return card(page, title).get_by_role("listitem")
+
+
 def first_statement(dialog):
     return dialog.locator(".body > :first-child strong")
 
@@ -132,8 +136,8 @@ def test_leader_killed_by_keyboard_returns_on_the_timeline(cluster, page):
         expect(button(page.get_by_role("dialog"), "Kill")).to_be_focused()
         page.keyboard.press("Enter")
 
-        events = card(page, "Timeline").get_by_role("listitem").filter(has_text="killed-0")
-        expect(events).to_have_text([re.compile("^Restarted"), re.compile("^Killed")])
+        expect(events(page).filter(has_text="partition/killed-0")).to_have_text(
+            [re.compile("^Restart"), re.compile("^Fault.*killed node/2")])
         expect(leader.get_by_title("1 restart")).to_be_visible()
         expect(leader).to_contain_text("leader")
         expect(leader).to_be_focused()
@@ -141,6 +145,51 @@ def test_leader_killed_by_keyboard_returns_on_the_timeline(cluster, page):
         expect(throughput.locator(".mark", has_text="killed-0")).to_have_count(2)
         expect(throughput.locator(".legend b")).to_have_text(re.compile("^[1-9]"))
     assert_fits(page)
+
+
+def test_timeline_keeps_a_fault_from_the_command_line_until_a_reset(page):
+    def chaos(*arguments):
+        done = servers.run("chaos", "--http", own.http, *arguments)
+        assert done.returncode == 0, done
+
+    with harness.Heliograph(nodes=1) as own, closing(page):
+        harness.create_topic(own, "paid", 1)
+        page.goto(f"{own.http}/#/actors")
+        expect(events(page)).to_have_text([re.compile("^Topic created.*paid")])
+        with page.expect_request(re.compile(r"/api/events\?.*after=")):
+            chaos("inject", "Fetch", "--close", "--client-id", HTML)
+        fault = events(page).filter(has_text=HTML)
+        expect(fault).to_have_text(re.compile("^Fault.*Fetch, close"))
+        expect(page.locator("main img, main script")).to_have_count(0)
+
+        # These are more events than the page keeps.
+        producer = transactions.producer(own, "payer")
+        for _ in range(110):
+            producer.begin_transaction()
+            producer.produce("paid", "v")
+            producer.commit_transaction(30)
+        page.reload()
+        expect(card(page, "Timeline")).to_contain_text("Only the newest events are shown.")
+        expect(events(page).first).to_have_text(re.compile(r"^Commit.*payer committed"))
+        expect(events(page).locator(".badge").first).to_have_text(re.compile(r"^\+\d+$"))
+        expect(fault).to_have_count(1)
+        assert_fits(page)
+
+        chaos("reset", "--delete-data")
+        expect(fault).to_have_count(0)
+        expect(events(page).filter(has_text="cleared")).to_have_count(1)
+
+        # The process may have been started again with another chaos.token.
+        page.expected_errors += ["401"]
+        denied = []
+        page.route("**/api/events*", lambda route: (
+            denied.append(route.request.url),
+            route.fulfill(status=401, json={"kind": "unauthorized", "message": "wrong token"})))
+        expect(card(page, "Timeline")).to_contain_text("No restarts")
+        for _ in range(3):
+            page.wait_for_event("request", lambda request: request.url.endswith("/api/cluster"))
+        kinds = [re.search("kind=([^&]*)", url)[1] for url in denied]
+        assert len(kinds) == len(set(kinds))
 
 
 @pytest.mark.long
@@ -158,7 +207,7 @@ def test_crash_and_cut_are_listed_as_faults_and_undone(cluster, page):
 
     link(page, "Actors").click()
     button(faults, "Undo node 3 is down").click()
-    expect(card(page, "Timeline")).to_contain_text(re.compile(r"Restarted[\d:]+node/3"))
+    expect(card(page, "Timeline")).to_contain_text(re.compile(r"Fault ended[\d:]+started node/3"))
     button(page, "Cut: Node 3").click()
     expect(faults.get_by_role("listitem")).to_have_count(4)
     button(faults, "Undo cut 3 -> 1").click()
@@ -450,7 +499,7 @@ def test_html_binary_and_huge_records_are_shown_as_text(cluster, page):
     assert_fits(page)
 
 
-def test_group_with_html_in_its_names_shows_members_and_lag(cluster, page):
+def test_group_with_html_in_its_names_shows_members_lag_and_rebalances(cluster, page):
     group = f"{HTML}/#?%&" + "W" * 300
     harness.create_topic(cluster, "consumed", 1)
     assert produce(cluster, "consumed", *[{"value": "v"}] * 9) == []
@@ -468,6 +517,13 @@ def test_group_with_html_in_its_names_shows_members_and_lag(cluster, page):
         expect(page.get_by_role("heading", level=1)).to_have_text(group)
         expect(figure(page, "Lag")).to_have_text("7")
         expect(card(page, "Members").locator("td[data-label=Client]")).to_have_text(HTML)
+        rebalances = events(page, "Rebalances")
+        client = re.escape(HTML)
+        expect(rebalances.last).to_have_text(re.compile(f"^Rebalance began.*: {client} joined"))
+        expect(rebalances.first).to_have_text(
+            re.compile(f"^Rebalance ended.*: {client} has consumed-0$"))
+        cluster.chaos("expire-members", group=group)
+        expect(rebalances.filter(has_text=re.compile("^Fault.*expired"))).to_have_count(1)
         expect(page.locator("main img, main script")).to_have_count(0)
         assert_fits(page)
     finally:
@@ -510,7 +566,7 @@ def test_refresh_keeps_input_focus_and_selection_and_stops_in_a_hidden_tab(clust
 
 def test_wrong_token_is_refused_and_a_valid_one_is_removed_from_the_url(page):
     page.expected_errors += ["401"]
-    settings = {"console.token": TOKEN}
+    settings = {"console.token": TOKEN, "chaos.token": "the-token-of-the-tester"}
     with harness.Heliograph(nodes=1, overrides=settings) as guarded, closing(page):
         page.goto(guarded.http)
         expect(page.get_by_label("Token")).to_be_focused()
@@ -532,6 +588,15 @@ def test_wrong_token_is_refused_and_a_valid_one_is_removed_from_the_url(page):
         assert "token" not in page.url
         page.reload()
         expect(page.get_by_text(guarded.cluster_id)).to_be_visible()
+
+        # This token may not read the journal, so the timeline shows only restarts.
+        requested = []
+        page.on("request", lambda request: requested.append(request.url))
+        link(page, "Actors").click()
+        harness.create_topic(guarded, "guarded", 1)
+        guarded.chaos("kill", actors="node/1/partition/guarded-0")
+        expect(events(page)).to_have_text([re.compile("^Restart.*partition/guarded-0")])
+        assert [url for url in requested if "/api/events" in url] == []
 
 
 @pytest.mark.long
@@ -586,7 +651,7 @@ def test_pages_and_responses_stay_small_with_ten_thousand_partitions(page):
         page.get_by_label("Filter actors").fill("wide-9-999")
         button(page, "node/1/partition/wide-9-999").click()
         button(page, "Kill").click()
-        expect(card(page, "Timeline")).to_contain_text("Restarted")
+        expect(card(page, "Timeline")).to_contain_text("Restart")
 
         sizes = page.evaluate("""performance.getEntriesByType("resource")
             .map((entry) => entry.decodedBodySize)""")
