@@ -8,25 +8,29 @@ import harness
 import pytest
 from confluent_kafka import KafkaException
 from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource
+from harness.clients import confluent
 from harness.clusters import servers
 
 CRASH = json.dumps({"command": "crash", "node": 1})
 JSON = {"Content-Type": "application/json"}
-READS = ["/api/chaos", "/api/chaos/tree", "/api/chaos/resolve?node=1", "/api/openapi.json"]
+READS = ["/api/chaos", "/api/chaos/tree", "/api/chaos/resolve?node=1", "/api/events",
+         "/api/requests", "/api/why?record=orders-0@0", "/api/openapi.json"]
 PAGES = ["/metrics", "/healthz", "/readyz"]
 TOKEN = "only-for-this-test"
 
 
 @pytest.fixture(scope="module")
 def unguarded():
-    with harness.Heliograph(nodes=1) as cluster:
+    with harness.Heliograph(nodes=1, arguments=["--topic", "orders"]) as cluster:
+        confluent.produce(cluster, "orders", 1)
         yield cluster
 
 
 @pytest.fixture(scope="module")
 def guarded():
     with harness.Heliograph(nodes=1, overrides={"chaos.token": TOKEN},
-                            arguments=["--listen", "127.0.0.2"]) as cluster:
+                            arguments=["--listen", "127.0.0.2", "--topic", "orders"]) as cluster:
+        confluent.produce(cluster, "orders", 1)
         yield cluster
 
 

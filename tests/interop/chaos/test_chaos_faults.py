@@ -2,9 +2,10 @@
 
 import harness
 import pytest
-from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
 from confluent_kafka.admin import NewTopic
 from harness import create_topic, eventually
+from harness.clients.confluent import Writer
 from harness.clusters import servers
 
 pytestmark = pytest.mark.mirroring
@@ -18,30 +19,6 @@ def cluster(destination):
     destination.chaos("undo-all")
     status = harness.chaos_request(destination.http)
     assert (status["faults"], status["rules"]) == ([], [])
-
-
-class Writer:
-    """A producer that keeps the outcome of each record: its offset, or the name of its error."""
-
-    def __init__(self, cluster, topic, **settings):
-        self.topic, self.outcomes = topic, []
-        self.producer = Producer({
-            "bootstrap.servers": cluster.bootstrap, "log_level": 0, "retry.backoff.ms": 10,
-            "retry.backoff.max.ms": 100, "reconnect.backoff.max.ms": 100,
-            **{key.replace("_", "."): value for key, value in settings.items()}})
-
-    def send(self):
-        def done(error, record):
-            self.outcomes.append(error.name() if error else record.offset())
-        self.producer.produce(self.topic, b"x", partition=0, on_delivery=done)
-        return self
-
-    def is_stuck(self):
-        return self.producer.flush(0.3) > 0
-
-    def outcome(self):
-        assert self.producer.flush(20) == 0
-        return self.outcomes[-1]
 
 
 def isr_at(cluster, node, topic):

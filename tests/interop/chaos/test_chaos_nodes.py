@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import harness
 import pytest
-from harness.clients import load
+from harness.clients import confluent, load
 from harness.clusters import servers
 from harness.protocol import wire
 
@@ -28,11 +28,6 @@ def cluster(shared):
 
 def nodes(cluster, field):
     return {node["id"]: node[field] for node in harness.chaos_request(cluster.http)["nodes"]}
-
-
-def resolve(cluster, name):
-    (node,) = harness.chaos_request(cluster.http, f"/resolve?node={name}")
-    return node
 
 
 def assert_recovered(bootstrap):
@@ -63,21 +58,24 @@ def test_a_leader_fails_over_and_returns_on_its_old_port(cluster, unique, fault,
 
 
 def test_a_frozen_controller_is_replaced_and_responds_only_after_the_thaw(cluster):
-    old, addresses = resolve(cluster, "controller"), nodes(cluster, "address")
+    old, addresses = cluster.resolve("controller"), nodes(cluster, "address")
     with wire.Connection(addresses[old]) as connection:
         cluster.chaos("freeze", node=old)
         connection.send_raw(connection.frame(wire.API_VERSIONS, 0, b"", flexible=False))
         harness.eventually(lambda: old not in servers.metadata(addresses[4]).brokers)
-        assert resolve(cluster, "controller") != old
+        assert cluster.resolve("controller") != old
         assert not select.select([connection.socket], [], [], 0)[0]
         cluster.chaos("thaw", node=old)
         assert connection.receive(4)
 
 
-def test_coordinator_target_resolves_to_the_node_that_clients_find(cluster):
+def test_coordinator_target_resolves_to_the_node_that_clients_find(cluster, unique):
     client = harness.admin(cluster.bootstrap)
-    for group, described in client.describe_consumer_groups(["a", "b", "c:d"]).items():
-        assert described.result(30).coordinator.id == resolve(cluster, f"coordinator:{group}")
+    topic, groups = harness.create_topic(cluster, unique("orders"), 1), ["a", "b", "c:d"]
+    for group in groups:
+        confluent.commit(cluster, group, topic, [0])
+    for group, described in client.describe_consumer_groups(groups).items():
+        assert described.result(30).coordinator.id == cluster.resolve(f"coordinator:{group}")
 
 
 def test_undo_returns_once_every_replica_is_in_sync(cluster, unique):
@@ -137,9 +135,9 @@ def test_undo_leaves_no_pending_leader_change():
     with harness.Heliograph(nodes=3, overrides=overrides) as cluster:
         harness.create_topic(cluster, "orders", 1, replicas=[[1, 2, 3]])
         cluster.chaos("stop", node=1)
-        assert resolve(cluster, "leader:orders-0") != 1
+        assert cluster.resolve("leader:orders-0") != 1
         cluster.chaos("undo-all")
-        assert resolve(cluster, "leader:orders-0") == 1
+        assert cluster.resolve("leader:orders-0") == 1
 
 
 def test_killing_an_actor_of_a_stopped_node_names_the_reason(cluster):

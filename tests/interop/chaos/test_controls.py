@@ -179,7 +179,7 @@ def test_an_added_node_takes_over_a_partition_and_a_group(cluster):
     assert read(cluster, "orders") == [("a", b"1")] and committed(cluster, "billing") == 1
     cluster.chaos("stop", node=4)
     with pytest.raises(harness.ChaosError, match="node 4 is not running"):
-        cluster.chaos("move-coordinator", group="billing", node=4)
+        cluster.chaos("move-coordinator", name="billing", node=4)
 
 
 def test_names_that_match_nothing_are_errors(cluster):
@@ -190,7 +190,7 @@ def test_names_that_match_nothing_are_errors(cluster):
         ("expire-transactions", {"transactional_id": "typo"}, "no-match"),
         ("move-leader", {"topic": "orders", "partition": 2, "node": 1}, "no partition orders-2"),
         ("move-leader", {"topic": "orders", "partition": 0, "node": "all"}, "not a single node"),
-        ("move-coordinator", {"group": "billing", "node": 9}, "there is no node 9"),
+        ("move-coordinator", {"name": "billing", "node": 9}, "there is no node 9"),
         ("reset", {"topic": "orders"}, "invalid: .*unknown field"),
     ]:
         with pytest.raises(harness.ChaosError, match=error):

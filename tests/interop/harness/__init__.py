@@ -474,12 +474,17 @@ class ChaosError(AssertionError):
 
 def chaos_request(url, path="", command=None, token=None):
     """Posts a command to /api/chaos, or without one reads a path below it."""
+    return api_request(url, f"chaos{path}", command, token)
+
+
+def api_request(url, route, command=None, token=None):
+    """Posts a command to a route below /api, or without one reads the route."""
     headers = {"Content-Type": "application/json"}
     if token:
         headers["Authorization"] = f"Bearer {token}"
     connection = http.client.HTTPConnection(url.removeprefix("http://"), timeout=120)
     try:
-        connection.request("POST" if command else "GET", f"/api/chaos{path}",
+        connection.request("POST" if command else "GET", f"/api/{route}",
                            command and json.dumps(command), headers)
         response = connection.getresponse()
         body = json.load(response)
@@ -550,12 +555,28 @@ class Heliograph:
     def http(self):
         return self.ready["http"]
 
+    @property
+    def token(self):
+        return self.ready.get("http_token") or self.overrides.get("chaos.token")
+
     def chaos(self, command, **fields):
         """Executes a command of src/chaos/command.rs, and returns what it hit:
         chaos("crash", node=2), chaos("cut", from_=1, to="clients")."""
+        return self.report(command, **fields)["hit"]
+
+    def report(self, command, **fields):
+        """Like `chaos`, but returns the whole report, with its warnings and records."""
         body = {"command": command, **{key.rstrip("_"): value for key, value in fields.items()}}
-        token = self.ready.get("http_token") or self.overrides.get("chaos.token")
-        return chaos_request(self.http, "", body, token)["hit"]
+        return chaos_request(self.http, "", body, self.token)
+
+    def resolve(self, name):
+        """The id of the one node that a name such as "controller" stands for."""
+        (node,) = chaos_request(self.http, f"/resolve?node={name}", token=self.token)
+        return node
+
+    def address(self, node):
+        """Where clients reach one of the nodes that the cluster has started with."""
+        return self.bootstrap.split(",")[node - 1]
 
     def data(self, node=None):
         return self.directory / "data"
@@ -593,6 +614,18 @@ class Heliograph:
         if panics and error is not None:
             error.add_note(f"nodes also panicked: {panics}")
         assert error is not None or not panics, panics
+
+
+class TemporaryHeliograph(Heliograph):
+    """A `heliograph dev` without --dir, as the libraries run it."""
+
+    def command(self, ready_file):
+        command = super().command(ready_file)
+        at = command.index("--dir")
+        return command[:at] + command[at + 2:]
+
+    def start(self):
+        return super().start(environment={"TMPDIR": str(self.directory)})
 
 
 class Mirrors:

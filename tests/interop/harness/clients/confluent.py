@@ -74,3 +74,27 @@ def write_read_and_commit(cluster, topic):
         assert consume(client, 1) == written
         client.commit(asynchronous=False)
         assert client.committed([TopicPartition(topic, index)], 30)[0].offset == offset + 1
+
+
+class Writer:
+    """A producer that keeps the outcome of each record: its offset, or the name of its error."""
+
+    def __init__(self, cluster, topic, **settings):
+        self.topic, self.outcomes = topic, []
+        self.producer = Producer({
+            "bootstrap.servers": cluster.bootstrap, "log_level": 0, "retry.backoff.ms": 10,
+            "retry.backoff.max.ms": 100, "reconnect.backoff.max.ms": 100,
+            **{key.replace("_", "."): value for key, value in settings.items()}})
+
+    def send(self):
+        def done(error, record):
+            self.outcomes.append(error.name() if error else record.offset())
+        self.producer.produce(self.topic, b"x", partition=0, on_delivery=done)
+        return self
+
+    def is_stuck(self):
+        return self.producer.flush(0.3) > 0
+
+    def outcome(self):
+        assert self.producer.flush(20) == 0
+        return self.outcomes[-1]

@@ -1,6 +1,7 @@
 """Transactional producers of librdkafka."""
 
 import contextlib
+from collections import namedtuple
 
 from confluent_kafka import Producer, TopicPartition
 
@@ -8,6 +9,10 @@ import harness
 from harness.clients import confluent, load
 from harness.protocol import wire
 from harness.security.attacks import LIST_TRANSACTIONS
+
+DESCRIBE_TRANSACTIONS = 65
+
+Description = namedtuple("Description", "error state epoch")
 
 
 def producer(cluster, name, timeout_ms=600_000):
@@ -59,6 +64,17 @@ def count_ongoing(cluster):
         response.compact_array(response.compact_string)
         count += response.varint() - 1
     return count
+
+
+def describe(address, name):
+    """What the broker at this address knows of a transactional id."""
+    body = wire.compact_array([wire.compact_string(name)]) + wire.TAGS
+    with wire.Connection(address) as connection:
+        response, _ = connection.call(DESCRIBE_TRANSACTIONS, 0, body)
+    response.int32(), response.varint()
+    error, _, state = response.int16(), response.compact_string(), response.compact_string()
+    response.int32(), response.int64(), response.int64()
+    return Description(error, state, response.int16())
 
 
 def transactions_tool(cluster, *arguments):

@@ -320,6 +320,10 @@ class Cluster:
         urls = {process: self.nodes[node].http for node, process in self.processes.items()}
         return ",".join(f"http://{address}" for address in urls.values())
 
+    @property
+    def token(self):
+        return self.shared_settings.get("chaos.token")
+
     def chaos(self, command, **fields):
         """Like `harness.Heliograph.chaos`, in all processes at once. Needs the overrides CHAOS.
         Name nodes by id: each process would resolve "controller" for itself."""

@@ -72,15 +72,20 @@ def _string(text):
     return struct.pack(">h", len(text)) + text.encode()
 
 
+def produce_body(topic, partition, records, acks=-1, transaction=None):
+    """The body of a Produce request of version 9."""
+    row = struct.pack(">i", partition) + (
+        b"\0" if records is None else wire.varint(len(records) + 1) + records) + wire.TAGS
+    rows = wire.compact_string(topic) + wire.compact_array([row]) + wire.TAGS
+    return (wire.compact_string(transaction) + struct.pack(">hi", acks, 5000)
+            + wire.compact_array([rows]) + wire.TAGS)
+
+
 def produce(connection, topic, partition, records, version=9, acks=-1, transaction=None):
     """Sends one Produce request; returns (error code, base offset), "closed" or "no response"."""
     flexible = version >= 9
     if flexible:
-        row = struct.pack(">i", partition) + (
-            b"\0" if records is None else wire.varint(len(records) + 1) + records) + wire.TAGS
-        rows = wire.compact_string(topic) + wire.compact_array([row]) + wire.TAGS
-        body = (wire.compact_string(transaction) + struct.pack(">hi", acks, 5000)
-                + wire.compact_array([rows]) + wire.TAGS)
+        body = produce_body(topic, partition, records, acks, transaction)
     else:
         row = struct.pack(">ii", partition, -1 if records is None else len(records))
         body = (struct.pack(">hhi", -1, acks, 5000) + struct.pack(">i", 1) + _string(topic)
