@@ -21,6 +21,7 @@ import bench_copying
 import bench_distance
 import bench_forwarding
 import bench_idle
+import bench_journal
 import bench_mirroring
 import bench_mirrormaker
 import bench_processes
@@ -191,7 +192,8 @@ STANDARD = {
 }
 # Latencies come early: a large copy leaves the disk busy for a while.
 PARTS = {"start": measure_start, "latencies": bench_mirroring.measure_latencies,
-         "chaos": bench_chaos.measure, "spring": bench_spring.measure,
+         "chaos": bench_chaos.measure, "journal": bench_journal.measure,
+         "spring": bench_spring.measure,
          "produce": bench_throughput.measure_produce, "mirroring": bench_mirroring.measure,
          "compaction": measure_compaction, "processes": bench_processes.measure,
          "replication": bench_throughput.measure_replication,
