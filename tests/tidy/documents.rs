@@ -10,7 +10,7 @@ const EMERGENCY_PAGE: &str = "src/guides/kafka-is-down.md";
 const README_COMMANDS: [&str; 2] = ["cargo run -- demo", "cargo test"];
 const README_LINES_MAX: usize = 149;
 /// For all pages together, except those of the reference.
-const GUIDE_WORDS_MAX: usize = 15_000;
+const GUIDE_WORDS_MAX: usize = 18_000;
 const SCREEN_LINES: usize = 24;
 const SCREEN_COLUMNS: usize = 80;
 

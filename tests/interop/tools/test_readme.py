@@ -92,6 +92,12 @@ def test_block_runs_on_its_own_and_prints_what_the_readme_shows(paste, ports, us
     assert paste("jobs -r") == "the end of a block\n", "the block leaves nothing running"
 
 
+@pytest.mark.long
+def test_redelivery_fails_without_the_check_for_duplicates(shell):
+    output = shell.run(USES["test"].replace("order.value() not in invoices", "True"), timeout=180)
+    assert "assert [b'one book', b'one book'] == [b'one book']" in output, output
+
+
 def test_chaos_asks_which_of_two_clusters_is_meant(paste):
     for port in 9092, 9492:
         paste(f"heliograph dev --nodes 1 --port {port} &", until="Ctrl-C stops it")
