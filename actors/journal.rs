@@ -22,6 +22,9 @@ use ring::{Entry, Ring};
 
 const KIB: usize = 1024;
 
+/// How the event ends that says that a group is empty.
+pub(crate) const NO_MEMBERS: &str = "no members";
+
 /// Clients choose their ids, and can make them long.
 const NAME_CHARS_MAX: usize = 256;
 const TEXT_CHARS_MAX: usize = 1000;

@@ -68,7 +68,9 @@ pub(super) fn withhold_records(host: &Host, request: &RequestEntry, response: &m
     }
     let rules = &host.peers.injected().rules;
     for rule in rules.candidates(response.api_key(), host.node_id(), &request.client_id) {
-        if rule.added_ms > request.time_ms && !matches!(rule.action, Action::Edit(_)) {
+        if rule.added_ms > request.time_ms
+            && !matches!(rule.action, Action::Edit(_) | Action::Count)
+        {
             fetched_records(response, &rule.spec, &host.image())
                 .into_iter()
                 .for_each(Bytes::clear);

@@ -124,13 +124,13 @@ async fn begin_with_rules(
         };
         let reply = tokio::select! {
             biased;
-            reply = started.finish() => reply,
-            () = abandoned => Reply::Close,
+            reply = started.finish() => Some(reply),
+            () = abandoned => None,
         };
-        if !matches!(reply, Reply::Close) {
+        if !matches!(reply, Some(Reply::Close)) {
             successor.send(()).ok();
         }
-        reply
+        reply.unwrap_or(Reply::Close)
     });
     StartedRequest::later(async move {
         give_turn.send(()).ok();
@@ -239,7 +239,7 @@ impl Faults {
                 return Next::Close;
             }
             Action::LoseResponse | Action::HoldResponse => {
-                if rule.action == Action::LoseResponse {
+                if closes_in_any_case(&rule) {
                     self.count_hit(&rule);
                 }
                 self.for_response = Some(rule);
@@ -302,7 +302,7 @@ impl Faults {
         }
         let started = begin_split(context.clone(), whole, split, !hidden.is_empty()).await;
         let is_closing = matches!(started, StartedRequest::Closing(_))
-            || for_response.as_ref().is_some_and(|rule| rule.action == Action::LoseResponse);
+            || for_response.as_deref().is_some_and(closes_in_any_case);
         let rest = Box::pin(async move {
             for (started, rule) in hidden {
                 if let (Reply::Response(real), Some(observation)) =
@@ -315,11 +315,17 @@ impl Faults {
             let mut reply = started.finish().await;
             observation.iter_mut().for_each(|it| it.on_reply(&mut reply));
             drop(released);
-            // The hold promises that the request has taken effect, so it waits for the retry.
-            let has_failed = observation.as_ref().is_some_and(|it| it.has_failed());
-            if let Some(rule) = for_response.filter(|rule| rule.action == Action::HoldResponse)
-                && !has_failed
-            {
+            // These rules promise that the request has taken effect, so they wait for one that
+            // has.
+            let is_without_effect = observation.as_ref().is_some_and(|it| it.is_without_effect());
+            let for_response = for_response.filter(|rule| !closes_in_any_case(rule));
+            if let Some(rule) = for_response.as_ref().filter(|_| is_without_effect) {
+                context.broker.host.peers.injected().rules.give_back(rule);
+            } else if let Some(rule) = for_response {
+                if rule.action == Action::LoseResponse {
+                    count_hit(&context, &rule, &mut observation);
+                    return Reply::Close;
+                }
                 if hold(&context, &rule, &mut observation).await.is_none() {
                     return Reply::Close;
                 }
@@ -334,6 +340,11 @@ impl Faults {
         });
         if is_closing { StartedRequest::Closing(rest) } else { StartedRequest::Later(rest) }
     }
+}
+
+/// Whether a rule loses a response whatever that has. One to a fetch must have records.
+fn closes_in_any_case(rule: &ActiveRule) -> bool {
+    rule.action == Action::LoseResponse && rule.api != ApiKey::Fetch
 }
 
 fn count_hit(

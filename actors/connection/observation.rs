@@ -110,12 +110,14 @@ impl Observation {
         self.entry().responded = matches!(reply, Reply::Response(_));
     }
 
-    /// Whether its response has an error, and nothing of it was stored or delivered.
-    pub(super) fn has_failed(&self) -> bool {
-        let is_done = |it: &PartitionEntry| it.stored || !it.offsets().is_empty();
-        self.entry
-            .as_ref()
-            .is_some_and(|it| it.error.is_some() && !it.partitions.iter().any(is_done))
+    /// Whether its response shows that it has stored or delivered nothing.
+    pub(super) fn is_without_effect(&self) -> bool {
+        let Some(RequestEntry { partitions, error, .. }) = &self.entry else { return false };
+        if self.api == ApiKey::Fetch {
+            return partitions.iter().all(|entry| entry.offsets().is_empty());
+        }
+        let is_certain = error.as_ref().is_some_and(|name| name != "REQUEST_TIMED_OUT");
+        is_certain && partitions.iter().all(|entry| entry.error.is_some() && !entry.stored)
     }
 
     pub(super) fn note_rule(&mut self, rule: &ActiveRule) {

@@ -5,7 +5,7 @@ use coordinator::events::{self, MemberAssignment};
 use protocol::control::TransactionEnd;
 use protocol::ids::NodeId;
 
-use super::{Frequency, now_ms};
+use super::{Frequency, NO_MEMBERS, now_ms};
 
 /// The journal's entry for an event of a coordinator on `node`.
 pub(super) fn describe(node: NodeId, event: events::Event) -> (Event, Frequency) {
@@ -17,7 +17,7 @@ pub(super) fn describe(node: NodeId, event: events::Event) -> (Event, Frequency)
         }
         events::Event::RebalanceResult { group_id, generation, members } => {
             let result = match members.is_empty() {
-                true => "no members".to_owned(),
+                true => NO_MEMBERS.to_owned(),
                 false => Vec::from_iter(members.iter().map(assignment)).join("; "),
             };
             let text = format!("group {group_id}, generation {generation}: {result}");

@@ -68,7 +68,7 @@ impl Chaos {
             let rules = &self.cluster.neighbours().injected.rules;
             let unused = match &command {
                 Command::RemoveRule { rule } => rules.without_hits(|name| name == rule),
-                Command::UndoAll { .. } => self.rules_without_hits(),
+                Command::UndoAll { .. } | Command::Reset {} => self.rules_without_hits(),
                 _ => Vec::new(),
             };
             let outcome = self.carry_out(command.clone()).await;

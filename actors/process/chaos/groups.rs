@@ -23,7 +23,7 @@ use super::names::Name;
 use super::test_client::{CLIENT_ID, Deadline, TestClient, not_yet};
 use crate::coordinators::locate;
 use crate::error::ActorRefusal;
-use crate::journal::{self, Frequency, Journal};
+use crate::journal::{self, Frequency, Journal, NO_MEMBERS};
 
 /// How many records of each partition are redelivered by default.
 const REDELIVERED: u64 = 100;
@@ -108,15 +108,29 @@ impl<'a> TestedGroup<'a> {
         topics.extend(assigned(group).iter().map(|at| at.topic.to_string()));
         if group.members.is_empty() {
             topics.extend(self.commits(group).await?.keys().map(|at| at.topic.to_string()));
-            let (api, group) = (Some("OffsetFetch".to_owned()), Some(self.id.to_owned()));
-            let filter = RequestFilter { api, group, ..RequestFilter::default() };
-            let journal = self.client.cluster.neighbours().journal();
-            let lookups = journal.into_iter().flat_map(|it| it.requests(&filter).entries);
-            topics.extend(lookups.flat_map(|it| it.partitions).map(|entry| entry.topic));
+            if let Some(journal) = self.client.cluster.neighbours().journal() {
+                topics.extend(self.topics_of_last_members(journal)?);
+            }
         }
         let image = self.client.image()?;
         topics.retain(|topic| image.topics.by_name(topic).is_some());
         Ok(topics)
+    }
+
+    /// The topics in which the group's offsets were looked up while it last had members.
+    fn topics_of_last_members(&self, journal: &Journal) -> Result<Vec<String>, Error> {
+        let (group, kind) = (Some(self.id.to_owned()), Some("rebalance-end".to_owned()));
+        let filter = EventFilter { group: group.clone(), kind, ..EventFilter::default() };
+        let results = journal.events(&filter)?.entries;
+        let mut periods = results.split_inclusive(|event| event.text.ends_with(NO_MEMBERS));
+        let Some([first, .., last]) = periods.rfind(|period| period.len() > 1) else {
+            return Ok(Vec::new());
+        };
+        let api = Some("OffsetFetch".to_owned());
+        let mut lookups =
+            journal.requests(&RequestFilter { api, group, ..Default::default() }).entries;
+        lookups.retain(|lookup| (first.time_ms..=last.time_ms).contains(&lookup.time_ms));
+        Ok(lookups.into_iter().flat_map(|it| it.partitions).map(|entry| entry.topic).collect())
     }
 
     /// The topics besides `known` that its members may be waiting for. In the classic protocol,

@@ -120,7 +120,9 @@ impl Processes {
     /// Sends the command to all processes at once: an undo in one waits for nodes in the others.
     pub async fn execute(&self, mut command: Command) -> Result<Report, Error> {
         if let Command::AwaitRule { rule, hits, timeout_ms: Some(timeout) } = &command {
-            return self.await_rule(rule, *hits, Duration::from_millis((*timeout).into())).await;
+            self.await_rule(rule, *hits, Duration::from_millis((*timeout).into())).await?;
+            // Each process still has to say whether its hold has expired.
+            command = Command::AwaitRule { rule: rule.clone(), hits: Some(0), timeout_ms: None };
         }
         if self.urls.len() > 1 {
             for node in node_references(&mut command) {
@@ -141,7 +143,15 @@ impl Processes {
         let timeout = COMMAND_TIMEOUT + own_timeout;
         let body = serde_json::to_string(&command).expect("a command is plain data");
         let send = |url| self.request(url, API, &[], Some(body.clone()), timeout);
-        merge(join_all(self.urls.iter().map(send)).await)
+        let results = join_all(self.urls.iter().map(send)).await;
+        let mut report = merge(results.clone())?;
+        if matches!(command, Command::RemoveRule { .. } | Command::UndoAll { .. }) {
+            // A rule has missed only if it has hit no request in any process.
+            report
+                .warnings
+                .retain(|it| results.iter().flatten().all(|one| one.warnings.contains(it)));
+        }
+        Ok(report)
     }
 
     /// Replaces a name in a path, as in `node/leader:orders-0/edge`, with an id or `*`.
@@ -178,7 +188,7 @@ impl Processes {
         name: &str,
         hits: Option<u64>,
         timeout: Duration,
-    ) -> Result<Report, Error> {
+    ) -> Result<(), Error> {
         let wait = Wait::new(timeout, POLL_INTERVAL);
         loop {
             let rules = self.status().await?.rules;
@@ -188,7 +198,7 @@ impl Processes {
             };
             let expected = hits.or(info.rule.count).unwrap_or(1);
             if info.hits >= expected {
-                return Ok(vec![name.to_owned()].into());
+                return Ok(());
             }
             if !wait.pause().await {
                 return Err(ErrorKind::TimedOut.because(format!(

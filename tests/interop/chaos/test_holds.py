@@ -126,6 +126,19 @@ def test_a_rule_also_stops_the_records_of_a_fetch_that_was_already_waiting(clust
         cluster.chaos("await-idle", groups=[topic])
 
 
+def test_only_a_response_with_records_is_lost(cluster, topic):
+    with Member(cluster, topic, topic, client_id=topic):
+        cluster.chaos("await-group", group=topic)
+        [rule] = cluster.chaos("inject", api="Fetch", effect="lose_response", client_id=topic)
+        start = journal.position(cluster)
+        eventually(lambda: journal.requests(cluster, api="Fetch", client_id=topic, after=start)[2:])
+        records.write(cluster, topic, 1)
+        cluster.chaos("await-idle", groups=[topic])
+        fetches = journal.requests(cluster, client_id=topic, topic=topic, after=start)
+        assert [(it["rule"], it["responded"]) for it in fetches if it["api"] == "Fetch"] == [
+            (rule, False), (None, True)]
+
+
 def test_the_response_to_a_failed_write_is_not_held(cluster, topic):
     cluster.chaos("inject", api="Produce", effect={"error": "NOT_ENOUGH_REPLICAS"}, topic=topic)
     rule, writer = hold_write(cluster, topic, "hold_response")

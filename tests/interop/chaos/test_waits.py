@@ -21,7 +21,8 @@ pytestmark = pytest.mark.mirroring
 @pytest.fixture(scope="module")
 def shared():
     with harness.Heliograph(nodes=1, arguments=["--topic", "orders:2"],
-                            overrides={"offsets.topic.num.partitions": 3}) as cluster:
+                            overrides={"offsets.topic.num.partitions": 3,
+                                       "auto.create.topics.enable": "false"}) as cluster:
         yield cluster
 
 
@@ -84,8 +85,7 @@ def test_wait_warns_of_a_new_topic_that_a_group_has_not_noticed(cluster):
 
 def test_group_is_not_idle_before_it_gets_a_new_topic_of_its_subscription(cluster):
     with closing(KafkaConsumer("orders", "later", group_id="billing", api_version=(2, 8),
-                               bootstrap_servers=cluster.bootstrap,
-                               allow_auto_create_topics=False)) as consumer:
+                               bootstrap_servers=cluster.bootstrap)) as consumer:
         eventually(lambda: (consumer.poll(100), consumer.assignment())[1])
         create_topic(cluster, "later", 1)
         records.write(cluster, "later", 1)

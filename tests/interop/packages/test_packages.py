@@ -109,9 +109,9 @@ def test_single_name_or_record_is_a_list_of_one(cluster):
         cluster.produce("orders", [b"bytes"])
 
 
-def test_warning_is_printed_at_once(cluster, capsys):
-    cluster.chaos.inject("Heartbeat", "count", group="misspelt")
-    assert re.match("heliograph: warning: .*misspelt", capsys.readouterr().err)
+def test_warning_is_given_at_once(cluster):
+    with pytest.warns(RuntimeWarning, match="heliograph: warning: .*misspelt"):
+        cluster.chaos.inject("Heartbeat", "count", group="misspelt")
 
 
 def test_rule_without_a_hit_gives_a_warning_at_the_end():
@@ -153,7 +153,7 @@ def failed_run(tmp_path_factory):
         [sys.executable, "-m", "pytest", "-p", "heliograph.pytest_plugin", "failing.py"],
         cwd=directory, text=True, capture_output=True, timeout=140,
         env={**package_sources.environment(), "TMPDIR": str(directory / "tmp"), "TZ": "IST-5:30"})
-    assert "3 failed, 1 passed, 1 warning, 1 error" in done.stdout, done.stdout + done.stderr
+    assert "3 failed, 1 passed, 11 warnings, 1 error" in done.stdout, done.stdout + done.stderr
     _, *parts = re.split(r"(?m)^_+ (.+) _+$", done.stdout)
     return dict(zip(parts[::2], parts[1::2], strict=True)), set((directory / "tmp").iterdir())
 

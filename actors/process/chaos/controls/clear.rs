@@ -30,7 +30,7 @@ impl Controls {
         let _lock = self.command_lock.lock().await;
         let client = &TestClient::new(&self.cluster);
         select(&*self.image()?, named)?;
-        let (starts, stopped) = deadline.wait(|| new_starts(client, named)).await?;
+        let (starts, stopped, warnings) = deadline.wait(|| new_starts(client, named)).await?;
         // Before the deletion, so that no group ever has an offset that is out of range.
         for group in stopped.iter().filter(|group| group.group_type != "share") {
             retry(|| move_group(client, &group.id, &starts)).await?;
@@ -38,7 +38,7 @@ impl Controls {
         let delete = |(at, start)| retry(move || self.delete_below(at, start));
         try_join_all(starts.iter().map(|(at, start)| (at, *start)).map(delete)).await?;
         let topics = BTreeSet::from_iter(starts.keys().map(|at| &at.topic));
-        Ok(paths("topic", topics.into_iter()).into())
+        Ok(Report { warnings, ..paths("topic", topics.into_iter()).into() })
     }
 
     async fn delete_below(&self, at: &TopicPartition, start: i64) -> Result<(), Error> {
@@ -74,11 +74,12 @@ fn select(image: &MetadataImage, named: &[String]) -> Result<BTreeSet<String>, E
     Ok(if named.is_empty() { ordinary.collect() } else { named.iter().cloned().collect() })
 }
 
-/// If the running groups are idle, returns the new log starts, and the groups without members.
+/// If the running groups are idle, returns the new log starts, the groups without members, and
+/// warnings.
 async fn new_starts(
     client: &TestClient,
     named: &[String],
-) -> Result<(Offsets, Vec<GroupListing>), Error> {
+) -> Result<(Offsets, Vec<GroupListing>, Vec<String>), Error> {
     let mut groups = Box::pin(client.admin.groups()).await.map_err(not_yet)?;
     groups.retain(GroupListing::has_offsets);
     let (running, stopped): (Vec<_>, _) = groups.into_iter().partition(GroupListing::has_members);
@@ -101,7 +102,7 @@ async fn new_starts(
         };
         client.visit_batches(at, (lowest..end, Isolation::Uncommitted), &mut skip).await?;
     }
-    Ok((starts, stopped))
+    Ok((starts, stopped, progress.into_iter().flat_map(|group| group.doubts).collect()))
 }
 
 /// Moves a group without members to the new starts of the topics that it has read.

@@ -21,8 +21,8 @@ pub struct Progress {
     /// All partitions of the topics that it reads.
     pub partitions: Vec<TopicPartition>,
     pub commits: Offsets,
-    /// Topics that it has looked for before they existed, and does not read.
-    awaited_topics: BTreeSet<String>,
+    /// Why it may have more to read all the same.
+    pub doubts: Vec<String>,
 }
 
 /// Waits until the groups are idle.
@@ -39,16 +39,11 @@ pub async fn wait(
     let attempt = || async {
         let (progress, _) = check(client, groups).await?;
         let mut warnings = Vec::new();
-        for (id, Progress { partitions, commits, awaited_topics }) in groups.iter().zip(progress) {
+        for (id, Progress { partitions, commits, doubts }) in groups.iter().zip(progress) {
             if partitions.is_empty() {
                 return Err(not_yet(format!("group '{id}' has no partitions and no commits")));
             }
-            warnings.extend(awaited_topics.iter().map(|topic| {
-                format!(
-                    "group '{id}' may not have noticed the topic '{topic}', which did not exist \
-                     when its client looked for it: create topics before the application starts"
-                )
-            }));
+            warnings.extend(doubts);
             if commits.is_empty() {
                 let topics = client::admin::offsets::topic_names(&partitions).join(", ");
                 warnings.push(format!(
@@ -97,8 +92,13 @@ pub async fn check(
             client.visit_records(at, commit.unwrap_or(0).max(starts[at])..end, &mut fail).await?;
         }
         let topics = partitions.iter().map(|at| at.topic.to_string()).collect();
-        let awaited_topics = group.awaited_topics(&description, &topics);
-        progress.push(Progress { partitions, commits, awaited_topics });
+        let doubts = group.awaited_topics(&description, &topics).into_iter().map(|topic| {
+            format!(
+                "group '{id}' may not have noticed the topic '{topic}', which did not exist when \
+                 its client looked for it: create topics before the application starts"
+            )
+        });
+        progress.push(Progress { partitions, commits, doubts: doubts.collect() });
     }
     check_transactions(client).await?;
     let written = client.offsets(&all, OffsetSpec::Latest(Isolation::Uncommitted)).await?;

@@ -1,6 +1,6 @@
 """The faults of a cluster. `heliograph guide faults` explains each."""
 
-import sys
+import warnings
 from collections.abc import Callable
 from typing import Any
 from urllib.parse import quote
@@ -40,5 +40,6 @@ class Chaos(Faults):
         given = {name: value for name, value in fields.items() if value is not None}
         report = dict(self._request("/api/chaos", {"command": command, **given}))
         for warning in report.get("warnings", []):
-            print(f"heliograph: warning: {warning}", file=sys.stderr, flush=True)
+            # Unlike the standard error, pytest also shows this for a test that passes.
+            warnings.warn(f"heliograph: warning: {warning}", RuntimeWarning, stacklevel=3)
         return report

@@ -165,12 +165,11 @@ class Cluster(Controls):
         """Ends the cluster and deletes its data. Raises HeliographError if it had failed."""
         if self._last_output is None:
             self._end()
-            for line in self.output.splitlines():
-                if line.startswith("heliograph: warning: "):
-                    # Unlike the standard error, pytest also shows this for a test that passes.
-                    warnings.warn(line, RuntimeWarning, stacklevel=2)
             if self._process.returncode != 0:
                 raise self._error(f"ended with exit code {self._process.returncode}")
+            for line in self.output.splitlines():
+                if line.startswith("heliograph: warning: "):
+                    warnings.warn(line, RuntimeWarning, stacklevel=2)
 
     def __enter__(self) -> Cluster:
         return self
