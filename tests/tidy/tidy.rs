@@ -27,7 +27,7 @@ const FILE_BYTES_MAX: usize = 1 << 20;
 
 /// The crates of ours that each crate may depend on. A crate that is not listed may depend on
 /// none.
-const DIRECTION: [(&str, &[&str]); 19] = [
+const DIRECTION: [(&str, &[&str]); 20] = [
     ("chaos", &[]),
     ("protocol", &[]),
     ("config", &[]),
@@ -101,9 +101,11 @@ const DIRECTION: [(&str, &[&str]); 19] = [
             "console",
         ],
     ),
+    ("chaos-test", &["protocol", "chaos", "client", "wording", "tools", "embedded"]),
     (
         "cli",
         &[
+            "chaos-test",
             "protocol",
             "config",
             "storage",

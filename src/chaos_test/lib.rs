@@ -1,0 +1,6 @@
+//! The parts of `heliograph chaos test`.
+
+pub mod explanation;
+pub mod history;
+pub mod judge;
+pub mod scenario;
