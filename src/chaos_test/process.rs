@@ -1,0 +1,133 @@
+//! A child process with all its own children, which never outlive this process.
+
+use std::fs::File;
+use std::hash::{BuildHasher, RandomState};
+use std::io::{self, Read, Seek};
+use std::os::unix::process::CommandExt;
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use client::wait::Wait;
+use rustix::process::{
+    Pid, Signal, getpgid, kill_process, kill_process_group, test_kill_process_group,
+};
+
+/// Kills the process group `$0` when its input ends, which also happens after `kill -9` of ours.
+const GUARD: &str = r#"read -r _; kill -s KILL -- "-$0""#;
+
+const MARK: &str = "HELIOGRAPH_PROCESS";
+
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// How many lines of a process's output a message shows, and how long each can be.
+const LAST_LINES: usize = 6;
+const LINE_CHARS_MAX: usize = 200;
+
+/// A process in a process group of its own. Dropping it kills the whole group.
+#[derive(Debug)]
+pub struct Process {
+    child: Child,
+    guard: Option<Child>,
+    /// An entry of its environment, by which children are found that have left its group.
+    mark: String,
+}
+
+/// What a command that has ended has printed.
+#[derive(Debug)]
+pub struct Finished {
+    pub status: ExitStatus,
+    pub output: Vec<u8>,
+    errors: Vec<u8>,
+}
+
+impl Process {
+    pub fn spawn(command: &mut Command, output: File, errors: File) -> io::Result<Process> {
+        command.process_group(0).stdin(Stdio::null()).stdout(output).stderr(errors);
+        let id = format!("{:016x}", RandomState::new().hash_one(0));
+        let (child, mark) = (command.env(MARK, &id).spawn()?, format!("{MARK}={id}"));
+        let mut process = Process { child, guard: None, mark };
+        let mut guard = Command::new("/bin/sh");
+        guard.args(["-c", GUARD, &process.child.id().to_string()]).process_group(0);
+        guard.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
+        process.guard = Some(guard.spawn()?);
+        Ok(process)
+    }
+
+    /// Runs a command to its end.
+    pub async fn run(command: &mut Command) -> Result<Finished> {
+        let (output, errors) = (tempfile::tempfile()?, tempfile::tempfile()?);
+        let mut process = Process::spawn(command, output.try_clone()?, errors.try_clone()?)?;
+        let wait = Wait::new(COMMAND_TIMEOUT, POLL_INTERVAL);
+        while process.status().is_none() && wait.pause().await {}
+        let late = || format!("it has not ended within {} s", COMMAND_TIMEOUT.as_secs());
+        let status = process.status().with_context(late)?;
+        let read = |mut file: File| {
+            let mut bytes = Vec::new();
+            file.rewind().and_then(|()| file.read_to_end(&mut bytes)).map(|_| bytes)
+        };
+        Ok(Finished { status, output: read(output)?, errors: read(errors)? })
+    }
+
+    /// Sends a signal to the whole group, because a script would not pass it on.
+    pub fn signal(&self, signal: Signal) {
+        // It fails only if the group has already ended.
+        kill_process_group(Pid::from_child(&self.child), signal).ok();
+        self.strays().into_iter().for_each(|stray| _ = kill_process(stray, signal));
+    }
+
+    /// Its children in other groups, as `timeout` starts them. Only Linux shows them.
+    fn strays(&self) -> Vec<Pid> {
+        let stray = |entry: std::fs::DirEntry| {
+            let pid = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
+            let environment = std::fs::read(entry.path().join("environ")).ok()?;
+            let is_ours =
+                environment.split(|byte| *byte == 0).any(|it| it == self.mark.as_bytes());
+            let is_stray = is_ours && getpgid(Some(pid)).ok()? != Pid::from_child(&self.child);
+            is_stray.then_some(pid)
+        };
+        std::fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(stray).collect()
+    }
+
+    /// How it has ended, if it has.
+    pub fn status(&mut self) -> Option<ExitStatus> {
+        self.child.try_wait().ok().flatten()
+    }
+
+    /// Whether any of its processes is left. A script can end before its children.
+    pub fn has_survivors(&mut self) -> bool {
+        let group = Pid::from_child(&self.child);
+        self.status().is_none()
+            || test_kill_process_group(group).is_ok()
+            || !self.strays().is_empty()
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        self.signal(Signal::KILL);
+        for child in self.guard.iter_mut().chain([&mut self.child]) {
+            child.kill().and_then(|()| child.wait()).ok();
+        }
+    }
+}
+
+impl Finished {
+    /// The end of its standard error, or else of its output.
+    pub fn last_lines(&self) -> Vec<String> {
+        last_lines(if self.errors.trim_ascii().is_empty() { &self.output } else { &self.errors })
+    }
+}
+
+/// The last lines of a process's output, marked as a quotation.
+pub fn last_lines(output: &[u8]) -> Vec<String> {
+    let text = String::from_utf8_lossy(output);
+    // The frames of a Java or JavaScript stack trace would hide its message.
+    let is_shown = |line: &&str| !line.trim().is_empty() && !line.trim_start().starts_with("at ");
+    let lines = text.lines().rev().filter(is_shown).take(LAST_LINES);
+    let quote = |line: &str| format!("| {}", String::from_iter(line.chars().take(LINE_CHARS_MAX)));
+    let mut lines = Vec::from_iter(lines.map(quote));
+    lines.reverse();
+    lines
+}
