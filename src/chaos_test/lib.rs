@@ -8,3 +8,5 @@ pub mod options;
 pub mod process;
 pub mod samples;
 pub mod scenario;
+pub mod scenarios;
+pub mod stage;

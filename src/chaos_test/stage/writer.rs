@@ -1,0 +1,292 @@
+//! Writes the application's input, and records each record in the history.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use bytes::Bytes;
+use client::producer::partitioner::murmur2;
+use client::topic::Topic;
+use client::wait::Wait;
+use futures_util::future::try_join_all;
+use protocol::batch::BatchBuilder;
+use protocol::ids::{ProducerEpoch, ProducerId, Sequence, TopicPartition};
+use protocol::messages::{
+    EndTxnRequest, EndTxnResponse, FindCoordinatorRequest, FindCoordinatorResponse,
+    InitProducerIdRequest, InitProducerIdResponse, ProduceRequest, ProduceResponse,
+};
+
+use super::{CLIENT_ID, RECOVERY_TIMEOUT, Stage};
+use crate::history::{Input, InputKind, Number};
+use crate::samples::{RECORDS_MAX, Sample};
+
+/// Between the writes of a stream, and between attempts.
+const INTERVAL: Duration = Duration::from_millis(50);
+
+/// How many records of a stream may wait for the application before it has shown its speed.
+const BACKLOG_MIN: usize = 30;
+const BACKLOG_MAX: usize = 5000;
+
+/// How many different keys each partition gets.
+const KEYS: usize = 4;
+
+/// Neither text nor JSON, Avro or Protobuf.
+const UNPARSABLE: &[u8] = b"\xff\xfe{\"unparsable";
+
+const TRANSACTION_KEY_TYPE: i8 = 1;
+const TRANSACTION_TIMEOUT_MS: i32 = 60_000;
+
+/// How fast a stream is, if the application keeps up.
+#[derive(Debug, Clone, Copy)]
+pub enum Pace {
+    /// 120 records a second.
+    Steady,
+    /// Ever faster, so that the application is busy at any moment.
+    Saturating,
+}
+
+/// A record to write.
+#[derive(Debug, Clone)]
+pub struct Order {
+    pub kind: InputKind,
+    /// By default, the key decides.
+    pub at: Option<TopicPartition>,
+}
+
+/// An idempotent producer.
+pub struct Writer<'a> {
+    stage: &'a Stage<'a>,
+    id: ProducerId,
+    epoch: ProducerEpoch,
+    sequences: BTreeMap<TopicPartition, Sequence>,
+}
+
+impl Stage<'_> {
+    /// Runs `work` while a stream of input is written. `work` must end its faults.
+    pub async fn feeding<T>(
+        &self,
+        pace: Pace,
+        work: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
+        let (mut writer, is_over) = (Writer::new(self).await?, Cell::new(false));
+        let work = async { work.await.inspect(|_| is_over.set(true)) };
+        Ok(tokio::try_join!(Box::pin(work), Box::pin(writer.stream(pace, &is_over)))?.0)
+    }
+
+    /// Writes valid records of all samples, and at least one to each partition of this round.
+    pub async fn write_after_fault(&self) -> Result<()> {
+        let mut writer = Writer::new(self).await?;
+        let first = self.history(|history| history.inputs.len());
+        self.subject.history.borrow_mut().round.first_after_fault = Some(first);
+        let mut orders = writer.valid(self.subject.samples.len().clamp(6, 60));
+        let mut partitions = self.history(|history| {
+            Vec::from_iter(history.inputs[history.round.first..].iter().map(|it| it.at.clone()))
+        });
+        partitions.sort();
+        partitions.dedup();
+        orders.extend(partitions.into_iter().filter_map(|at| writer.valid_in(at)));
+        writer.write(&orders).await
+    }
+}
+
+impl<'a> Writer<'a> {
+    pub async fn new(stage: &'a Stage<'a>) -> Result<Writer<'a>> {
+        let admin = stage.admin.with_timeout(RECOVERY_TIMEOUT);
+        let (id, epoch) = Box::pin(admin.producer_id()).await?;
+        Ok(Writer { stage, id, epoch, sequences: BTreeMap::new() })
+    }
+
+    /// Orders for valid records, which take the samples in turn.
+    pub fn valid(&self, count: usize) -> Vec<Order> {
+        let first = self.stage.history(|history| history.inputs.len());
+        let order = |number| Order {
+            kind: InputKind::Valid(number % self.stage.subject.samples.len()),
+            at: None,
+        };
+        (first..first + count).map(order).collect()
+    }
+
+    /// An order for a valid record in one partition, if possible one that has results. `None` if
+    /// the keys of all samples belong to other partitions.
+    pub fn valid_in(&self, at: TopicPartition) -> Option<Order> {
+        let fits = |sample: &Sample| {
+            sample.topic == at.topic.as_str()
+                && sample.fixed_key().is_none_or(|key| self.partition_of(key) == at.partition.0)
+        };
+        let samples = self.stage.subject.samples.iter().enumerate().filter(|(_, it)| fits(it));
+        let sample =
+            samples.map(|(index, _)| index).max_by_key(|index| self.results_of(*index))?;
+        Some(Order { kind: InputKind::Valid(sample), at: Some(at) })
+    }
+
+    /// The same for any partition of a topic.
+    pub fn valid_in_topic(&self, topic: &str) -> Order {
+        let indexes = (0..self.stage.subject.options.partitions().into()).rev();
+        let orders = indexes.filter_map(|index| self.valid_in(TopicPartition::new(topic, index)));
+        let has_results =
+            |order: &Order| matches!(order.kind, InputKind::Valid(it) if self.results_of(it) > 0);
+        orders.max_by_key(has_results).expect("each input has a sample")
+    }
+
+    fn results_of(&self, sample: usize) -> u32 {
+        self.stage.history(|history| history.expected_total(sample))
+    }
+
+    /// Keeps at most a few seconds of work waiting for the application.
+    async fn stream(&mut self, pace: Pace, is_over: &Cell<bool>) -> Result<()> {
+        let began = Instant::now();
+        while !is_over.get() {
+            let (written, passed) = self.stage.history(|history| {
+                (
+                    history.current().count(),
+                    history.current().filter(|it| history.is_passed(*it)).count(),
+                )
+            });
+            let millis = usize::try_from(began.elapsed().as_millis()).unwrap_or(usize::MAX);
+            let (step, backlog) = match pace {
+                Pace::Steady => (6, BACKLOG_MIN + passed * 1500 / millis.max(500)),
+                Pace::Saturating => (
+                    1000,
+                    BACKLOG_MIN + passed.min(passed * 4000 / millis.max(1)).min(BACKLOG_MAX),
+                ),
+            };
+            self.write(&self.valid(step.min(backlog.saturating_sub(written - passed)))).await?;
+            tokio::time::sleep(INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    /// Writes one batch to each partition that the orders need.
+    pub async fn write(&mut self, orders: &[Order]) -> Result<()> {
+        let batches = self.batches(orders, |batch| batch)?;
+        let stage = self.stage;
+        let write = |(at, (batch, numbers)): (TopicPartition, (Bytes, Vec<Number>))| async move {
+            let attempt = || async {
+                let topic = Topic::open(stage.admin.client(), &at.topic).await?;
+                topic.write(at.partition.0, batch.clone()).await
+            };
+            let wait = Wait::new(RECOVERY_TIMEOUT, INTERVAL);
+            let written = wait.until(|| Box::pin(attempt()), Result::is_ok).await;
+            let base_offset = written.with_context(|| format!("cannot write to {at}"))?;
+            let history = &mut *stage.subject.history.borrow_mut();
+            for (number, offset) in numbers.into_iter().zip(base_offset..) {
+                history.inputs[number].offset = Some(offset);
+            }
+            anyhow::Ok(())
+        };
+        try_join_all(batches.into_iter().map(write)).await.map(drop)
+    }
+
+    /// Writes records in a transaction, and aborts it.
+    pub async fn write_aborted(mut self, orders: &[Order]) -> Result<()> {
+        let admin = &self.stage.admin.with_timeout(RECOVERY_TIMEOUT);
+        let transactional_id = Some(CLIENT_ID.to_owned());
+        let find = || async {
+            let request = FindCoordinatorRequest::for_key(TRANSACTION_KEY_TYPE, CLIENT_ID);
+            let response: FindCoordinatorResponse = admin.call_any(request).await?;
+            let found = client::only(CLIENT_ID, response.coordinators)?;
+            client::check(CLIENT_ID, found.error_code, None).map(|()| found.node_id)
+        };
+        let init = || async {
+            let request = InitProducerIdRequest {
+                transactional_id: transactional_id.clone(),
+                transaction_timeout_ms: TRANSACTION_TIMEOUT_MS,
+                ..Default::default()
+            };
+            let response: InitProducerIdResponse = admin.call(find().await?, request).await?;
+            client::check(CLIENT_ID, response.error_code, None).map(|()| response)
+        };
+        let InitProducerIdResponse { producer_id, producer_epoch, .. } = admin.retry(init).await?;
+        (self.id, self.epoch) = (ProducerId(producer_id), ProducerEpoch(producer_epoch));
+        for (at, (batch, numbers)) in self.batches(orders, BatchBuilder::transactional)? {
+            let write = || async {
+                let topic = client::only(&at.topic, admin.topics(&[at.topic.to_string()]).await?)?;
+                let (index, batch) = (at.partition.0, batch.clone());
+                let mut request =
+                    ProduceRequest::for_partition(&at.topic, topic.id, index, batch, 5000);
+                request.transactional_id.clone_from(&transactional_id);
+                let leader = topic.leader(index).unwrap_or_default();
+                let response: ProduceResponse = admin.call(leader, request).await?;
+                let result = client::only(
+                    &at.topic,
+                    client::only(&at.topic, response.responses)?.partition_responses,
+                )?;
+                client::check(&at, result.error_code, None).map(|()| result.base_offset)
+            };
+            for (number, offset) in numbers.into_iter().zip(admin.retry(write).await?..) {
+                self.stage.subject.history.borrow_mut().inputs[number].offset = Some(offset);
+            }
+        }
+        let abort = || async {
+            let transactional_id = CLIENT_ID.to_owned();
+            let request =
+                EndTxnRequest { transactional_id, producer_id, producer_epoch, committed: false };
+            let response: EndTxnResponse = admin.call(find().await?, request).await?;
+            client::check(CLIENT_ID, response.error_code, None)
+        };
+        Ok(admin.retry(abort).await?)
+    }
+
+    /// Adds the records to the history, and returns each partition's batch with their numbers.
+    fn batches(
+        &mut self,
+        orders: &[Order],
+        adapt: fn(BatchBuilder) -> BatchBuilder,
+    ) -> Result<BTreeMap<TopicPartition, (Bytes, Vec<Number>)>> {
+        let (subject, mut batches) = (self.stage.subject, BTreeMap::new());
+        let inputs = &mut subject.history.borrow_mut().inputs;
+        ensure!(inputs.len() + orders.len() < RECORDS_MAX, "all ids of this run are used up");
+        for order in orders {
+            let number = inputs.len();
+            let (at, key, value) = self.record(order, number);
+            let sequence = self.sequences.entry(at.clone()).or_insert(Sequence(0));
+            let (batch, numbers) = batches.entry(at.clone()).or_insert_with(|| {
+                (adapt(BatchBuilder::new().producer(self.id, self.epoch, *sequence)), Vec::new())
+            });
+            batch.append(tools::now(), Some(key.as_bytes()), value.as_deref(), &[]);
+            numbers.push(number);
+            *sequence = sequence.plus(1);
+            inputs.push(Input { kind: order.kind, at, key, offset: None, is_excused: false });
+        }
+        Ok(batches
+            .into_iter()
+            .map(|(at, (batch, numbers))| (at, (batch.build(), numbers)))
+            .collect())
+    }
+
+    /// As Kafka's Java client chooses it. A key stays in its partition when the topic grows.
+    fn partition_of(&self, key: &str) -> i32 {
+        let hash = i64::from(murmur2(key.as_bytes()) & 0x7fff_ffff);
+        i32::try_from(hash % i64::from(self.stage.subject.options.partitions()))
+            .unwrap_or_default()
+    }
+
+    /// The place, key and value of a record.
+    fn record(&self, order: &Order, number: Number) -> (TopicPartition, String, Option<Vec<u8>>) {
+        let (subject, id) = (self.stage.subject, self.stage.subject.ids.of(number));
+        let sample = match (order.kind, order.at.clone()) {
+            (InputKind::Valid(index) | InputKind::Aborted(index), _) => &subject.samples[index],
+            (kind, at) => {
+                let value = (kind == InputKind::Unparsable).then(|| UNPARSABLE.to_vec());
+                // A key of its own, so that a tombstone deletes nothing.
+                return (at.expect("it has no sample's topic"), format!("unused-{number}"), value);
+            }
+        };
+        let (count, turn) = (subject.options.partitions(), number / subject.samples.len());
+        let given = order.at.as_ref().map(|at| at.partition.0);
+        let mut key = sample.key(&id).unwrap_or_else(|| {
+            let wanted =
+                given.or_else(|| i32::try_from(turn).ok()).unwrap_or(0) % i32::from(count);
+            let keys = (0..).map(|index| format!("key-{index}"));
+            let mut keys = keys.filter(|key| self.partition_of(key) == wanted);
+            keys.nth(turn / usize::from(count) % KEYS).expect("there is no end to the keys")
+        });
+        let index = given.unwrap_or_else(|| self.partition_of(&key));
+        if index != self.partition_of(&key) && !key.contains(&id) {
+            // One of our own keys, for a new partition. No key may be in two partitions.
+            key = format!("{key}-{index}");
+        }
+        (TopicPartition::new(&*sample.topic, index), key, Some(sample.value(&id).into_bytes()))
+    }
+}
