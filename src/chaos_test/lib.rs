@@ -1,12 +1,24 @@
-//! The parts of `heliograph chaos test`.
+//! `heliograph chaos test`: runs a user's application against a private cluster, aims faults at
+//! it, and explains what it has lost.
+//!
+//! A [`session`] is a series of rounds, each with one [`scenario`]. The [`stage`] writes the input
+//! and records what happens in a [`history`]. The [`judge`] and the [`explanation`] are pure
+//! functions of that history.
 
-pub mod application;
-pub mod explanation;
-pub mod history;
-pub mod judge;
-pub mod options;
-pub mod process;
-pub mod samples;
-pub mod scenario;
-pub mod scenarios;
-pub mod stage;
+mod options;
+mod scenario;
+mod session;
+
+mod application;
+mod process;
+mod samples;
+mod scenarios;
+mod stage;
+
+mod explanation;
+mod history;
+mod judge;
+mod report;
+
+pub use options::Options;
+pub use session::run;

@@ -13,7 +13,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, anyhow};
 use chaos::{ErrorKind, RecordRef};
 use net::JsonApi;
 use serde::Serialize;
@@ -25,10 +25,11 @@ use wording::text::printable;
 
 use self::action::Action;
 use self::processes::Processes;
+use crate::logging;
 
 const WATCH_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Break a running cluster on purpose: actors, nodes, links, disks and requests.
+/// Test your application with faults, or break a running cluster on purpose.
 #[derive(clap::Args, Debug)]
 #[command(after_help = help::CHAOS, arg_required_else_help = true)]
 pub struct Arguments {
@@ -54,6 +55,8 @@ pub struct Arguments {
 
 #[derive(clap::Subcommand, Debug)]
 enum Subcommand {
+    /// Find the bugs in your application: run it, and aim faults at it
+    Test(Box<chaos_test::Options>),
     /// Show the nodes, and the faults and rules in effect
     Status,
     /// Show the supervision tree with roles and restarts
@@ -79,7 +82,7 @@ enum Subcommand {
     },
     #[command(flatten)]
     Action(Action),
-    /// Apply random or planned faults, and check for data loss
+    /// Apply random or planned faults, and check the cluster for data loss
     #[command(after_help = help::RUN)]
     Run(run::Arguments),
 }
@@ -87,6 +90,15 @@ enum Subcommand {
 /// Runs the command and returns the exit code.
 pub fn run(arguments: Arguments) -> ExitCode {
     let output = Output { json: arguments.json };
+    if let Subcommand::Test(options) = &arguments.command {
+        if !arguments.http.is_empty() || arguments.command_config.is_some() {
+            output.error(&anyhow!("`test` starts a cluster of its own, and connects to no other"));
+            return ExitCode::FAILURE;
+        }
+        // Nodes crash on purpose, so their log would only distract.
+        logging::start("off", logging::LogFormat::Text);
+        return chaos_test::run(options, arguments.json);
+    }
     tools::cluster::block_on(Box::pin(execute(arguments, output))).unwrap_or_else(|error| {
         output.error(&error);
         ExitCode::FAILURE
@@ -97,6 +109,7 @@ async fn execute(arguments: Arguments, output: Output) -> Result<ExitCode> {
     let processes = Processes::find(arguments.http, arguments.command_config);
     let processes = with_spinner("connecting", processes).await?;
     match arguments.command {
+        Subcommand::Test(_) => unreachable!("it needs no running cluster"),
         Subcommand::Status => {
             let status = with_spinner("waiting", processes.status()).await?;
             output.print(&status, &render::status(&status));

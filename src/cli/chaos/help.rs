@@ -2,6 +2,7 @@
 
 pub const CHAOS: &str = "\
 Examples:
+  heliograph chaos test --input orders --output invoices -- ./bill {bootstrap}
   heliograph chaos tree --watch
   heliograph chaos events --follow
   heliograph chaos kill 'node/*/partition/orders-0'
@@ -21,7 +22,7 @@ Each command has its own --help, and `heliograph guide chaos` explains faults.
 Exit codes:
   0    done; also --help
   1    nothing matched, the command failed or timed out, or invalid usage
-  2    run --check found a violation
+  2    test found a bug, or run --check found a violation
   130  stopped immediately by a second Ctrl-C";
 
 pub const TREE: &str = "\
