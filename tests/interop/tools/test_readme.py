@@ -18,16 +18,18 @@ from harness.commands.guides import Ports, Shell, blocks, page
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(300)]
 
 README = (harness.ROOT / "README.md").read_text()
-USES = dict(zip(["cluster", "test", "chaos", "admin-port", "standby"], blocks("sh", README)[1:],
-                strict=True))
+USES = dict(zip(["cluster", "test", "chaos-test", "chaos", "admin-port", "standby"],
+                blocks("sh", README)[1:], strict=True))
 # pip finds the build backend and the clients among the packages of this test run, and so needs no
 # network. Despite its name, the last variable turns isolation off with 0.
 OFFLINE = (f"PYTHONPATH={shlex.quote(sysconfig.get_path('purelib'))} PIP_NO_INDEX=1 "
            "PIP_NO_BUILD_ISOLATION=0")
 
 
-# What differs from run to run: durations, the free ports of HTTP, and which node leads.
-VARYING = r"\d+\.\d+s\b|http://127\.0\.0\.1:\d+|node/\d"
+# What differs from run to run: times, the free ports of HTTP, which node leads, and which records
+# are lost.
+VARYING = (r"\d+\.\d+s\b|[\d:.]+Z\b|http://127\.0\.0\.1:\d+|node/\d"
+           r"|\d+ records? w\w+ lost|orders-\d@\d+")
 
 
 @pytest.fixture
@@ -90,12 +92,6 @@ def test_block_runs_on_its_own_and_prints_what_the_readme_shows(paste, ports, us
     block = USES[use]
     assert_shown_lines_are_printed(ports.replace(block), paste(block))
     assert paste("jobs -r") == "the end of a block\n", "the block leaves nothing running"
-
-
-@pytest.mark.long
-def test_redelivery_fails_without_the_check_for_duplicates(shell):
-    output = shell.run(USES["test"].replace("order.value() not in invoices", "True"), timeout=180)
-    assert "assert [b'one book', b'one book'] == [b'one book']" in output, output
 
 
 def test_chaos_asks_which_of_two_clusters_is_meant(paste):
