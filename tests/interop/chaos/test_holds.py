@@ -131,7 +131,8 @@ def test_only_a_response_with_records_is_lost(cluster, topic):
         cluster.chaos("await-group", group=topic)
         [rule] = cluster.chaos("inject", api="Fetch", effect="lose_response", client_id=topic)
         start = journal.position(cluster)
-        eventually(lambda: journal.requests(cluster, api="Fetch", client_id=topic, after=start)[2:])
+        eventually(
+            lambda: journal.requests(cluster, api="Fetch", client_id=topic, after=start)[2:])
         records.write(cluster, topic, 1)
         cluster.chaos("await-idle", groups=[topic])
         fetches = journal.requests(cluster, client_id=topic, topic=topic, after=start)

@@ -1,0 +1,51 @@
+"""Runs `heliograph chaos test` against an application, and parses what it prints."""
+
+import contextlib
+import dataclasses
+import json
+import os
+import subprocess
+import sys
+
+import harness
+from harness.clusters import servers
+
+
+@dataclasses.dataclass(repr=False)
+class Run:
+    """A run that has ended. `rounds` has the line of each scenario, and `verdict` the last."""
+
+    code: int
+    rounds: list
+    verdict: dict
+
+    @property
+    def causes(self):
+        return {failure["cause"] for it in self.rounds for failure in it.get("failures", ())}
+
+    def __str__(self):
+        """All that it has printed, as the message of an assertion."""
+        return "\n".join(map(json.dumps, [*self.rounds, self.verdict]))
+
+
+def run(*options, command, timeout=600, cwd=None):
+    """Tests the application that the list `command` starts."""
+    line = [harness.heliograph_binary().resolve(), "chaos", "test", "--json", *options,
+            "--", *command]
+    done = subprocess.run([str(word) for word in line], text=True, capture_output=True,
+                          timeout=timeout, cwd=cwd, env=servers.environment_with({}))
+    values = [json.loads(value) for value in done.stdout.splitlines()]
+    assert values and "verdict" in values[-1], done.stdout + done.stderr
+    assert "panicked at" not in done.stderr, done.stderr
+    return Run(done.returncode, [it for it in values if "scenario" in it], values[-1])
+
+
+@contextlib.contextmanager
+def busy_loops(count):
+    """Keeps that many processors busy. The loops also end if this process is killed."""
+    program = f"import os\nwhile os.getppid() == {os.getpid()}: pass"
+    with contextlib.ExitStack() as started:
+        for _ in range(count):
+            loop = started.enter_context(subprocess.Popen([sys.executable, "-c", program]))
+            started.callback(loop.kill)
+        yield
