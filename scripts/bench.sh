@@ -10,8 +10,8 @@
 # BENCH_WARM_UP_SECONDS (300) for each JVM. Their settings are in tests/bench/rival.py.
 #
 # The parts:
-#   Brokers: start, chaos, journal, spring, produce, compaction, processes, replication, security,
-#     attacks, first-transaction, share, groups, scale.
+#   Brokers: start, chaos, journal, chaos-test, spring, produce, compaction, processes,
+#     replication, security, attacks, first-transaction, share, groups, scale.
 #   Mirroring: latencies, mirroring, mirrormaker, distance, forwarding, commits, failback,
 #     round-trips, restore.
 #   A large, distant Kafka: break, first-copy, idle, failover, drill, large-failback. For a quick

@@ -17,6 +17,7 @@ import bench_chaos
 import bench_commands
 import bench_commits
 import bench_coordinators
+import bench_chaos_test
 import bench_copying
 import bench_distance
 import bench_forwarding
@@ -193,7 +194,7 @@ STANDARD = {
 # Latencies come early: a large copy leaves the disk busy for a while.
 PARTS = {"start": measure_start, "latencies": bench_mirroring.measure_latencies,
          "chaos": bench_chaos.measure, "journal": bench_journal.measure,
-         "spring": bench_spring.measure,
+         "chaos-test": bench_chaos_test.measure, "spring": bench_spring.measure,
          "produce": bench_throughput.measure_produce, "mirroring": bench_mirroring.measure,
          "compaction": measure_compaction, "processes": bench_processes.measure,
          "replication": bench_throughput.measure_replication,
