@@ -217,7 +217,7 @@ impl Evidence<'_> {
     }
 
     fn cause_of_standstill(&self) -> Cause {
-        let has_failed = |it: &RequestEntry| it.error.is_some() || !it.responded;
+        let has_failed = |it: &RequestEntry| it.error.is_some();
         let last_commit = self.requests().find(|it| is_commit(it));
         let has_failed_commit = self.requests().any(|it| is_commit(it) && has_failed(it));
         let removes_member = matches!(self.scenario, Scenario::CommitFails | Scenario::Freeze);
@@ -290,8 +290,8 @@ impl Cause {
             Cause::Hangs => (
                 "An error has ended the loop that polls while the process lives on, or the \
                  client library hangs.",
-                "Give each blocking call a timeout, and exit on every error that you do not \
-                 handle, so that you are restarted.",
+                "Exit on every error that you do not handle, and whenever a batch takes too \
+                 long, so that you are restarted.",
             ),
             Cause::OffsetsOutsideTransaction => (
                 "The application commits its offsets outside the transaction of its results.",

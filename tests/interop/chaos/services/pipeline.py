@@ -4,6 +4,7 @@ Usage: pipeline.py VARIANT. Each variant is a function below. They keep librdkaf
 most services do.
 """
 
+import faulthandler
 import itertools
 import json
 import os
@@ -110,12 +111,15 @@ def correct_with_transactions(offsets_inside=True):
     producer = invoices.producer
     producer.init_transactions(30)
     for orders in batches(consumer):
+        # After a broker's crash, librdkafka can hang in a call, whatever its timeout.
+        faulthandler.dump_traceback_later(20, exit=True)
         producer.begin_transaction()
         invoices.write(orders)
         if offsets_inside:
             producer.send_offsets_to_transaction(
                 positions(orders), consumer.consumer_group_metadata(), 30)
         producer.commit_transaction(30)
+        faulthandler.cancel_dump_traceback_later()
         if not offsets_inside:
             commit(consumer)
 
