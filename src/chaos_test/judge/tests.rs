@@ -107,13 +107,13 @@ impl Script {
 
     fn findings(&mut self, scenario: Scenario) -> String {
         let evidence = Evidence { history: &self.history, scenario, instances: &self.instances };
-        let describe = |finding: Finding| match finding.kind {
-            FindingKind::DeadLetter => format!("{} {:?}\n", finding.summary(), finding.records),
-            _ => {
-                let it = evidence.explain(&finding);
-                let story = it.story.join("\n  ");
-                format!("{} {:?}: {:?}\n  {story}\n", it.summary, finding.records, it.cause)
+        let describe = |finding: Finding| {
+            if finding.kind == FindingKind::DeadLetter {
+                return format!("{} {:?}\n", finding.summary(), finding.records);
             }
+            let it = evidence.explain(&finding);
+            let story = it.story.join("\n  ");
+            format!("{} {:?}: {:?}\n  {story}\n", it.summary, finding.records, it.cause)
         };
         let text = String::from_iter(self.judge.findings(&self.history).into_iter().map(describe));
         if text.is_empty() { "nothing\n".to_owned() } else { text }
