@@ -141,6 +141,11 @@ impl History {
         self.requests.drain(..self.requests.iter().take_while(|it| is_old(it)).count());
     }
 
+    /// Takes the current round's records out of all further judgement.
+    pub fn excuse_round(&mut self) {
+        self.inputs[self.round.first..].iter_mut().for_each(|input| input.is_excused = true);
+    }
+
     /// Adds a request of the application.
     pub fn add_request(&mut self, request: RequestEntry) {
         let habits = &mut self.habits;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use clap::ValueEnum;
 use humantime::parse_duration;
+use wording::remedy::shell_word;
 
 use crate::scenario::Scenario;
 
@@ -155,25 +156,16 @@ impl Options {
             match word.split_once('=').map_or(&**word, |(name, _)| name) {
                 name if REPLACED.contains(&name) && name == word => drop(options.next()),
                 name if REPLACED.contains(&name) || name == "--failover" => {}
-                _ => words.push(quoted(word)),
+                _ => words.push(shell_word(word)),
             }
         }
         words.push(match scenario == Scenario::Failover {
             true => "--failover".to_owned(),
             false => format!("--only {scenario}"),
         });
-        words.extend(arguments[end..].iter().map(|word| quoted(word)));
+        words.extend(arguments[end..].iter().map(|word| shell_word(word)));
         words.join(" ")
     }
-}
-
-/// A word as a shell needs it.
-pub(crate) fn quoted(word: &str) -> String {
-    let is_plain = |it: char| it.is_ascii_alphanumeric() || "-_./=:{}@%+".contains(it);
-    if !word.is_empty() && word.chars().all(is_plain) {
-        return word.to_owned();
-    }
-    format!("'{}'", word.replace('\'', r"'\''"))
 }
 
 #[cfg(test)]

@@ -99,20 +99,26 @@ fn errors_in(response: &Response, version: i16) -> usize {
     text.matches(&format!(" error_code: {CODE}")).count()
 }
 
+/// The samples of an API, as a client sends them, that have an item for an error to hit.
+fn samples_with_items(nodes: &TestNodes, api: ApiKey) -> Vec<(i16, Request)> {
+    let mut found = Vec::from_iter(samples(api));
+    found.retain_mut(|(version, request)| {
+        if let Request::Fetch(it) = request {
+            (it.replica_id, it.replica_state.replica_id, it.session_epoch) = (-1, -1, -1);
+        }
+        let named = api::spelled_out(&context(nodes, *version), request.clone());
+        named.select(*version, &|_| true).is_some()
+    });
+    found
+}
+
 #[tokio::test]
 async fn an_error_reaches_the_client_in_every_version_of_every_api() {
     let mut nodes = TestNodes::start(1, "").await;
     nodes.create("t", 1, &[1]);
     for api in client_apis() {
         let mut untested: BTreeSet<i16> = api.versions().collect();
-        for (version, mut request) in samples(api) {
-            if let Request::Fetch(it) = &mut request {
-                (it.replica_id, it.replica_state.replica_id, it.session_epoch) = (-1, -1, -1);
-            }
-            let named = api::spelled_out(&context(&nodes, version), request.clone());
-            if named.select(version, &|_| true).is_none() {
-                continue;
-            }
+        for (version, request) in samples_with_items(&nodes, api) {
             add(&nodes, api, Action::Error(CODE, None), |_| ());
             if let Reply::Response(response) =
                 begin(context(&nodes, version), request).await.finish().await
@@ -304,14 +310,7 @@ async fn journal_has_the_error_in_every_version_of_every_api() {
     neighbours.keep_journal();
     let last = chaos::RequestFilter { last: Some(1), all: true, ..Default::default() };
     for api in client_apis() {
-        for (version, mut request) in samples(api) {
-            if let Request::Fetch(it) = &mut request {
-                (it.replica_id, it.replica_state.replica_id, it.session_epoch) = (-1, -1, -1);
-            }
-            let named = api::spelled_out(&context(&nodes, version), request.clone());
-            if named.select(version, &|_| true).is_none() {
-                continue;
-            }
+        for (version, request) in samples_with_items(&nodes, api) {
             add(&nodes, api, Action::Error(CODE, None), |_| ());
             let reply = begin(context(&nodes, version), request).await.finish().await;
             let entry = neighbours.journal().unwrap().requests(&last).entries.remove(0);

@@ -124,7 +124,7 @@ async fn work_undisturbed(stage: &Stage<'_>, began_ms: f64) -> Result<()> {
         let round_ms = now_ms();
         {
             let history = &mut *stage.subject.history.borrow_mut();
-            history.inputs.iter_mut().for_each(|input| input.is_excused = true);
+            history.excuse_round();
             history.begin_round(round_ms);
         }
         let is_committed = process(stage, &mut writer, count, has_commits).await?;

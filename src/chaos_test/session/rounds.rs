@@ -8,11 +8,12 @@ use client::admin::offsets::Offsets;
 use client::wait::Wait;
 use embedded::cluster::Cluster;
 use tools::progress::with_spinner;
+use wording::remedy::shell_word;
 
 use crate::explanation::{Cause, Evidence, Explanation, line};
 use crate::history::{History, InputKind, now_ms};
 use crate::judge::{self, FindingKind, Judge, Progress};
-use crate::options::{Guarantee, quoted};
+use crate::options::Guarantee;
 use crate::process::Process;
 use crate::report::RoundResult;
 use crate::scenario::Scenario;
@@ -106,8 +107,7 @@ impl<'a> Rounds<'a> {
         // Some clients rejoin as new members after a fault, and would wait for their old ones.
         stage.has_dead_members.set(true);
         if stage.history(|history| history.is_blocked) {
-            let history = &mut *stage.subject.history.borrow_mut();
-            history.inputs[history.round.first..].iter_mut().for_each(|it| it.is_excused = true);
+            stage.subject.history.borrow_mut().excuse_round();
             self.can_verify = false;
         } else {
             stage.write_after_fault().await?;
@@ -191,8 +191,7 @@ impl<'a> Rounds<'a> {
             history.is_blocked = history.habits.commit_delay_ms.is_none();
         }
         // What these steps have done to the round's records is no new finding.
-        let history = &mut *stage.subject.history.borrow_mut();
-        history.inputs[history.round.first..].iter_mut().for_each(|input| input.is_excused = true);
+        stage.subject.history.borrow_mut().excuse_round();
         Ok(())
     }
 
@@ -214,7 +213,7 @@ impl<'a> Rounds<'a> {
         let path = self.directory.join("input.txt");
         std::fs::write(&path, values.concat()).with_context(|| path.display().to_string())?;
         let command = command.replace("{records}", &values.len().to_string());
-        let command = command.replace("{input}", &quoted(&path.to_string_lossy()));
+        let command = command.replace("{input}", &shell_word(&path.to_string_lossy()));
         let wait = Wait::new(subject.options.wait, VERIFY_INTERVAL);
         loop {
             let finished = Process::run(&mut stage.shell(&command)).await.context("--verify")?;

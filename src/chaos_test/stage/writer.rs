@@ -12,6 +12,7 @@ use client::wait::Wait;
 use futures_util::future::try_join_all;
 use protocol::batch::BatchBuilder;
 use protocol::ids::{ProducerEpoch, ProducerId, Sequence, TopicPartition};
+use protocol::items::TRANSACTION_KEY_TYPE;
 use protocol::messages::{
     EndTxnRequest, EndTxnResponse, FindCoordinatorRequest, FindCoordinatorResponse,
     InitProducerIdRequest, InitProducerIdResponse, ProduceRequest, ProduceResponse,
@@ -34,7 +35,6 @@ const KEYS: usize = 4;
 /// Neither text nor JSON, Avro or Protobuf.
 const UNPARSABLE: &[u8] = b"\xff\xfe{\"unparsable";
 
-const TRANSACTION_KEY_TYPE: i8 = 1;
 const TRANSACTION_TIMEOUT_MS: i32 = 60_000;
 
 /// How fast a stream is, if the application keeps up.
