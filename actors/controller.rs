@@ -13,6 +13,7 @@ mod mutation_quotas;
 mod observer;
 mod older_cluster;
 mod pattern_work;
+mod periodic_elections;
 pub(crate) mod requests;
 mod sessions;
 mod staging_leases;

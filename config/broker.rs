@@ -129,6 +129,8 @@ pub struct BrokerConfig {
     pub auto_leader_rebalance_enable: bool,
     /// `leader.imbalance.check.interval.seconds`.
     pub leader_imbalance_check_interval: Duration,
+    /// `unclean.leader.election.interval.ms`.
+    pub unclean_election_interval: Duration,
     /// `replica.fetch.*` and `replica.socket.timeout.ms`.
     pub replica_fetch: FetchConfig,
     /// `mirror.fetch.*`.
@@ -198,6 +200,7 @@ impl BrokerConfig {
             leader_imbalance_check_interval: Duration::from_secs(
                 values.number("leader.imbalance.check.interval.seconds").unsigned_abs(),
             ),
+            unclean_election_interval: values.millis("unclean.leader.election.interval.ms"),
             replica_fetch: fetch::read(
                 "replica",
                 values.millis("replica.socket.timeout.ms"),

@@ -67,9 +67,9 @@ pub enum Fault {
         /// The key.
         name: String,
     },
-    /// A cluster-wide setting, given for one broker or at its start.
+    /// A cluster-wide setting, changed for one broker.
     #[error(
-        "'{name}' can only be set for all brokers together, while they run (kafka-configs \
+        "'{name}' can only be changed for all brokers together (kafka-configs \
          --entity-type brokers --entity-default), or for a topic."
     )]
     ClusterDefaultOnly {

@@ -135,7 +135,7 @@ fn broker_notes(key: &Key) -> Vec<String> {
         Scope::ReadOnly => {}
         Scope::ClusterWide => notes.push("Dynamic.".to_owned()),
         Scope::ClusterDefault => {
-            notes.push("Set it with `kafka-configs --broker-defaults`.".to_owned())
+            notes.push("Dynamic, with `kafka-configs --broker-defaults`.".to_owned())
         }
     }
     notes

@@ -41,7 +41,7 @@ pub enum Scope {
     ReadOnly,
     /// For one broker or for the cluster's default at run time.
     ClusterWide,
-    /// For the cluster's default at run time only.
+    /// For the cluster's default at run time, but not for one broker.
     ClusterDefault,
 }
 
@@ -138,7 +138,7 @@ impl Key {
         self
     }
 
-    /// Changeable only at run time, and only for all brokers together.
+    /// Changeable at run time, but only for all brokers together.
     pub const fn cluster_default(mut self) -> Key {
         self.scope = Scope::ClusterDefault;
         self

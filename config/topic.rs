@@ -63,8 +63,12 @@ pub enum MessageTimestampType {
 pub struct TopicConfig {
     /// `cleanup.policy`.
     pub cleanup_policy: CleanupPolicy,
+    /// `compression.gzip.level`.
+    pub compression_gzip_level: i32,
     /// `compression.type`.
     pub compression_type: CompressionType,
+    /// `compression.zstd.level`.
+    pub compression_zstd_level: i32,
     /// `delete.retention.ms`.
     pub delete_retention_ms: i64,
     /// `file.delete.delay.ms`.
@@ -111,6 +115,8 @@ pub struct TopicConfig {
     pub segment_jitter_ms: i64,
     /// `segment.ms`.
     pub segment_ms: i64,
+    /// `unclean.leader.election.enable`.
+    pub unclean_leader_election_enable: bool,
 }
 
 impl TopicConfig {
@@ -157,7 +163,9 @@ impl TopicConfig {
                 delete: has_policy("delete"),
                 compact: has_policy("compact"),
             },
+            compression_gzip_level: values.int("compression.gzip.level"),
             compression_type: compression_type(values.text("compression.type").as_deref()),
+            compression_zstd_level: values.int("compression.zstd.level"),
             delete_retention_ms: values.number("delete.retention.ms"),
             file_delete_delay_ms: values.number("file.delete.delay.ms"),
             flush_messages: values.number("flush.messages"),
@@ -184,6 +192,7 @@ impl TopicConfig {
             segment_index_bytes: values.size32("segment.index.bytes"),
             segment_jitter_ms: values.number("segment.jitter.ms"),
             segment_ms: values.number("segment.ms"),
+            unclean_leader_election_enable: values.boolean("unclean.leader.election.enable"),
         }
     }
 }

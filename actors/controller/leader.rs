@@ -13,12 +13,13 @@ use protocol::ids::{BrokerEpoch, NodeId, TopicId};
 use protocol::messages::{BrokerRegistrationRequest, BrokerRegistrationResponse};
 use ractor::{ActorProcessingErr, ActorRef, RpcReplyPort};
 use raft::consensus::{self, Consensus, LogIndex, ProposeError};
-use raft::{Decision, ELECTIONS_MAX, MetadataRecord, WorkingImage};
+use raft::{Decision, MetadataRecord, WorkingImage};
 use tokio::time::Instant;
 
 use super::decide::{self, IncomingRequest, Inputs};
 use super::mutation_quotas::MutationQuotas;
 use super::pattern_work::PatternWork;
+use super::periodic_elections::PeriodicElections;
 use super::sessions::Sessions;
 use super::staging_leases::StagingLeases;
 use super::survivors::Survivors;
@@ -141,10 +142,8 @@ pub struct ControllerLeaderState {
     staging_leases: StagingLeases,
     mutation_quotas: MutationQuotas,
     pattern_threads: Arc<LongWork>,
-    /// When automatic leader elections were last considered.
-    balanced_at: Instant,
-    /// Whether none was needed then and nothing has changed since.
-    balanced: bool,
+    unclean_elections: PeriodicElections,
+    preferred_elections: PeriodicElections,
     /// The last broker epoch assigned. Each is above all earlier ones.
     last_broker_epoch: BrokerEpoch,
     myself: ActorRef<ControllerLeaderMsg>,
@@ -197,13 +196,19 @@ impl Worker for ControllerLeaderState {
         let newest = image.cluster.brokers.values().map(|broker| broker.epoch).max();
         myself.send_interval(session / 10, || ControllerLeaderMsg::Tick);
         let probes = lead_while_reachable(Arc::clone(&host), consensus.clone(), myself.clone());
+        let defaults = config::DynamicConfig::at_start(&host.config).topic_defaults;
         Ok(ControllerLeaderState {
             _probes: AbortOnDrop::new(tokio::spawn(probes)),
             mutation_quotas: MutationQuotas::new(host.config.network.controller_quota_windows),
+            unclean_elections: PeriodicElections::new(host.config.unclean_election_interval),
+            preferred_elections: PeriodicElections::new(
+                host.config.leader_imbalance_check_interval,
+            ),
             host,
             consensus,
             term,
-            working: WorkingImage::new((*image).clone()),
+            working: WorkingImage::new((*image).clone())
+                .with_unclean_default(defaults.unclean_leader_election_enable),
             waiting: VecDeque::new(),
             pattern_threads: Arc::new(LongWork::new(PATTERN_THREADS_MAX)),
             proposed: 0,
@@ -211,8 +216,6 @@ impl Worker for ControllerLeaderState {
             sessions,
             survivors: Survivors::new(session),
             staging_leases: StagingLeases::default(),
-            balanced_at: now,
-            balanced: false,
             last_broker_epoch: newest.unwrap_or(BrokerEpoch(-1)),
             myself,
         })
@@ -373,7 +376,8 @@ impl ControllerLeaderState {
             self.respond_up_to(self.committed);
             return Ok(());
         }
-        self.balanced = false;
+        self.unclean_elections.on_metadata_changed();
+        self.preferred_elections.on_metadata_changed();
         self.survivors.on_image_changed();
         self.record_registrations(&records);
         let records = self.working.image().with_clear_elr(records);
@@ -486,22 +490,15 @@ impl ControllerLeaderState {
     /// Periodically moves leadership back to preferred replicas, as Kafka does. Also runs unclean
     /// elections that did not fit into the log entry that allowed them.
     fn balance(&mut self) -> ActorResult {
-        let config = &self.host.config;
-        let interval = config.leader_imbalance_check_interval;
-        if self.balanced || self.balanced_at.elapsed() < interval {
-            return Ok(());
-        }
         let image = self.working.image();
-        let Decision { mut records, response: unclean } =
-            image.decide_leaderless_partitions(ELECTIONS_MAX);
-        if config.auto_leader_rebalance_enable {
-            records.extend(image.decide_preferred_leaders(ELECTIONS_MAX - unclean).records);
-        }
-        if records.len() < ELECTIONS_MAX {
-            self.balanced_at = Instant::now();
+        let leaderless = |limit| image.decide_leaderless_partitions(limit).records;
+        let mut records = self.unclean_elections.due(leaderless);
+        let unclean = records.len();
+        if unclean == 0 && self.host.config.auto_leader_rebalance_enable {
+            let misplaced = |limit| image.decide_preferred_leaders(limit).records;
+            records = self.preferred_elections.due(misplaced);
         }
         if records.is_empty() {
-            self.balanced = true;
             return Ok(());
         }
         let preferred = records.len() - unclean;

@@ -96,7 +96,10 @@ impl Worker for LogManagerState {
         };
         host.set_log_dir(Some(Arc::clone(&log_dir)));
         let cleaner = &host.config.cleaner;
-        let tick = cleaner.backoff.min(cleaner.retention_check_interval);
+        let tick = cleaner
+            .backoff
+            .min(cleaner.retention_check_interval)
+            .min(cleaner.producer_check_interval);
         send_interval(&myself, tick.clamp(TICK_MIN, TICK_MAX), || LogManagerMsg::Tick);
         send_interval(&myself, SPACE_INTERVAL, || LogManagerMsg::MeasureSpace);
         Ok(LogManagerState { host, log_dir })
@@ -147,6 +150,7 @@ pub(crate) fn cleanup(host: &Host) -> CleanupConfig {
     let config = &host.config.cleaner;
     CleanupConfig {
         retention_check_ms: millis(config.retention_check_interval),
+        producer_check_ms: millis(config.producer_check_interval),
         compacts: config.enable,
         compaction_check_ms: millis(config.backoff),
         threads: config.threads,

@@ -144,6 +144,13 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(0)
     .cluster_wide(),
+    Key::new(
+        "producer.id.expiration.check.interval.ms",
+        Int,
+        Some("60000"),
+        "How often to look for producers that have been idle for producer.id.expiration.ms.",
+    )
+    .at_least(1),
 ];
 
 /// Retention and compaction of all logs.
@@ -151,6 +158,8 @@ pub(super) const KEYS: &[Key] = &[
 pub struct CleanerConfig {
     /// `log.retention.check.interval.ms`.
     pub retention_check_interval: Duration,
+    /// `producer.id.expiration.check.interval.ms`.
+    pub producer_check_interval: Duration,
     /// `log.cleaner.enable`.
     pub enable: bool,
     /// `log.cleaner.backoff.ms`.
@@ -170,6 +179,7 @@ pub struct CleanerConfig {
 pub(super) fn read(values: &Resolved) -> CleanerConfig {
     CleanerConfig {
         retention_check_interval: values.millis("log.retention.check.interval.ms"),
+        producer_check_interval: values.millis("producer.id.expiration.check.interval.ms"),
         enable: values.boolean("log.cleaner.enable"),
         backoff: values.millis("log.cleaner.backoff.ms"),
         threads: values.size("log.cleaner.threads"),

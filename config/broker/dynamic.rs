@@ -30,6 +30,8 @@ pub struct DynamicConfig {
     pub leader_throttled_rate: u64,
     /// `follower.replication.throttled.rate`, in bytes per second.
     pub follower_throttled_rate: u64,
+    /// `max.connection.creation.rate`, per second; `None` means no limit.
+    pub connection_rate_max: Option<i32>,
     /// `max.connections`.
     pub max_connections: usize,
     /// `max.connections.per.ip` and its overrides.
@@ -94,6 +96,7 @@ impl DynamicConfig {
         let values = layers.dynamic_values();
         let topic_values = topic::default_values(&layers);
         let rate = |name| values.number(name).unsigned_abs();
+        let connection_rate = values.int("max.connection.creation.rate");
         DynamicConfig {
             topic_defaults: TopicConfig::of(topic_values.clone()),
             producer_id_expiration: values.millis("producer.id.expiration.ms"),
@@ -101,12 +104,30 @@ impl DynamicConfig {
             mirror_throttled_rate: rate("mirror.replication.throttled.rate"),
             leader_throttled_rate: rate("leader.replication.throttled.rate"),
             follower_throttled_rate: rate("follower.replication.throttled.rate"),
+            connection_rate_max: (connection_rate < i32::MAX).then_some(connection_rate),
             max_connections: values.size("max.connections"),
             address_limits: AddressLimits::read(&values),
             topic_values,
             keeps_records: false,
             layers,
         }
+    }
+
+    /// A warning for each startup setting that has no effect, because the metadata holds another
+    /// value. That may surprise: a new cluster stores its `min.insync.replicas` by itself.
+    pub fn overridden_warnings(&self) -> Vec<String> {
+        let warning = |(name, given): (&String, &String)| {
+            let key = table::find(name).filter(|key| !key.is_sensitive())?;
+            let stored = self.layers.given(name)?;
+            (key.parse(stored).ok() != key.parse(given).ok()).then(|| {
+                format!(
+                    "{name}={given} has no effect, because the cluster has stored the value \
+                     {stored} earlier. Change it with 'heliograph kafka-configs --entity-type \
+                     brokers', or start with an empty directory."
+                )
+            })
+        };
+        self.layers.fixed.iter().filter_map(warning).collect()
     }
 
     pub(super) fn check_compaction_lags(&self) -> Result<(), Fault> {

@@ -7,7 +7,7 @@ use super::listener_prefix::ListenerKey;
 use super::listeners::{HTTP_LISTENER, Listeners};
 use super::table;
 use crate::error::{Fault, nearest};
-use crate::schema::{Function, Key, Scope};
+use crate::schema::{Function, Key};
 use crate::security::protocol::SecurityProtocol;
 use crate::syntax::properties::Properties;
 
@@ -23,6 +23,9 @@ const RESTRICTIONS: [&str; 4] = [
     "ssl.client.auth",
 ];
 
+/// Tests often shorten it, and need not worry that it is ignored.
+const ABORT_INTERVAL: &str = "transaction.abort.timed.out.transaction.cleanup.interval.ms";
+
 /// A setting without effect. Its value is not kept: it may be a secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct IgnoredSetting {
@@ -34,8 +37,8 @@ pub(super) struct IgnoredSetting {
 enum Reason {
     /// It tunes Kafka's implementation, or belongs to a feature that is not built.
     NotBuilt,
-    /// It takes effect only when set through the admin API.
-    ClusterDefaultOnly,
+    /// Kafka looks for work at this interval, while this version has a timer for each deadline.
+    NoDelay,
     /// No listener of this node has its name or its security protocol.
     NoListener,
     /// It restricts nobody without the change that this text names.
@@ -49,8 +52,7 @@ impl IgnoredSetting {
     pub(super) fn fault(&self) -> Fault {
         let name = self.name.clone();
         match self.reason {
-            Reason::NotBuilt => Fault::NotBuilt { name, default: None },
-            Reason::ClusterDefaultOnly => Fault::ClusterDefaultOnly { name },
+            Reason::NotBuilt | Reason::NoDelay => Fault::NotBuilt { name, default: None },
             Reason::NoListener => Fault::conflict(format!("No listener uses '{name}': remove it")),
             Reason::Needs(what) => {
                 Fault::conflict(format!("'{name}' has no effect without {what}"))
@@ -63,9 +65,7 @@ impl IgnoredSetting {
         let name = &self.name;
         match self.reason {
             Reason::NotBuilt => name.clone(),
-            Reason::ClusterDefaultOnly => {
-                format!("{name} (set it with kafka-configs, for a topic or for all brokers)")
-            }
+            Reason::NoDelay => format!("{name} (Heliograph does this without delay)"),
             Reason::NoListener => format!("{name} (no listener uses it)"),
             Reason::Needs(what) => format!("{name} (it needs {what})"),
             Reason::Unknown => match nearest(name, table::names()) {
@@ -91,7 +91,7 @@ pub(super) fn remove(
 ) -> Vec<IgnoredSetting> {
     let mut ignored = Vec::new();
     settings.retain(|name, raw| {
-        let Some(reason) = reason_to_ignore(name, raw, listeners) else { return true };
+        let Some(reason) = reason_to_ignore(name, listeners) else { return true };
         if reason == Reason::Unknown
             && let Some(meant) = misspelt_restriction(name)
         {
@@ -142,13 +142,11 @@ fn incomplete_restrictions(settings: &Properties, listeners: &Listeners) -> Vec<
 }
 
 /// `None` if the setting is acted on.
-fn reason_to_ignore(name: &str, raw: &str, listeners: &Listeners) -> Option<Reason> {
+fn reason_to_ignore(name: &str, listeners: &Listeners) -> Option<Reason> {
     let is_for_plugin = PLUGIN_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
     match table::find(name) {
+        Some(key) if key.name == ABORT_INTERVAL => Some(Reason::NoDelay),
         Some(key) if key.function != Function::Built => Some(Reason::NotBuilt),
-        Some(key) if key.scope == Scope::ClusterDefault && !key.is_default(raw) => {
-            Some(Reason::ClusterDefaultOnly)
-        }
         Some(key) if !has_listener(name, key, listeners) => Some(Reason::NoListener),
         Some(_) => None,
         None if is_for_plugin || listener_key(name).is_some() => Some(Reason::NotBuilt),

@@ -23,6 +23,15 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(1024),
     Key::new(
+        "max.connection.creation.rate",
+        Int,
+        Some("2147483647"),
+        "New connections per second that a broker admits from all clients together. Further ones \
+         wait, and are closed if their turn does not come within quota.window.num windows.",
+    )
+    .at_least(1)
+    .cluster_wide(),
+    Key::new(
         "max.connections",
         Int,
         Some("2147483647"),
@@ -39,6 +48,13 @@ pub(super) const KEYS: &[Key] = &[
         "Maximum number of incremental fetch sessions; 0 disables them.",
     )
     .at_least(0),
+    Key::new(
+        "max.request.partition.size.limit",
+        Int,
+        Some("2000"),
+        "Maximum partitions in a DescribeTopicPartitions response, whatever the client requests.",
+    )
+    .at_least(1),
     Key::new(
         "queued.max.request.bytes",
         Long,
@@ -96,6 +112,8 @@ pub struct NetworkConfig {
     pub fetch_session_slots: usize,
     /// `fetch.max.bytes`.
     pub fetch_max_bytes: usize,
+    /// `max.request.partition.size.limit`.
+    pub described_partitions_max: usize,
     /// `request.timeout.ms`.
     pub request_timeout: Duration,
     /// `socket.connection.setup.timeout.ms`.
@@ -113,6 +131,7 @@ pub(super) fn read(values: &Resolved) -> NetworkConfig {
         queued_max_request_bytes: usize::try_from(values.number("queued.max.request.bytes")).ok(),
         fetch_session_slots: values.size("max.incremental.fetch.session.cache.slots"),
         fetch_max_bytes: values.size("fetch.max.bytes"),
+        described_partitions_max: values.size("max.request.partition.size.limit"),
         request_timeout: values.millis("request.timeout.ms"),
         connection_setup_timeout: values.millis("socket.connection.setup.timeout.ms"),
     }

@@ -135,11 +135,22 @@ fn dynamic_values_override_static_ones() {
 fn static_settings_cannot_change_at_run_time() {
     let fault = validate_broker_change(ChangeScope::Broker, "node.id", "2").unwrap_err();
     assert!(matches!(fault, Fault::ReadOnly { .. }));
-    let fault = validate_broker_change(ChangeScope::Broker, "max.connection.creation.rate", "1");
+    let fault = validate_broker_change(ChangeScope::Broker, "queued.max.requests", "1");
     assert!(matches!(fault, Err(Fault::NotBuilt { .. })), "{fault:?}");
     assert!(validate_broker_change(ChangeScope::Cluster, "message.max.bytes", "1").is_ok());
     assert!(validate_broker_change(ChangeScope::Cluster, "message.max.bytes", "x").is_err());
     assert!(validate_broker_change(ChangeScope::Cluster, "nonsense", "1").is_err());
+}
+
+#[test]
+fn startup_setting_gets_a_warning_if_another_value_is_stored() {
+    let name = "min.insync.replicas";
+    let warnings = |stored| {
+        let (broker, cluster) = (broker(&[(name, "2")]), settings(&[(name, stored)]));
+        DynamicConfig::with_changes(&broker, cluster, settings(&[])).unwrap().overridden_warnings()
+    };
+    assert!(warnings("2").is_empty());
+    assert!(warnings("1")[0].starts_with("min.insync.replicas=2 has no effect"));
 }
 
 #[test]
@@ -148,9 +159,7 @@ fn unclean_elections_are_allowed_for_all_brokers_or_none() {
     assert!(validate_broker_change(ChangeScope::Cluster, name, "true").is_ok());
     let fault = validate_broker_change(ChangeScope::Broker, name, "true").unwrap_err();
     assert!(matches!(fault, Fault::ClusterDefaultOnly { .. }), "{fault}");
-    let start = |value| BrokerConfig::from_settings(minimal(&[(name, value)]), Profile::Server);
-    assert_eq!(start("false").unwrap().ignored_warning(), None);
-    assert!(start("true").unwrap().ignored_warning().unwrap().contains("with kafka-configs"));
+    assert_eq!(broker(&[(name, "true")]).ignored_warning(), None);
     assert!(check_topic_setting(name, "true").is_ok());
 }
 
@@ -175,7 +184,7 @@ fn topic_settings_are_checked_one_by_one() {
 #[test]
 fn harmless_settings_are_accepted_and_described_while_they_are_set() {
     for (name, value) in
-        [("compression.gzip.level", "2"), ("preallocate", "true"), ("local.retention.ms", "2")]
+        [("compression.lz4.level", "2"), ("preallocate", "true"), ("local.retention.ms", "2")]
     {
         assert!(check_topic_setting(name, value).is_ok(), "{name}={value}");
     }

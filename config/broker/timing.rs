@@ -23,6 +23,7 @@ impl Profile {
                 ("broker.heartbeat.interval.ms", "100"),
                 ("broker.session.timeout.ms", "1000"),
                 ("leader.imbalance.check.interval.seconds", "1"),
+                ("unclean.leader.election.interval.ms", "1000"),
                 ("replica.lag.time.max.ms", "1000"),
                 ("replica.fetch.backoff.ms", "500"),
                 ("replica.socket.timeout.ms", "5000"),

@@ -2,7 +2,7 @@
 
 use crate::schema::Kind::{Boolean, Int, Long, String};
 use crate::schema::{Key, Valid};
-use crate::topic::keys::COMPRESSION_TYPES;
+use crate::topic::keys::{COMPRESSION_TYPES, GZIP_LEVELS, ZSTD_LEVELS};
 
 pub(super) const KEYS: &[Key] = &[
     Key::new(
@@ -18,12 +18,28 @@ pub(super) const KEYS: &[Key] = &[
         "Whether the controller gives leadership back to preferred replicas that are in sync.",
     ),
     Key::new(
+        "compression.gzip.level",
+        Int,
+        Some("-1"),
+        "The level at which a broker compresses batches if compression.type is gzip.",
+    )
+    .valid(GZIP_LEVELS)
+    .cluster_wide(),
+    Key::new(
         "compression.type",
         String,
         Some("producer"),
         "How batches are stored: as the producer sent them, or compressed with this codec.",
     )
     .valid(COMPRESSION_TYPES)
+    .cluster_wide(),
+    Key::new(
+        "compression.zstd.level",
+        Int,
+        Some("3"),
+        "The level at which a broker compresses batches if compression.type is zstd.",
+    )
+    .valid(ZSTD_LEVELS)
     .cluster_wide(),
     Key::new(
         "default.replication.factor",
@@ -37,8 +53,7 @@ pub(super) const KEYS: &[Key] = &[
         "leader.imbalance.check.interval.seconds",
         Long,
         Some("300"),
-        "How often the controller checks for partitions not led by their preferred replica, and \
-         for leaderless ones that may elect a leader uncleanly.",
+        "How often the controller checks for partitions not led by their preferred replica.",
     )
     .at_least(1),
     Key::new(
@@ -79,7 +94,15 @@ pub(super) const KEYS: &[Key] = &[
         Boolean,
         Some("false"),
         "Whether a replica that is not in sync may lead when no other can, which loses records. \
-         The controllers read it from the metadata: set it for a topic, or for all brokers.",
+         The active controller applies its own value, so start all nodes with the same one.",
     )
     .cluster_default(),
+    Key::new(
+        "unclean.leader.election.interval.ms",
+        Long,
+        Some("300000"),
+        "How often the controller checks for leaderless partitions that may elect a leader \
+         uncleanly. Most such elections happen at once, without this check.",
+    )
+    .at_least(1),
 ];

@@ -10,6 +10,10 @@ pub(crate) const CLEANUP_POLICIES: Valid = Valid::OneOf(&["compact", "delete"]);
 /// Valid compression types of a topic.
 pub(crate) const COMPRESSION_TYPES: Valid =
     Valid::OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]);
+/// Valid levels of gzip; -1 stands for its default.
+pub(crate) const GZIP_LEVELS: Valid = Valid::EitherOr(-1, 1, 9);
+/// Valid levels of zstd.
+pub(crate) const ZSTD_LEVELS: Valid = Valid::Between(-131_072, 22);
 /// Valid timestamp types of a topic.
 pub(crate) const TIMESTAMP_TYPES: Valid = Valid::OneOf(&["CreateTime", "LogAppendTime"]);
 
@@ -24,10 +28,14 @@ pub(crate) const TOPIC: &[Key] = &[
     )
     .valid(CLEANUP_POLICIES)
     .from_broker(&["log.cleanup.policy"]),
-    Key::new("compression.gzip.level", Int, Some("-1"), "Level of gzip compression.")
-        .valid(Valid::EitherOr(-1, 1, 9))
-        .stored()
-        .from_broker(&["compression.gzip.level"]),
+    Key::new(
+        "compression.gzip.level",
+        Int,
+        Some("-1"),
+        "The level at which a broker compresses batches if compression.type is gzip.",
+    )
+    .valid(GZIP_LEVELS)
+    .from_broker(&["compression.gzip.level"]),
     Key::new("compression.lz4.level", Int, Some("9"), "Level of lz4 compression.")
         .valid(Valid::Between(1, 17))
         .stored()
@@ -40,10 +48,14 @@ pub(crate) const TOPIC: &[Key] = &[
     )
     .valid(COMPRESSION_TYPES)
     .from_broker(&["compression.type"]),
-    Key::new("compression.zstd.level", Int, Some("3"), "Level of zstd compression.")
-        .valid(Valid::Between(-131_072, 22))
-        .stored()
-        .from_broker(&["compression.zstd.level"]),
+    Key::new(
+        "compression.zstd.level",
+        Int,
+        Some("3"),
+        "The level at which a broker compresses batches if compression.type is zstd.",
+    )
+    .valid(ZSTD_LEVELS)
+    .from_broker(&["compression.zstd.level"]),
     Key::new(
         "delete.retention.ms",
         Long,

@@ -64,6 +64,9 @@ pub struct MetadataImage {
     pub next_producer_id: ProducerIdCursor,
     /// The latest responses to requests that brokers forwarded.
     pub responses: ResponsesImage,
+    /// The `unclean.leader.election.enable` that the active controller was started with. Only its
+    /// working image has it: it affects decisions, but never a replay.
+    pub(crate) allows_unclean_by_default: bool,
 }
 
 /// The first producer id that is not allocated yet; 0 before the first block.

@@ -22,6 +22,13 @@ impl WorkingImage {
         Self { image: applied, in_flight: 0 }
     }
 
+    /// Sets whether unclean elections are allowed where the metadata has no setting for them.
+    #[must_use]
+    pub fn with_unclean_default(mut self, is_allowed: bool) -> Self {
+        self.image.allows_unclean_by_default = is_allowed;
+        self
+    }
+
     /// The image to decide on.
     pub fn image(&self) -> &MetadataImage {
         &self.image

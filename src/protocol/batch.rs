@@ -26,7 +26,7 @@
 
 use bytes::{Bytes, BytesMut};
 
-use crate::compression::{self, Compression, DECOMPRESSED_BYTES_MAX};
+use crate::compression::{self, Compression, CompressionLevels, DECOMPRESSED_BYTES_MAX};
 use crate::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use crate::record::{self, Records};
 
@@ -439,7 +439,15 @@ impl RecordBatch {
 
     /// The same records in another compression.
     pub fn recompress(&self, compression: Compression) -> Result<RecordBatch, Error> {
-        let payload = compression.compress(&self.plain(DECOMPRESSED_BYTES_MAX)?);
+        self.recompress_at(compression, CompressionLevels::default())
+    }
+
+    fn recompress_at(
+        &self,
+        compression: Compression,
+        levels: CompressionLevels,
+    ) -> Result<RecordBatch, Error> {
+        let payload = compression.compress_at(levels, &self.plain(DECOMPRESSED_BYTES_MAX)?);
         let attributes = (self.header.attributes & !COMPRESSION_MASK) | compression.id();
         Ok(rebuild(BatchHeader { attributes, ..self.header }, &payload))
     }

@@ -113,12 +113,16 @@ impl Compression {
     /// Compresses `plain` at Kafka's default level.
     #[must_use]
     pub fn compress(self, plain: &[u8]) -> Vec<u8> {
+        self.compress_at(CompressionLevels::default(), plain)
+    }
+
+    pub(crate) fn compress_at(self, levels: CompressionLevels, plain: &[u8]) -> Vec<u8> {
         let written = match self {
             Compression::None => Ok(plain.to_vec()),
-            Compression::Gzip => gzip(plain),
+            Compression::Gzip => gzip(plain, levels.gzip),
             Compression::Snappy => Ok(snappy::compress(plain)),
             Compression::Lz4 => lz4(plain),
-            Compression::Zstd => zstd::stream::encode_all(plain, zstd::DEFAULT_COMPRESSION_LEVEL),
+            Compression::Zstd => zstd(plain, levels.zstd),
         };
         written.expect("compressing into memory cannot fail")
     }
@@ -201,8 +205,37 @@ impl Read for Reader<'_> {
     }
 }
 
-fn gzip(plain: &[u8]) -> io::Result<Vec<u8>> {
-    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
+/// The level for each codec whose library has levels.
+#[derive(Clone, Copy, Debug)]
+pub struct CompressionLevels {
+    /// From 1 to 9, or -1 for the default.
+    pub gzip: i32,
+    /// At most 22.
+    pub zstd: i32,
+}
+
+impl Default for CompressionLevels {
+    fn default() -> CompressionLevels {
+        CompressionLevels { gzip: -1, zstd: zstd::DEFAULT_COMPRESSION_LEVEL }
+    }
+}
+
+fn zstd(plain: &[u8], level: i32) -> io::Result<Vec<u8>> {
+    /// A window of 1 MiB covers an ordinary batch.
+    const WINDOW_LOG: u32 = 20;
+    let mut encoder = zstd::stream::Encoder::new(Vec::new(), level)?;
+    if level > zstd::DEFAULT_COMPRESSION_LEVEL {
+        // Without these bounds, the highest levels allocate hundreds of megabytes.
+        encoder.set_pledged_src_size(u64::try_from(plain.len()).ok())?;
+        encoder.window_log(WINDOW_LOG)?;
+    }
+    encoder.write_all(plain)?;
+    encoder.finish()
+}
+
+fn gzip(plain: &[u8], level: i32) -> io::Result<Vec<u8>> {
+    let level = u32::try_from(level).map(flate2::Compression::new).unwrap_or_default();
+    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), level);
     encoder.write_all(plain)?;
     encoder.finish()
 }

@@ -119,6 +119,8 @@ impl Default for CompactionConfig {
 pub struct CleanupConfig {
     /// `log.retention.check.interval.ms`.
     pub retention_check_ms: i64,
+    /// `producer.id.expiration.check.interval.ms`.
+    pub producer_check_ms: i64,
     /// `log.cleaner.enable`: whether to compact at all.
     pub compacts: bool,
     /// `log.cleaner.backoff.ms`: how often to look for a log to compact.
@@ -136,10 +138,11 @@ pub struct CleanupConfig {
 }
 
 impl Default for CleanupConfig {
-    /// Kafka's defaults.
+    /// The defaults of the settings.
     fn default() -> Self {
         Self {
             retention_check_ms: 300_000,
+            producer_check_ms: 60_000,
             compacts: true,
             compaction_check_ms: 15_000,
             threads: 1,

@@ -177,10 +177,14 @@ impl PartitionLog {
         self.sync_failed
     }
 
-    /// Drops indexes that were not used for a while, and producers that have expired.
-    pub(crate) fn forget_idle(&self, now: TimestampMs) {
+    /// Drops producers that have expired.
+    pub(crate) fn expire_producers(&self, now: TimestampMs) {
         let expiration_ms = self.config.producer_id_expiration_ms;
         self.view.change_producers(|states| states.expire(now, expiration_ms));
+    }
+
+    /// Drops indexes that were not used for a while.
+    pub(crate) fn forget_idle_indexes(&self) {
         for segment in self.view.segments().iter() {
             segment.forget_idle_indexes();
         }

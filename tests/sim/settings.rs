@@ -54,9 +54,10 @@ const SETTINGS: [(Option<&str>, &str, &str); 22] = [
 /// each election. The second needs several replicas: actors/partition/min_isr/tests.rs changes it.
 /// The others limit mirrors and connections: tests/interop/mirroring/test_throttles.py,
 /// tests/interop/tools/test_configs_tool.py and tests/interop/security/test_quotas.py change them.
-/// The next needs transactions: tests/it/transactions/writes.rs changes it. The rest limit
-/// replication: tests/sim/replication/throttles.rs changes them.
-const OTHERS: [&str; 13] = [
+/// The next needs transactions: tests/it/transactions/writes.rs changes it. The next five limit
+/// replication: tests/sim/replication/throttles.rs changes them. The last three are changed by
+/// tests/interop/server/test_broker_settings.py.
+const OTHERS: [&str; 16] = [
     "unclean.leader.election.enable",
     "min.insync.replicas",
     "mirror.replication.throttled.rate",
@@ -70,6 +71,9 @@ const OTHERS: [&str; 13] = [
     "follower.replication.throttled.rate",
     "follower.replication.throttled.replicas",
     "replica.alter.log.dirs.io.max.bytes.per.second",
+    "compression.gzip.level",
+    "compression.zstd.level",
+    "max.connection.creation.rate",
 ];
 
 /// Codes of a topic and of a broker in AlterConfigs.

@@ -15,9 +15,6 @@ use raft::{MetadataImage, TopicImage};
 use super::listener_view::ListenerView;
 use crate::request::context::RequestContext;
 
-/// Maximum partitions per page, whatever limit the client sends.
-const PARTITIONS_MAX: usize = 2_000;
-
 /// Handles a DescribeTopicPartitions request.
 pub fn describe_topic_partitions(
     context: &RequestContext,
@@ -29,7 +26,8 @@ pub fn describe_topic_partitions(
         true => access.allows(Operation::Describe, ResourceType::Topic, name),
         false => access.check(Operation::Describe, ResourceType::Topic, name).is_ok(),
     };
-    let mut response = describe(&image, &context.listener_name, request, is_visible);
+    let page_max = context.broker.host.config.network.described_partitions_max;
+    let mut response = describe(&image, &context.listener_name, request, page_max, is_visible);
     for topic in &mut response.topics {
         if let Some(name) = &topic.name
             && topic.error_code != ErrorCode::TopicAuthorizationFailed.code()
@@ -45,6 +43,7 @@ fn describe(
     image: &MetadataImage,
     listener: &str,
     request: &DescribeTopicPartitionsRequest,
+    page_max: usize,
     is_visible: impl Fn(&str) -> bool,
 ) -> DescribeTopicPartitionsResponse {
     let all = request.topics.is_empty();
@@ -60,7 +59,7 @@ fn describe(
     }
     let view = ListenerView::new(image, listener);
     let limit = usize::try_from(request.response_partition_limit).unwrap_or(0);
-    let mut left = limit.clamp(1, PARTITIONS_MAX);
+    let mut left = limit.clamp(1, page_max);
     let mut response = DescribeTopicPartitionsResponse::default();
     for name in names.into_iter().filter(|name| from.is_none_or(|from| *name >= from)) {
         if left == 0 {
@@ -201,7 +200,7 @@ mod tests {
                 response_partition_limit: limit,
                 cursor: cursor.take(),
             };
-            let response = describe(image, "PLAINTEXT", &request, |_| true);
+            let response = describe(image, "PLAINTEXT", &request, usize::MAX, |_| true);
             let described = response.topics.into_iter().map(|topic| {
                 let indexes = topic.partitions.iter().map(|p| p.partition_index).collect();
                 (topic.name.unwrap(), indexes)
@@ -240,7 +239,7 @@ mod tests {
             ],
             ..DescribeTopicPartitionsRequest::default()
         };
-        let response = describe(&image, "PLAINTEXT", &request, |_| true);
+        let response = describe(&image, "PLAINTEXT", &request, usize::MAX, |_| true);
         let codes: Vec<i16> = response.topics.iter().map(|topic| topic.error_code).collect();
         assert_eq!(codes, [3, 17]);
     }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use protocol::batch::{ProduceRules, RecordBatch, RefusedBatch};
-use protocol::compression::Compression;
+use protocol::compression::{Compression, CompressionLevels};
 use protocol::error_code::ErrorCode;
 use protocol::ids::{PartitionIndex, ProducerId, TopicId, TopicIdPartition, TopicName};
 use protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
@@ -279,6 +279,7 @@ fn without_topic_rules(rules: ProduceRules) -> ProduceRules {
         timestamp_after_max_ms: i64::MAX,
         compacted: false,
         compression: None,
+        compression_levels: rules.compression_levels,
         decompressed_record_bytes_max: i64::MAX,
         now: rules.now,
     }
@@ -487,6 +488,10 @@ fn rules(context: &RequestContext, topic: &str) -> ProduceRules {
         timestamp_after_max_ms: config.message_timestamp_after_max_ms,
         compacted: config.cleanup_policy.compact,
         compression: compression(config.compression_type),
+        compression_levels: CompressionLevels {
+            gzip: config.compression_gzip_level,
+            zstd: config.compression_zstd_level,
+        },
         decompressed_record_bytes_max: i64::from(config.max_decompressed_message_bytes),
         now: context.broker.host.clock.wall_time(),
     }

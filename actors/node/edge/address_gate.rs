@@ -1,5 +1,6 @@
 //! Admits new connections by their address: `max.connections.per.ip` with its overrides, and the
-//! quota `connection_creation_rate` (KIP-612).
+//! quota `connection_creation_rate` (KIP-612). Also applies `max.connection.creation.rate`, which
+//! all addresses share.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -7,7 +8,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use raft::{Quota, QuotaGroup, QuotaKey};
 use tokio::sync::OnceCell;
+use tokio::time::{Instant, sleep};
 
 use crate::limits::log_limit::LogLimit;
 use crate::request::broker::Broker;
@@ -65,13 +68,19 @@ impl AddressGate {
         let Some(permit) = self.acquire((address, is_for_clients), limit) else {
             return refuse("max.connections.per.ip");
         };
-        let quota = host.image().quotas.of_address(address).filter(|_| is_for_clients);
-        let Some(quota) = quota else { return Some(permit) };
-        let Some(wait) = broker.budgets.quota_usage.try_spend(&net::Owner::Process, quota, 1.0)
-        else {
-            return refuse(quota.key.name());
-        };
-        tokio::time::sleep(wait).await;
+        if !is_for_clients {
+            return Some(permit);
+        }
+        let quota = host.image().quotas.of_address(address);
+        if let Some(quota) = quota {
+            match broker.budgets.quota_usage.try_spend(&net::Owner::Process, quota, 1.0) {
+                Some(wait) => sleep(wait).await,
+                None => return refuse(quota.key.name()),
+            }
+        }
+        if !wait_for_broker_rate(broker).await {
+            return refuse("max.connection.creation.rate");
+        }
         Some(permit)
     }
 
@@ -109,6 +118,23 @@ impl Drop for AddressPermit<'_> {
     }
 }
 
+/// Waits until `max.connection.creation.rate` allows another connection. Returns false after all
+/// quota windows, so that connections whose clients have given up do not accumulate.
+async fn wait_for_broker_rate(broker: &Broker) -> bool {
+    let (windows, started) = (broker.host.config.network.quota_windows, Instant::now());
+    while started.elapsed() < windows.total {
+        let Some(rate) = broker.host.settings().broker().connection_rate_max else { return true };
+        let group = QuotaGroup::Clients { user: None, client_id: None };
+        let quota = Quota { key: QuotaKey::ConnectionCreationRate, value: f64::from(rate), group };
+        let wait = broker.budgets.quota_usage.try_spend(&net::Owner::Process, quota, 1.0);
+        sleep(wait.unwrap_or(windows.single)).await;
+        if wait.is_some() {
+            return true;
+        }
+    }
+    false
+}
+
 async fn resolve(by_host: &[(String, usize)]) -> BTreeMap<IpAddr, usize> {
     let mut by_address = BTreeMap::new();
     for (host, limit) in by_host {
@@ -124,7 +150,7 @@ async fn resolve(by_host: &[(String, usize)]) -> BTreeMap<IpAddr, usize> {
 
 #[cfg(test)]
 mod tests {
-    use raft::{ClientQuota, EntityName, MetadataRecord, QuotaEntity, QuotaKey, QuotaValue};
+    use raft::{ClientQuota, EntityName, MetadataRecord, QuotaEntity, QuotaValue};
 
     use super::*;
     use crate::test_nodes::TestNodes;

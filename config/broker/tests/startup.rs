@@ -145,7 +145,7 @@ fn harmless_settings_are_named_without_their_values_and_refused_if_strict() {
     let known = [
         "num.io.threads",
         "ssl.keystore.password",
-        "max.connection.creation.rate",
+        "transaction.abort.timed.out.transaction.cleanup.interval.ms",
         "rsm.config.secret",
         "listener.name.plaintext.max.connections",
         "listener.name.unused.principal.builder.class",

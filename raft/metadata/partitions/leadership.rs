@@ -157,7 +157,8 @@ impl MetadataImage {
         let configs = &self.configs;
         let own = configs.get(ResourceKind::Topic, &topic.name, UNCLEAN_ELECTION);
         let set = own.or_else(|| configs.get(ResourceKind::Broker, "", UNCLEAN_ELECTION));
-        topic.is_staging() || set.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+        let is_allowed = set.map(|value| value.trim().eq_ignore_ascii_case("true"));
+        topic.is_staging() || is_allowed.unwrap_or(self.allows_unclean_by_default)
     }
 }
 

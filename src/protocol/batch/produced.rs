@@ -18,7 +18,7 @@ use std::io::{BufReader, Read};
 use bytes::Bytes;
 
 use super::{BatchHeader, Error, HEADER_BYTES, MAGIC, RecordBatch, Split, TimestampType, split};
-use crate::compression::{Compression, DECOMPRESSED_BYTES_MAX};
+use crate::compression::{Compression, CompressionLevels, DECOMPRESSED_BYTES_MAX};
 use crate::error_code::ErrorCode;
 use crate::ids::{Offset, TimestampMs};
 use crate::record::{self, RecordScan, RecordShape};
@@ -45,6 +45,8 @@ pub struct ProduceRules {
     pub compacted: bool,
     /// The codec that `compression.type` demands; `None` keeps the producer's.
     pub compression: Option<Compression>,
+    /// The levels for a batch whose codec has to change.
+    pub compression_levels: CompressionLevels,
     /// `max.decompressed.message.bytes`: the longest record of a compressed batch, in bytes.
     pub decompressed_record_bytes_max: i64,
     /// The broker's time.
@@ -62,6 +64,7 @@ impl Default for ProduceRules {
             timestamp_after_max_ms: 3_600_000,
             compacted: false,
             compression: None,
+            compression_levels: CompressionLevels::default(),
             decompressed_record_bytes_max: i64::MAX,
             now: TimestampMs(0),
         }
@@ -468,7 +471,7 @@ fn adjust(
     if let Some(compression) = rules.compression
         && compression != batch.header.compression()?
     {
-        batch = batch.recompress(compression)?;
+        batch = batch.recompress_at(compression, rules.compression_levels)?;
     }
     let timestamps = (batch.header.timestamp_type(), batch.header.max_timestamp);
     if timestamps != (rules.timestamp_type, max_timestamp) {

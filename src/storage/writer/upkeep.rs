@@ -19,7 +19,7 @@ use crate::lease::Reply;
 use crate::partition_log::PartitionLog;
 use crate::{set_aside, strays};
 
-/// How often unused indexes and expired producers are dropped.
+/// How often unused indexes are dropped.
 const IDLE_MS: i64 = 60_000;
 
 /// When the periodic work was last done, and what is left to do.
@@ -30,6 +30,7 @@ pub(super) struct Upkeep {
     now: TimestampMs,
     checkpointed_at: Option<TimestampMs>,
     idle_dropped_at: Option<TimestampMs>,
+    producers_checked_at: Option<TimestampMs>,
     strays_removed_at: Option<TimestampMs>,
     retention_checked_at: Option<TimestampMs>,
     compaction_checked_at: Option<TimestampMs>,
@@ -64,9 +65,10 @@ impl Writer {
         }
         self.files.open.close_idle(now);
         if is_due(&mut self.upkeep.idle_dropped_at, now, IDLE_MS, true) {
-            for log in self.logs.iter().flatten() {
-                log.forget_idle(now);
-            }
+            self.logs.iter().flatten().for_each(PartitionLog::forget_idle_indexes);
+        }
+        if is_due(&mut self.upkeep.producers_checked_at, now, cleanup.producer_check_ms, true) {
+            self.logs.iter().flatten().for_each(|log| log.expire_producers(now));
         }
         let interval = strays::REMOVAL_INTERVAL_MS;
         if is_due(&mut self.upkeep.strays_removed_at, now, interval, true) {
