@@ -16,7 +16,7 @@ use axum::response::Response;
 use axum::routing::get;
 use config::{BrokerConfig, HostPort};
 use futures_util::future::BoxFuture;
-use net::{AcceptLimits, Accepted, BoundSocket, Stream, TlsContext};
+use net::{AcceptLimits, Accepted, BoundListener, BoundSocket, HttpLimits, Stream, TlsContext};
 use protocol::ids::NodeId;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use utoipa::openapi::OpenApi;
@@ -123,19 +123,38 @@ pub(super) async fn open_port(
     chaos.cluster().neighbours().ports.set_http(node, scheme, socket.local_addr());
     let body_bytes_max = if chaos.has_controls() { DEV_BODY_BYTES_MAX } else { BODY_BYTES_MAX };
     let router = LazyLock::new(move || routes(chaos, console, config));
+    let too_large = |message: &str| serde_json::json!({"kind": "invalid", "message": message});
+    let limits = HttpLimits { body_bytes_max, too_large, keep_alive: None };
+    Ok(serve(listener, tls, limits, Box::new(move || router.clone())))
+}
+
+/// Serves the routes of a service on a port of its own, until the guard is dropped. When the port
+/// is full, a new connection displaces an older one, so idle clients cannot keep others out.
+pub fn serve_routes(
+    listener: BoundListener,
+    tls: Option<TlsContext>,
+    limits: HttpLimits,
+    routes: Router,
+) -> DropGuard {
+    let router = routes.layer(map_response(add_security_headers));
+    serve(listener, tls, limits, Box::new(move || router.clone()))
+}
+
+fn serve(
+    listener: BoundListener,
+    tls: Option<TlsContext>,
+    limits: HttpLimits,
+    router: Box<dyn Fn() -> Router + Send + Sync>,
+) -> DropGuard {
     let closed = CancellationToken::new();
     let guard = closed.clone().drop_guard();
-    let port = Arc::new(Port {
-        tls,
-        threads: Arc::default(),
-        pending: PendingLogins::new(PENDING_MAX),
-        body_bytes_max,
-    });
+    let pending = PendingLogins::new(PENDING_MAX);
+    let port = Arc::new(Port { tls, threads: Arc::default(), pending, limits });
     listener.serve(AcceptLimits::new(CONNECTIONS_MAX), closed.clone(), move |accepted| {
-        let serving = Arc::clone(&port).serve(accepted, router.clone());
+        let serving = Arc::clone(&port).serve(accepted, router());
         tokio::spawn(closed.clone().run_until_cancelled_owned(serving));
     });
-    Ok(guard)
+    guard
 }
 
 /// What the connections of a port share.
@@ -143,7 +162,7 @@ struct Port {
     tls: Option<TlsContext>,
     threads: Arc<LoginThreads>,
     pending: PendingLogins,
-    body_bytes_max: usize,
+    limits: HttpLimits,
 }
 
 impl Port {
@@ -162,16 +181,16 @@ impl Port {
     }
 
     async fn respond(&self, stream: impl Stream + 'static, router: Router, caller: Caller) {
-        let body_bytes_max = self.body_bytes_max;
+        let limits = self.limits;
         let Some(tls) = self.tls.clone() else {
-            return net::serve_http(stream, router, caller, body_bytes_max).await;
+            return net::serve_http(stream, router, caller, limits).await;
         };
         let address = caller.address;
         let connection = Box::pin(async move {
             match Box::pin(tls.accept(stream, HANDSHAKE_TIMEOUT)).await {
                 Ok((stream, _)) => {
                     login_threads::leave(false).await;
-                    net::serve_http(stream, router, caller, body_bytes_max).await;
+                    net::serve_http(stream, router, caller, limits).await;
                 }
                 Err(error) => tracing::debug!(%error, "an HTTPS handshake failed"),
             }

@@ -3,8 +3,10 @@
 use std::str::FromStr;
 use std::{fmt, io};
 
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
-use config::TlsConfig;
+use config::{Credentials, TlsConfig};
 use futures_util::future::BoxFuture;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1;
@@ -23,12 +25,18 @@ const JSON_BYTES_MAX: usize = 128 << 20;
 pub struct JsonApi {
     address: String,
     tls: Option<TlsConfig>,
+    login: Option<Credentials>,
 }
 
 impl JsonApi {
     /// Replaces the system's certificates by these stores, if the URL has `https`.
     pub fn use_stores(&mut self, stores: &TlsConfig) {
         self.tls.iter_mut().for_each(|tls| tls.clone_from(stores));
+    }
+
+    /// Uses Basic authentication for the requests that have no bearer token.
+    pub fn use_login(&mut self, login: Credentials) {
+        self.login = Some(login);
     }
 
     /// Sends a POST if there is a body, else a GET. Returns the status code and the body.
@@ -51,6 +59,9 @@ impl JsonApi {
         }
         if let Some(token) = bearer_token {
             request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
+        } else if let Some(Credentials { username, password }) = &self.login {
+            let login = BASE64_STANDARD.encode(format!("{username}:{}", password.reveal()));
+            request = request.header(header::AUTHORIZATION, format!("Basic {login}"));
         }
         let request =
             request.body(Full::from(body.unwrap_or_default())).map_err(io::Error::other)?;
@@ -77,6 +88,7 @@ impl FromStr for JsonApi {
             Ok(uri) if uri.port().is_some() && !address.contains(['/', '@']) => Ok(JsonApi {
                 address: address.to_owned(),
                 tls: secure.map(|_| TlsConfig::default()),
+                login: None,
             }),
             _ => Err(io::Error::new(
                 io::ErrorKind::InvalidInput,

@@ -46,7 +46,7 @@ pub use error::Error;
 pub use fair_semaphore::{FairSemaphore, OnlyPermit};
 pub use faulty_link::{Faults, FaultyLink};
 pub use framing::{Frame, FrameReader};
-pub use http::serve_http;
+pub use http::{HttpLimits, serve_http};
 pub use http_client::JsonApi;
 pub use jitter::Jitter;
 pub use listener::{
