@@ -9,6 +9,7 @@ pub mod http;
 pub mod internal_client;
 pub mod rebuild;
 pub mod server;
+pub mod service;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

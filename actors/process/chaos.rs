@@ -12,7 +12,7 @@ mod queries;
 mod recovery;
 mod resolve;
 mod rules;
-mod test_client;
+pub mod test_client;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -86,7 +86,7 @@ impl Chaos {
     }
 
     /// Whether it belongs to a development cluster.
-    pub(super) fn has_controls(&self) -> bool {
+    pub fn has_controls(&self) -> bool {
         self.controls.is_some()
     }
 
@@ -197,6 +197,7 @@ impl Chaos {
         let mut undone = actors::undo(&self.cluster);
         undone.extend(self.cluster.neighbours().injected.clear());
         self.cluster.brokers().values().for_each(|node| node.host.tree.end_backoffs());
+        self.cluster.services().end_backoffs();
         // Nodes come last: they could not start on a failing disk.
         undone.extend(self.nodes.revive().await?);
         let timeout = Duration::from_millis(timeout_ms.unwrap_or(UNDO_TIMEOUT_MS).into());

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use config::{BrokerConfig, HostPort};
@@ -22,6 +22,7 @@ use crate::runtime::mailbox::{self, respond};
 use crate::runtime::runtimes::run_blocking;
 use crate::supervision::Ending;
 use crate::supervision::children::{ending_of, why_not_started};
+use crate::supervision::tree::ActorTree;
 
 /// Interval for checking whether a node has ended.
 const ENDED_POLL: Duration = Duration::from_millis(500);
@@ -112,6 +113,7 @@ pub struct ClusterHandle {
     neighbours: Arc<Neighbours>,
     members: Arc<Mutex<BTreeMap<NodeId, Member>>>,
     failures_expected: Arc<AtomicBool>,
+    services: Arc<OnceLock<Arc<ActorTree>>>,
     /// The memory of the whole process.
     pub(super) memory: ProcessMemory,
 }
@@ -148,8 +150,27 @@ impl ClusterHandle {
         let args = ClusterArgs { name: name.to_string() };
         let (actor, _join) = Actor::spawn_linked(None, Cluster, args, supervisor).await?;
         let cell = actor.get_cell();
-        let (neighbours, members, failures_expected) = Default::default();
-        Ok((ClusterHandle { actor, neighbours, members, failures_expected, memory }, cell))
+        let (neighbours, members, failures_expected, services) = Default::default();
+        let handle =
+            ClusterHandle { actor, neighbours, members, failures_expected, services, memory };
+        Ok((handle, cell))
+    }
+
+    /// The cluster's actor, as a supervisor.
+    pub(super) fn cell(&self) -> ractor::ActorCell {
+        self.actor.get_cell()
+    }
+
+    /// The actors that belong to no node. The tree is created on first use, because the journal
+    /// exists only once the nodes are described.
+    pub(super) fn services(&self) -> &Arc<ActorTree> {
+        let create = || Arc::new(ActorTree::new(None, self.neighbours.journal().cloned()));
+        self.services.get_or_init(create)
+    }
+
+    /// Whether a node of this process is neither down nor frozen.
+    pub fn is_running(&self, node: NodeId) -> bool {
+        self.brokers().get(&node).is_some_and(|broker| !broker.host.runtimes.is_frozen())
     }
 
     /// All described nodes.

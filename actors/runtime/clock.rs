@@ -34,7 +34,7 @@ impl Clock {
 
     /// Monotonic time, for lags, sessions and timers. It begins at the wall time, but ignores
     /// later changes of the machine's clock, so it means nothing outside this process.
-    pub(crate) fn now(&self) -> TimestampMs {
+    pub fn now(&self) -> TimestampMs {
         static ORIGIN: LazyLock<(TimestampMs, std::time::Instant)> =
             LazyLock::new(|| (Clock::System.wall_time(), std::time::Instant::now()));
         let (start, elapsed) = match self {

@@ -25,7 +25,8 @@ const ORPHAN_GRACE: Duration = Duration::from_secs(5);
 /// The actors of one run of a node. A name is a path without `node/ID/`: `partition/orders-0`.
 #[derive(Debug)]
 pub struct ActorTree {
-    node: NodeId,
+    /// `None` in the tree of a cluster's services, whose names are their paths.
+    node: Option<NodeId>,
     started: Instant,
     actors: Mutex<BTreeMap<Arc<str>, Arc<Incarnation>>>,
     backoffs_ended: Arc<Notify>,
@@ -41,15 +42,18 @@ pub struct Branch {
 }
 
 /// The path of the actor with this name, as commands and logs have it.
-pub fn path(node: NodeId, name: &str) -> String {
-    format!("node/{node}/{name}")
+pub fn path(node: impl Into<Option<NodeId>>, name: &str) -> String {
+    node.into().map_or_else(|| name.to_owned(), |node| format!("node/{node}/{name}"))
 }
 
 impl ActorTree {
     /// The empty tree of a node that starts now.
-    pub(crate) fn new(node: NodeId, journal: Option<Arc<Journal>>) -> ActorTree {
+    pub(crate) fn new(
+        node: impl Into<Option<NodeId>>,
+        journal: Option<Arc<Journal>>,
+    ) -> ActorTree {
         ActorTree {
-            node,
+            node: node.into(),
             started: Instant::now(),
             actors: Mutex::default(),
             backoffs_ended: Arc::default(),
@@ -119,8 +123,8 @@ impl Branch {
         if let Some(journal) = &self.tree.journal {
             let text = format!("{}: {why}", self.path_of(actor));
             let event = Event::new(journal::now_ms(), EventKind::Restart, text);
-            journal
-                .add_event(Event { node: Some(self.tree.node.0), ..event }, Frequency::Frequent);
+            let node = self.tree.node.map(|node| node.0);
+            journal.add_event(Event { node, ..event }, Frequency::Frequent);
         }
     }
 

@@ -66,10 +66,11 @@ pub fn faults(cluster: &ClusterHandle) -> Vec<String> {
 pub fn undo(cluster: &ClusterHandle) -> Vec<String> {
     let undone = faults(cluster);
     cluster.brokers().values().for_each(|broker| broker.host.tree.resume_all());
+    cluster.services().resume_all();
     undone
 }
 
-/// Each node, followed by its actors unless it is down.
+/// Each node, followed by its actors unless it is down, and then the services.
 pub fn tree(cluster: &ClusterHandle) -> Vec<ActorInfo> {
     let millis = |uptime: Duration| u64::try_from(uptime.as_millis()).unwrap_or(u64::MAX);
     let mut listed = Vec::new();
@@ -106,6 +107,15 @@ pub fn tree(cluster: &ClusterHandle) -> Vec<ActorInfo> {
             }
         }));
     }
+    listed.extend(cluster.services().actors().iter().map(|actor| ActorInfo {
+        path: actor.name.to_string(),
+        parent: None,
+        role: None,
+        uptime_ms: actor.uptime().map(millis),
+        restarts: actor.restarts(),
+        paused: actor.is_paused(),
+        frozen: false,
+    }));
     listed
 }
 
@@ -133,9 +143,10 @@ fn roles(broker: &Broker) -> BTreeMap<String, &'static str> {
     roles
 }
 
-/// `node/NODE/NAME`, with wildcards that stay within their segment.
+/// `node/NODE/NAME`, with wildcards that stay within their segment, or a service's name.
 struct Pattern {
-    nodes: Vec<NodeId>,
+    /// `None` stands for the services.
+    nodes: Vec<Option<NodeId>>,
     segments: Vec<WildMatch>,
 }
 
@@ -144,6 +155,9 @@ impl Pattern {
         let invalid = |why: String| Err(ErrorKind::Invalid.because(why));
         if text.len() > PATTERN_BYTES_MAX {
             return invalid(format!("a pattern has at most {PATTERN_BYTES_MAX} bytes"));
+        }
+        if cluster.services().actors().iter().any(|service| *service.name == *text) {
+            return Ok(Pattern { nodes: vec![None], segments: vec![WildMatch::new(text)] });
         }
         let path = chaos::actor_path(text);
         let Some(below_root) = path.strip_prefix("node/") else {
@@ -158,16 +172,17 @@ impl Pattern {
                  '{text}/*'"
             ));
         };
-        let nodes = if node.contains('*') {
+        let nodes: Vec<NodeId> = if node.contains('*') {
             let (ids, wanted) = (cluster.node_ids().into_iter(), WildMatch::new(node));
             ids.filter(|id| wanted.matches(&id.to_string())).collect()
         } else {
             resolve::in_process(cluster, &node.parse::<NodeRef>()?).await?
         };
+        let nodes = nodes.into_iter().map(Some).collect();
         Ok(Pattern { nodes, segments: name.split('/').map(WildMatch::new).collect() })
     }
 
-    fn matches(&self, node: NodeId, actor: &Incarnation) -> bool {
+    fn matches(&self, node: Option<NodeId>, actor: &Incarnation) -> bool {
         let segments = actor.name.split('/');
         self.nodes.contains(&node)
             && segments.clone().count() == self.segments.len()
@@ -186,7 +201,7 @@ async fn running(cluster: &ClusterHandle, pattern: &str) -> Result<Actors, Error
     .await;
     if found.is_empty() {
         let hint = match parsed.nodes[..] {
-            [id] if !cluster.brokers().contains_key(&id) => format!("node {id} is down"),
+            [Some(id)] if !cluster.brokers().contains_key(&id) => format!("node {id} is down"),
             _ => "the tree lists those that exist now".to_owned(),
         };
         return Err(ErrorKind::NoMatch.because(format!("no actor matches '{pattern}': {hint}")));
@@ -199,10 +214,15 @@ async fn running(cluster: &ClusterHandle, pattern: &str) -> Result<Actors, Error
     Ok(found)
 }
 
-fn select(cluster: &ClusterHandle, wanted: impl Fn(NodeId, &Incarnation) -> bool) -> Actors {
+fn select(
+    cluster: &ClusterHandle,
+    wanted: impl Fn(Option<NodeId>, &Incarnation) -> bool,
+) -> Actors {
     let mut found = Vec::new();
-    for (node, broker) in cluster.brokers() {
-        let actors = broker.host.tree.actors().into_iter().filter(|actor| wanted(node, actor));
+    let brokers = cluster.brokers();
+    let trees = brokers.iter().map(|(id, broker)| (Some(*id), &broker.host.tree));
+    for (node, tree) in trees.chain([(None, cluster.services())]) {
+        let actors = tree.actors().into_iter().filter(|actor| wanted(node, actor));
         found.extend(actors.map(|actor| (path(node, &actor.name), actor)));
     }
     found

@@ -3,7 +3,7 @@
 import { watch } from "./api.js";
 import { recordsChart, scope } from "./cluster.js";
 import { h } from "./dom.js";
-import { chaosNotice, faultsCard, nodeActions, openActor } from "./faults.js";
+import { chaosNotice, faultsCard, isNode, nodeActions, openActor } from "./faults.js";
 import { UNKNOWN, compare, count, duration, plural } from "./format.js";
 import { recordRestarts } from "./history.js";
 import { Paging, loaded, table } from "./table.js";
@@ -72,6 +72,7 @@ function isWorthARow(actor) {
 function nodeCards(actors, context) {
   const children = Map.groupBy(actors, (actor) => actor.parent);
   return h("div.nodes", (children.get(null) ?? []).map((node) => {
+    if (!isNode(node)) return serviceCard(node, context);
     const title = `Node ${node.path.split("/")[1]}`;
     const shortcuts = context.cluster.chaos === "allowed" ? nodeActions(node).slice(0, 2) : [];
     const small = (key, label, onclick) =>
@@ -87,6 +88,13 @@ function nodeCards(actors, context) {
         ? empty("This node is down", "Its actors return when it starts.")
         : tree(title, node, visibleRows(node, 1, children, context.view), context));
   }));
+}
+
+function serviceCard(actor, context) {
+  const title = "Outside the nodes";
+  return h("section.card", { key: actor.path, "aria-label": title },
+    h("header", h("h2", title)),
+    tree("the cluster", actor, [{ key: actor.path, actor, level: 1, isOpen: null }], context));
 }
 
 /** The rows below a supervisor: `{key, actor, level, isOpen}`, or `{key, rest, level}`. */
@@ -144,7 +152,7 @@ function actorRow({ actor, isOpen }) {
   const isLeader = actor.role === "leader";
   return [
     isOpen === null ? h("span.indent") : h("span.indent.toggle", icon("chevron")),
-    h("span.status", { class: tone }, name(actor.path.split("/").slice(2).join("/"))),
+    h("span.status", { class: tone }, name(actor.path.split("/").slice(2).join("/") || actor.path)),
     isOpen === false && h("span.note", count(actor.children)),
     h("span.marks",
       actor.restarts > 0 && h("span.badge", { title: plural(actor.restarts, "restart") },

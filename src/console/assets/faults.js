@@ -71,11 +71,16 @@ function actorActions({ path, paused }, cluster) {
   ].filter(Boolean);
 }
 
+/** The schema registry has no parent either, but is an ordinary actor. */
+export function isNode(actor) {
+  return actor.parent === null && actor.path.startsWith("node/");
+}
+
 /** Shows an actor or node. `latest` returns its present state, as long as it is listed. */
 export function openActor(actor, cluster, latest) {
   openDialog(() => {
     actor = latest(actor.path) ?? actor;
-    const actions = actor.parent === null ? nodeActions(actor) : actorActions(actor, cluster);
+    const actions = isNode(actor) ? nodeActions(actor) : actorActions(actor, cluster);
     const choice = ({ label, effect, run }) => {
       const onclick = () => {
         closeDialog();
