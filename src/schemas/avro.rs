@@ -1,0 +1,203 @@
+//! Avro schemas.
+//!
+//! `apache-avro` reads and writes the binary encoding, but is given only a schema's layout, with
+//! generated names. It would refuse names and defaults that Java has stored in registries, and
+//! drop the custom properties of primitive types. The rest of a schema is kept in `Definition`s.
+
+mod compatibility;
+mod decode;
+mod encode;
+mod inline;
+mod logical;
+mod rewrite;
+#[cfg(test)]
+mod tests;
+
+use std::collections::HashMap;
+
+use apache_avro::Schema;
+use apache_avro::schema::{DecimalSchema, InnerDecimalSchema, Name, ResolvedSchema, UuidSchema};
+use serde_json::Value;
+
+use self::rewrite::rewrite;
+use crate::{Dependency, Error, Incompatibility};
+
+/// The nesting limit of values, in which unions and references count as levels. In a debug build,
+/// the library's decoder takes over 30 KB of stack for each level, and a thread has 2 MB.
+const MAX_DEPTH: usize = 40;
+/// Limits the memory of one value. Nulls take no bytes, so a small record can hold billions.
+const MAX_VALUE_BYTES: usize = 32 << 20;
+
+pub(crate) struct AvroSchema {
+    text: String,
+    identity: String,
+    dependencies: Vec<Dependency>,
+    /// The layouts of the dependencies, followed by that of the schema itself.
+    layouts: Vec<Schema>,
+    /// The named types, by their generated names.
+    definitions: HashMap<String, Definition>,
+}
+
+/// What the layout of a record, an enum or a fixed type leaves out.
+#[derive(Default, PartialEq)]
+struct Definition {
+    full_name: String,
+    /// Full names.
+    aliases: Vec<String>,
+    /// A record's fields or an enum's symbols, in the order of the layout.
+    members: Vec<Member>,
+    /// Indexes into `members`, by name.
+    positions: HashMap<String, usize>,
+}
+
+#[derive(Default, PartialEq)]
+struct Member {
+    name: String,
+    aliases: Vec<String>,
+    default: Option<Value>,
+}
+
+/// Looks up the types of one schema.
+struct Types<'a> {
+    root: &'a Schema,
+    resolved: ResolvedSchema<'a>,
+    definitions: &'a HashMap<String, Definition>,
+}
+
+impl AvroSchema {
+    pub fn parse(text: &str, dependencies: &[Dependency]) -> Result<Self, Error> {
+        let mut rewritten = rewrite(text, dependencies, false)?;
+        let Schema::Record(all) = Schema::parse(rewritten.layouts).map_err(Error::schema)? else {
+            unreachable!("the layouts are the fields of a record");
+        };
+        let layouts: Vec<_> = all.fields.into_iter().map(|field| field.schema).collect();
+        ResolvedSchema::new_with_schemata(layouts.iter().collect()).map_err(Error::schema)?;
+        let text = rewritten.document.to_string();
+        rewritten.document.sort_keys();
+        Ok(Self {
+            text,
+            identity: rewritten.document.to_string(),
+            dependencies: dependencies.to_vec(),
+            layouts,
+            definitions: rewritten.definitions,
+        })
+    }
+
+    pub fn text(&self) -> &str {
+        &self.text
+    }
+
+    pub fn identity(&self) -> &str {
+        &self.identity
+    }
+
+    /// The text with custom properties and aliases in sorted order.
+    pub fn normalized_text(&self) -> String {
+        rewrite(&self.identity, &self.dependencies, true)
+            .map_or_else(|_| self.text.clone(), |sorted| sorted.document.to_string())
+    }
+
+    pub fn resolved_text(&self) -> Result<String, Error> {
+        inline::inline(&self.text, &self.dependencies)
+    }
+
+    pub fn check_names(&self) -> Result<(), Error> {
+        let names = self.definitions.values().map(|named| &named.full_name);
+        match names.filter(|name| Name::new(*name).is_err()).min() {
+            None => Ok(()),
+            Some(name) => Err(Error::schema(format!(
+                "{name} is not a valid Avro name: use only letters, digits and underscores \
+                 between the dots, and do not begin with a digit"
+            ))),
+        }
+    }
+
+    pub fn check_reads(&self, writer: &Self) -> Vec<Incompatibility> {
+        compatibility::check(&self.types(), &writer.types())
+    }
+
+    pub fn encode(&self, value: &Value) -> Result<Vec<u8>, Error> {
+        encode::encode(self.types(), value).map_err(Error::InvalidValue)
+    }
+
+    pub fn decode(&self, data: &[u8]) -> Result<Value, Error> {
+        decode::decode(self, data).map_err(|reason| {
+            Error::InvalidRecord(format!("cannot decode the record as Avro: {reason}"))
+        })
+    }
+
+    fn types(&self) -> Types<'_> {
+        Types {
+            root: self.layouts.last().expect("the schema has a layout"),
+            resolved: ResolvedSchema::new_with_schemata(self.layouts.iter().collect())
+                .expect("the names were resolved when the schema was parsed"),
+            definitions: &self.definitions,
+        }
+    }
+}
+
+impl<'a> Types<'a> {
+    fn resolve(&self, schema: &'a Schema) -> &'a Schema {
+        if let Schema::Ref { name } = schema { self.resolved.get_names()[name] } else { schema }
+    }
+
+    fn definition(&self, name: &Name) -> &'a Definition {
+        &self.definitions[name.name()]
+    }
+
+    /// The name that identifies a branch of a union in Avro's JSON encoding.
+    fn label(&self, schema: &Schema) -> &'a str {
+        match schema.name() {
+            Some(name) => &self.definition(name).full_name,
+            None => base_type(schema),
+        }
+    }
+}
+
+/// The name of a type, disregarding its logical type.
+fn base_type(schema: &Schema) -> &'static str {
+    match schema {
+        Schema::Null => "null",
+        Schema::Boolean => "boolean",
+        Schema::Int | Schema::Date | Schema::TimeMillis => "int",
+        Schema::Long
+        | Schema::TimeMicros
+        | Schema::TimestampMillis
+        | Schema::TimestampMicros
+        | Schema::TimestampNanos
+        | Schema::LocalTimestampMillis
+        | Schema::LocalTimestampMicros
+        | Schema::LocalTimestampNanos => "long",
+        Schema::Float => "float",
+        Schema::Double => "double",
+        Schema::String | Schema::Uuid(UuidSchema::String) => "string",
+        Schema::Bytes
+        | Schema::BigDecimal
+        | Schema::Decimal(_)
+        | Schema::Uuid(_)
+        | Schema::Fixed(_)
+        | Schema::Duration(_) => fixed_size(schema).map_or("bytes", |_| "fixed"),
+        Schema::Array(_) => "array",
+        Schema::Map(_) => "map",
+        Schema::Union(_) => "union",
+        Schema::Record(_) => "record",
+        Schema::Enum(_) => "enum",
+        Schema::Ref { .. } => "reference",
+    }
+}
+
+fn fixed_size(schema: &Schema) -> Option<usize> {
+    let (Schema::Fixed(fixed)
+    | Schema::Duration(fixed)
+    | Schema::Uuid(UuidSchema::Fixed(fixed))
+    | Schema::Decimal(DecimalSchema { inner: InnerDecimalSchema::Fixed(fixed), .. })) = schema
+    else {
+        return None;
+    };
+    Some(fixed.size)
+}
+
+/// Splits a full name into its namespace, which may be empty, and its simple name.
+fn split_name(full_name: &str) -> (&str, &str) {
+    full_name.rsplit_once('.').unwrap_or(("", full_name))
+}

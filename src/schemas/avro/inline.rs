@@ -1,0 +1,85 @@
+//! Writes out the types that a schema takes from its references, each where it is first used.
+
+use std::collections::HashMap;
+
+use super::rewrite::{MAX_DEPTH, PRIMITIVES, rewrite};
+use super::split_name;
+use crate::document::Document;
+use crate::{Dependency, Error};
+
+/// The definitions of named types, by `NAMESPACE.NAME`. The namespace may be empty.
+type Definitions = HashMap<String, Document>;
+
+/// Returns a text that needs no references. The schema must be valid.
+pub(super) fn inline(text: &str, dependencies: &[Dependency]) -> Result<String, Error> {
+    let mut definitions = Definitions::new();
+    for dependency in dependencies {
+        extract(&mut Document::parse(&dependency.text)?, "", &mut definitions);
+    }
+    let mut root = Document::parse(text)?;
+    extract(&mut root, "", &mut definitions);
+    insert(&mut root, &mut definitions, 0)?;
+    Ok(rewrite(&root.to_string(), &[], false)?.document.to_string())
+}
+
+/// Moves every named type into `definitions`, and leaves its key wherever the type is used.
+fn extract(node: &mut Document, enclosing: &str, definitions: &mut Definitions) {
+    match (node.as_str().or(node.get_str("type")), node.get_str("name")) {
+        (Some(kind), _) if PRIMITIVES.contains(&kind) => {}
+        (Some("record" | "error" | "enum" | "fixed"), Some(name)) => {
+            let key = qualify(name, node.get_str("namespace").unwrap_or(enclosing));
+            let mut definition = std::mem::replace(node, key.as_str().into());
+            if let Some(name) = get_mut(&mut definition, "name") {
+                *name = node.clone();
+            }
+            // A record may use its own name.
+            definitions.insert(key.clone(), node.clone());
+            for inner in inner_types(&mut definition) {
+                extract(inner, split_name(&key).0, definitions);
+            }
+            definitions.insert(key, definition);
+        }
+        (Some("array" | "map") | None, _) => {
+            inner_types(node).into_iter().for_each(|inner| extract(inner, enclosing, definitions));
+        }
+        (Some(name), _) => {
+            let key = Some(qualify(name, enclosing)).filter(|key| definitions.contains_key(key));
+            *node = Document::String(key.unwrap_or_else(|| qualify(name, "")));
+        }
+    }
+}
+
+/// Moves each definition to the first place that uses it.
+fn insert(node: &mut Document, definitions: &mut Definitions, depth: usize) -> Result<(), Error> {
+    if depth == MAX_DEPTH {
+        return Err(Error::schema(format!("types are nested more than {MAX_DEPTH} levels deep")));
+    }
+    if let Some(definition) = node.as_str().and_then(|key| definitions.remove(key)) {
+        *node = definition;
+    }
+    inner_types(node).into_iter().try_for_each(|inner| insert(inner, definitions, depth + 1))
+}
+
+fn inner_types(node: &mut Document) -> Vec<&mut Document> {
+    if let Document::Array(branches) = node {
+        return branches.iter_mut().collect();
+    }
+    match node.get_str("type") {
+        Some("array") => Vec::from_iter(get_mut(node, "items")),
+        Some("map") => Vec::from_iter(get_mut(node, "values")),
+        Some("record" | "error") => {
+            let Some(Document::Array(fields)) = get_mut(node, "fields") else { return Vec::new() };
+            fields.iter_mut().filter_map(|field| get_mut(field, "type")).collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+fn get_mut<'a>(node: &'a mut Document, key: &str) -> Option<&'a mut Document> {
+    let Document::Object(entries) = node else { return None };
+    entries.iter_mut().find(|(name, _)| name == key).map(|(_, value)| value)
+}
+
+fn qualify(name: &str, namespace: &str) -> String {
+    if name.contains('.') { name.to_owned() } else { format!("{namespace}.{name}") }
+}

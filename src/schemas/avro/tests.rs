@@ -1,0 +1,258 @@
+//! Tests of Avro schemas. Their JSON is written with single quotes.
+
+use serde_json::{Value, json};
+
+use crate::testing::{self, assert_error, assert_verdict, value};
+use crate::{Error, Format, Schema};
+
+const DECIMAL: &str = "{'type':'bytes','logicalType':'decimal','precision':4,'scale':2}";
+const MONEY: &str = "{'type':'fixed','name':'M','size':3,'logicalType':'decimal','precision':4}";
+const COLOR: &str = "{'type':'enum','name':'Color','symbols':['RED','SEA-GREEN']}";
+
+fn parse(text: &str) -> Result<Schema, Error> {
+    testing::parse(Format::Avro, text, &[])
+}
+
+/// A record whose fields are named `a`, `b` and so on. Attributes may follow a field's type.
+fn record(name: &str, types: &[&str]) -> String {
+    let field = |(name, kind)| format!("{{'name':'{name}','type':{kind}}}");
+    let fields: Vec<_> = ('a'..).zip(types).map(field).collect();
+    format!("{{'type':'record','name':'{name}','fields':[{}]}}", fields.join(","))
+}
+
+fn array(items: &str) -> String {
+    format!("{{'type':'array','items':{items}}}")
+}
+
+fn logical(base: &str, name: &str) -> String {
+    format!("{{'type':'{base}','logicalType':'{name}'}}")
+}
+
+fn framed(data: &[u8]) -> Vec<u8> {
+    [&[0, 0, 0, 0, 7], data].concat()
+}
+
+#[test]
+fn text_is_what_java_prints() {
+    for (given, expected) in [
+        ("{ 'type': 'string', 'name': 'ignored' }", "'string'"),
+        ("{'z':1.50,'type':'int','a':{'y':1,'x':2}}", "{'type':'int','z':1.50,'a':{'y':1,'x':2}}"),
+        (
+            "{'aliases':['n.G','.H'],'x':1,'size':2,'doc':'d','name':'n.F','type':'fixed'}",
+            "{'type':'fixed','name':'F','namespace':'n','doc':'d','size':2,'x':1,\
+             'aliases':['G','.H']}",
+        ),
+        (
+            &record("n.R", &["['null','n.R'],'x':1,'order':'ascending','default':null"]),
+            "{'type':'record','name':'R','namespace':'n','fields':[\
+             {'name':'a','type':['null','R'],'default':null,'x':1}]}",
+        ),
+        (
+            &record("n.R", &[&record(".S", &[]), "'S'"]),
+            "{'type':'record','name':'R','namespace':'n','fields':[{'name':'a','type':\
+             {'type':'record','name':'S','namespace':'','fields':[]}},{'name':'b','type':'S'}]}",
+        ),
+    ] {
+        let expected = expected.replace('\'', "\"");
+        assert_eq!(parse(given).unwrap().text(), expected);
+        assert_eq!(parse(&expected).unwrap().text(), expected);
+    }
+}
+
+#[test]
+fn identity_ignores_only_notation() {
+    // Each row has two fields, and whether they are the same without and with normalization.
+    for (left, right, expected) in [
+        ("'int'", "{ 'type': 'int' }", (true, true)),
+        ("'int','x':1,'y':2", "'int','y':2,'x':1", (true, true)),
+        ("'int','aliases':['x','y']", "'int','aliases':['y','x']", (false, true)),
+        ("'int'", "'int','aliases':['x']", (false, false)),
+        ("'int'", "'int','doc':'d'", (false, false)),
+        ("'int','default':1", "'int','default':2", (false, false)),
+        ("'int'", &logical("int", "unheard-of"), (false, false)),
+        ("'string'", "{'type':'string','avro.java.string':'String'}", (false, false)),
+        ("['int','null']", "['null','int']", (false, false)),
+    ] {
+        let [left, right] = [left, right].map(|field| parse(&record("R", &[field])).unwrap());
+        let normalized = left.normalized_text() == right.normalized_text();
+        assert_eq!((left.identity() == right.identity(), normalized), expected, "{right:?}");
+    }
+}
+
+#[test]
+fn stored_schemas_may_have_invalid_names_and_defaults() {
+    let schema = parse(&record("my-server.Value", &["'int','default':null"])).unwrap();
+    assert_eq!(schema.decode(&framed(&[2])), Ok(json!({"a": 1})));
+    assert_error(schema.check_new(), "my-server.Value is not a valid Avro name");
+    assert_error(schema.encode(7, None, &json!({})), "its default is unusable");
+}
+
+#[test]
+fn invalid_schemas_are_explained() {
+    for (text, expected) in [
+        ("{'type':", "not valid JSON"),
+        ("{'a':1}", "expected a type's name"),
+        (&record("R", &[&record("S", &["'text'"])]), "field a.a: the type text is unknown"),
+        (&record("R", &["'array','items':'int'"]), "needs an object of its own"),
+        (&record("R", &[COLOR, COLOR]), "Color is already defined"),
+        (&COLOR.replace("SEA-GREEN", "RED"), "Color declares RED twice"),
+        ("['int',{'type':'int','logicalType':'date'}]", "twice"),
+        ("['int',['long']]", "union"),
+        ("{'type':'fixed','name':'F','size':99999999999}", "size"),
+        (&("[".repeat(10_000) + &"]".repeat(10_000)), "levels deep"),
+        (&(0..64).fold("'int'".to_owned(), |inner, _| array(&inner)), "levels deep"),
+        (&record(&"x".repeat(600), &[]), "1 to 512 bytes"),
+    ] {
+        assert_error(parse(text), expected);
+    }
+}
+
+#[test]
+fn references_stay_names_and_may_share_a_type() {
+    let (car, bus) = (record("Car", &[COLOR]), record("Bus", &[COLOR]));
+    let with_bus =
+        |bus| testing::parse(Format::Avro, "['Car','Bus']", &[("car", &car), ("bus", bus)]);
+    let schema = with_bus(&bus).unwrap();
+    assert_eq!(schema.text(), r#"["Car","Bus"]"#);
+    assert_eq!(schema.decode(&framed(&[2, 0])), Ok(json!({"Bus": {"a": "RED"}})));
+    let (blue, numbered) = (bus.replace("RED", "BLUE"), record("Bus", &["'int'"]));
+    assert_error(with_bus(&blue), "defines Color differently");
+    assert_verdict(&with_bus(&numbered).unwrap(), &schema, "field Bus.a");
+}
+
+#[test]
+fn compatibility_follows_schema_resolution() {
+    let of = |types: &[&str]| record("R", types);
+    let red = COLOR.replace(",'SEA-GREEN'", "");
+    let extend = |text: &str, attribute: &str| format!("{{{attribute},{}", &text[1..]);
+    let (has_int, has_long) = (record("S", &["'int'"]), record("S", &["'long'"]));
+    // Each row has a reader, a writer, and the problem if there is one.
+    for (reader, writer, expected) in [
+        ("'double'", "'int'", ""),
+        ("'bytes'", "'string'", ""),
+        ("'int'", "'long'", "the reader's int cannot read the writer's long"),
+        ("['null','long']", "'int'", ""),
+        ("'long'", "['int','long']", ""),
+        ("'int'", "['null','int']", "the writer's null"),
+        (&logical("long", "timestamp-millis"), "'long'", ""),
+        (&array("'int'"), &array("'string'"), "the writer's string"),
+        (&of(&[]), &of(&["'int'"]), ""),
+        (&of(&["['null','int'],'default':null"]), &of(&[]), ""),
+        (&of(&["['null','int']"]), &of(&[]), "field R.a: the writer lacks"),
+        (&of(&["'int'", "'int','aliases':['a']"]), &of(&["'int'"]), ""),
+        (&record("other.R", &[]), &of(&[]), ""),
+        (&record("S", &[]), &of(&[]), "aliases"),
+        (&extend(&record("S", &[]), "'aliases':['R']"), &of(&[]), ""),
+        (COLOR, &red, ""),
+        (&red, COLOR, "neither the symbol SEA-GREEN"),
+        (&extend(&red, "'default':'RED'"), COLOR, ""),
+        (&of(&["['null','R']", "'long'"]), &of(&["['null','R']", "'int'"]), ""),
+        (&of(&[&format!("['null',{has_long}]"), "'S'"]), &of(&["'null'", &has_int]), ""),
+        (&of(&[&format!("['null',{has_int}]"), "'S'"]), &of(&["'null'", &has_long]), "S.a"),
+        (&MONEY.replace('3', "4"), MONEY, "expects 4 bytes"),
+        (&DECIMAL.replace('4', "9"), DECIMAL, ""),
+        (&DECIMAL.replace('2', "3"), DECIMAL, "decimal(4, 3)"),
+    ] {
+        assert_verdict(&parse(reader).unwrap(), &parse(writer).unwrap(), expected);
+    }
+}
+
+#[test]
+fn values_have_the_specified_bytes_and_decode_readably() {
+    let defaults =
+        record("R", &["['null','int'],'default':null", &format!("{DECIMAL},'default':'d'")]);
+    // Each row has a schema, a value, its bytes, and the decoded value if that differs.
+    let cases: &[(&str, &str, &[u8], &str)] = &[
+        ("'float'", "0.1", &[0xcd, 0xcc, 0xcc, 0x3d], ""),
+        ("'float'", "'-Infinity'", &[0, 0, 0x80, 0xff], ""),
+        ("'bytes'", "'aÿ'", &[4, b'a', 0xff], ""),
+        (COLOR, "'SEA-GREEN'", &[2], ""),
+        ("['null','string']", "{'string':'a'}", &[2, 2, b'a'], "'a'"),
+        ("['int','long']", "1", &[0, 2], ""),
+        ("['int','long']", "{'long':1}", &[2, 2], ""),
+        ("['int',{'type':'map','values':'int'}]", "{'map':{'int':0}}", b"\x02\x02\x06int\0\0", ""),
+        (&defaults, "{}", &[0, 2, 100], "{'a':null,'b':'1.00'}"),
+        (DECIMAL, "1.5", &[4, 0, 150], "'1.50'"),
+        (&record("R", &[MONEY, "'M'"]), "{'a':'-2','b':'1'}", &[255, 255, 254, 0, 0, 1], ""),
+        (&logical("int", "date"), "'1969-12-31'", &[1], ""),
+        (&logical("int", "time-millis"), "1", &[2], "'00:00:00.001'"),
+        (&logical("int", "time-millis"), "-1", &[1], ""),
+        (&logical("long", "timestamp-millis"), "'1969-12-31T23:59:59.999Z'", &[1], ""),
+        (&logical("long", "local-timestamp-micros"), "'1970-01-01T00:00:00.000002'", &[4], ""),
+        (&logical("string", "uuid"), "'x'", &[2, b'x'], ""),
+        (&logical("bytes", "decimal"), "'x'", &[2, b'x'], ""),
+    ];
+    for (text, given, bytes, decoded) in cases {
+        let schema = parse(text).unwrap();
+        let decoded = value(if decoded.is_empty() { given } else { decoded });
+        assert_eq!(schema.encode(7, None, &value(given)), Ok(framed(bytes)), "{text}");
+        assert_eq!(schema.encode(7, None, &decoded), Ok(framed(bytes)), "{text}");
+        assert_eq!(schema.decode(&framed(bytes)), Ok(decoded), "{text}");
+    }
+}
+
+#[test]
+fn invalid_values_are_explained() {
+    let order = record("Order", &[&array(&format!("['null',{}]", record("Line", &[COLOR])))]);
+    for (text, given, expected) in [
+        (&*order, "{'a':[null,{'a':1}]}", "field a[1].a: expected one of RED, SEA-GREEN, but"),
+        (&order, "{'b':1}", "field b: Order has no such field; it has a"),
+        (&order, "{}", "field a: it is missing and has no default; expected an array"),
+        ("['int','string']", "true", "one of the types int, string, but found true"),
+        ("'int'", "3000000000", "32 bits"),
+        ("'float'", "1e100", "a float"),
+        (DECIMAL, "1.005", "2 digits before the point and 2 after"),
+        (DECIMAL, "100", "2 digits"),
+        (DECIMAL, "'1e999999999'", "2 digits"),
+        (&logical("int", "date"), "'today'", "a date such as"),
+        (&record("R", &["'R','default':{}"]), "{}", "levels deep"),
+    ] {
+        assert_error(parse(text).unwrap().encode(7, None, &value(given)), expected);
+    }
+}
+
+#[test]
+fn hostile_records_are_refused() {
+    let huge_decimal = [&[0x80, 0x40][..], &[1; 4096]].concat();
+    let cases: &[(&str, &[u8], &str)] = &[
+        ("'int'", &[2, 2], "longer than its schema"),
+        ("'string'", &[8, b'a'], "shorter than its schema"),
+        (COLOR, &[4], "cannot decode"),
+        (&record("R", &["'R'"]), &[], "levels deep"),
+        (&record("R", &["['null','R']"]), &[2; 10_000], "levels deep"),
+        (&array("'null'"), &[0xfe, 0xff, 0xff, 0x01, 0], "too large"),
+        ("{'type':'fixed','name':'F','size':2000000000}", &[], "too large"),
+        (DECIMAL, &huge_decimal, "too many digits"),
+    ];
+    for (text, bytes, expected) in cases {
+        assert_error(parse(text).unwrap().decode(&framed(bytes)), expected);
+    }
+}
+
+#[test]
+fn exponential_schema_compares_but_its_values_are_refused() {
+    let text = (1..14).fold(record("R0", &[]), |inner, level| {
+        let again = format!("'R{}','default':{{}}", level - 1);
+        record(&format!("R{level}"), &[&format!("{inner},'default':{{}}"), &again, &again, &again])
+    });
+    let schema = parse(&text).unwrap();
+    assert_verdict(&schema, &schema, "");
+    assert_error(schema.decode(&framed(&[])), "too large");
+    assert_error(schema.encode(7, None, &json!({})), "too large");
+}
+
+#[test]
+fn deepest_schemas_fit_the_stack() {
+    parse(&(0..63).fold("'int'".to_owned(), |inner, _| array(&inner))).unwrap();
+    let arrays = (0..39).fold(("'null'".to_owned(), Value::Null), |(text, value), _| {
+        (array(&text), json!([value]))
+    });
+    let records = (0..39).fold(("'null'".to_owned(), Value::Null), |(text, value), level| {
+        (record(&format!("R{level}"), &[&text]), json!({"a": value}))
+    });
+    for (text, value) in [arrays, records] {
+        parse(&(0..10).fold(text.clone(), |inner, _| array(&inner))).unwrap();
+        let schema = parse(&text).unwrap();
+        assert_eq!(schema.decode(&schema.encode(7, None, &value).unwrap()), Ok(value));
+    }
+}

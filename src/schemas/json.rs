@@ -1,0 +1,75 @@
+//! JSON Schema, from draft 4 to 2020-12. A schema that names no draft is taken for draft 7.
+
+mod compatibility;
+mod graph;
+mod references;
+mod rules;
+#[cfg(test)]
+mod tests;
+mod validate;
+
+use std::sync::OnceLock;
+
+use serde_json::Value;
+
+use self::graph::Graph;
+use self::validate::Validator;
+use crate::document::Document;
+use crate::{Dependency, Error, Incompatibility};
+
+pub(crate) struct JsonSchema {
+    text: String,
+    sorted_text: String,
+    graph: Graph,
+    /// Compiled on first use, so that a schema can be registered even if we cannot validate with
+    /// it, as when a pattern uses look-ahead.
+    validator: OnceLock<Result<Validator, Error>>,
+}
+
+impl JsonSchema {
+    pub fn parse(text: &str, dependencies: &[Dependency]) -> Result<Self, Error> {
+        let mut document = Document::parse(text)?;
+        let mut documents = vec![("", document.to_value())];
+        for dependency in dependencies {
+            let parsed =
+                Document::parse(&dependency.text).map_err(|error| dependency.blame(&error))?;
+            documents.push((&dependency.name, parsed.to_value()));
+        }
+        let graph = Graph::build(&documents).map_err(Error::schema)?;
+        let text = document.to_string();
+        document.sort_keys();
+        Ok(Self { text, sorted_text: document.to_string(), graph, validator: OnceLock::new() })
+    }
+
+    pub fn text(&self) -> &str {
+        &self.text
+    }
+
+    /// Karapace sorts the keys of what it stores, so a client would not find its schema among
+    /// mirrored ones if their order mattered.
+    pub fn identity(&self) -> &str {
+        &self.sorted_text
+    }
+
+    pub fn normalized_text(&self) -> String {
+        self.sorted_text.clone()
+    }
+
+    pub fn check_reads(&self, writer: &Self) -> Vec<Incompatibility> {
+        Vec::from_iter(compatibility::check(&self.graph, &writer.graph).err())
+    }
+
+    pub fn encode(&self, value: &Value) -> Result<Vec<u8>, Error> {
+        let validator = self.validator.get_or_init(|| {
+            Validator::compile(&self.graph).map_err(|reason| {
+                Error::schema(format!(
+                    "Heliograph cannot check values against this schema, so write the record \
+                     with a client instead: {reason}"
+                ))
+            })
+        });
+        let validator = validator.as_ref().map_err(Error::clone)?;
+        validator.check(&self.graph, value).map_err(Error::InvalidValue)?;
+        Ok(value.to_string().into_bytes())
+    }
+}

@@ -1,0 +1,167 @@
+//! Tests of JSON schemas. Their JSON is written with single quotes.
+
+use serde_json::json;
+
+use crate::testing::{self, assert_error, assert_verdict, value};
+use crate::{Error, Format, Schema};
+
+const INTEGER: &str = "{'type':'integer'}";
+const NUMBER: &str = "{'type':'number'}";
+const DRAFT_2020: &str = "'$schema':'https://json-schema.org/draft/2020-12/schema'";
+
+fn parse(text: &str) -> Result<Schema, Error> {
+    testing::parse(Format::Json, text, &[])
+}
+
+/// Definitions of the form `link`, in which `NEXT` refers to the following one.
+fn chain(length: usize, link: &str, last: &str) -> String {
+    let mut text = "{'$ref':'#/$defs/0','$defs':{".to_owned();
+    for index in 0..length {
+        let next = format!("{{'$ref':'#/$defs/{}'}}", index + 1);
+        text += &format!("'{index}':{},", link.replace("NEXT", &next));
+    }
+    text + &format!("'{length}':{last}}}}}")
+}
+
+/// Each row has a schema, a narrower one, and the reason why the latter cannot read the former.
+fn assert_wider(rows: &[(&str, &str, &str)]) {
+    for (wide, narrow, problem) in rows {
+        let (wide, narrow) = (parse(wide).unwrap(), parse(narrow).unwrap());
+        assert_verdict(&wide, &narrow, "");
+        assert_verdict(&narrow, &wide, problem);
+    }
+}
+
+#[test]
+fn text_keeps_the_order_of_keys_and_identity_ignores_it() {
+    let schema = parse("{ 'type': 'number', 'maximum': 1.50 }").unwrap();
+    assert_eq!(schema.text(), r#"{"type":"number","maximum":1.50}"#);
+    assert_eq!(schema.normalized_text(), r#"{"maximum":1.50,"type":"number"}"#);
+    assert_eq!(schema.identity(), parse(&schema.normalized_text()).unwrap().identity());
+    assert_ne!(parse("{}").unwrap().identity(), parse("{'title':'t'}").unwrap().identity());
+}
+
+#[test]
+fn invalid_schemas_are_explained() {
+    for (text, expected) in [
+        ("'string'", "must be an object or a boolean"),
+        ("{'properties':{'a':{'type':'int'}}}", "at #/properties/a: keyword type: value must be"),
+        ("{'multipleOf':0}", "keyword multipleOf"),
+        ("{'oneOf':{}}", "oneOf must be a list"),
+        ("{'$ref':'#/missing'}", "points to nothing"),
+        ("{'$ref':'file:///dev/zero'}", "never opened"),
+        ("{'$ref':'http://127.0.0.1:1/a.json'}", "never opened"),
+        ("{'anyOf':[{'$ref':'#'}]}", "cycle"),
+        (&chain(2_000, "NEXT", "{}"), "a chain of more than"),
+        (&("{'not':".repeat(1_000) + "{}" + &"}".repeat(1_000)), "levels deep"),
+    ] {
+        assert_error(parse(text), expected);
+    }
+}
+
+#[test]
+fn references_resolve_by_name_id_pointer_and_anchor() {
+    let target = "{'$id':'http://x/b/id.json','type':'integer',\
+                  '$defs':{'a b+':{'$anchor':'here','$ref':'#'}}}";
+    for reference in
+        ["n.json", "./n.json", "../b/id.json", "/b/id.json#here", "n.json#/$defs/a%20b+"]
+    {
+        let text = format!("{{'$id':'http://x/a/root.json','items':{{'$ref':'{reference}'}}}}");
+        let with =
+            |target: &str| testing::parse(Format::Json, &text, &[("n.json", target)]).unwrap();
+        assert_error(with(target).encode(1, None, &json!([1, "x"])), "field 1: want integer");
+        assert_verdict(&with(target), &with(&target.replace("integer", "number")), "type number");
+    }
+}
+
+#[test]
+fn only_the_wider_of_two_schemas_reads_the_other() {
+    assert_wider(&[
+        ("true", "false", "allows none"),
+        (NUMBER, INTEGER, "type number"),
+        ("{'title':'a','x':1}", "{'description':'b','minLength':0}", ""),
+        ("{'type':['integer','null']}", "{'oneOf':[{'type':'null'},{'type':'integer'}]}", ""),
+        ("{'enum':['a','b']}", "{'const':'a'}", "the writer allows"),
+        ("{'maxLength':3}", "{'maxLength':2}", "maxLength"),
+        ("{'maximum':9007199254740993}", "{'maximum':9007199254740992}", "maximum"),
+        ("{'minimum':1}", "{'minimum':1,'exclusiveMinimum':true}", "exclusiveMinimum"),
+        ("{'multipleOf':0.1}", "{'multipleOf':0.3}", "multipleOf"),
+        ("{}", "{'uniqueItems':true}", "uniqueItems"),
+        ("{'items':[{}]}", "{'items':[{}],'additionalItems':false}", "field []"),
+        ("{'contains':{},'minContains':0}", "{'contains':{}}", "minContains"),
+        ("{'not':{'type':'integer'}}", "{'not':{'type':'number'}}", "CannotJudge"),
+        ("{'minimum':1}", "{'allOf':[{'minimum':1},{'maximum':5}]}", "maximum"),
+        ("{'anyOf':[{'const':1},{'const':2}]}", "{'anyOf':[{'const':2}]}", "allows 1"),
+        ("{}", "{'pattern':'a'}", "CannotJudge"),
+        ("{}", "{'format':'email'}", "CannotJudge"),
+        ("{}", "{'if':{'const':1},'then':false}", "CannotJudge"),
+        ("{}", "{'allOf':[{}],'unevaluatedProperties':false}", "CannotJudge"),
+    ]);
+}
+
+#[test]
+fn properties_are_judged_by_the_content_model() {
+    let with_a = |rest: &str| format!("{{'properties':{{'a':{INTEGER}}}{rest}}}");
+    let tree = |leaf| format!("{{'properties':{{'a':{{'items':{{'$ref':'#'}}}},'b':{leaf}}}}}");
+    assert_wider(&[
+        ("{}", &with_a(""), "only the reader declares the property a"),
+        ("{}", "{'properties':{'a':{}}}", ""),
+        ("{}", "{'additionalProperties':false}", "allows additional properties"),
+        (&with_a(",'additionalProperties':false"), "{'unevaluatedProperties':false}", "field a"),
+        (&with_a(""), "{'additionalProperties':{'type':'integer'}}", "field *"),
+        (&with_a(""), "{'patternProperties':{'^a':{'type':'integer'}}}", "CannotJudge"),
+        (&with_a(""), &with_a(",'required':['a']"), "requires the property a"),
+        ("{}", "{'properties':{'a':{'default':1}},'required':['a']}", ""),
+        ("{}", "{'dependencies':{'a':['b']}}", "a depend on b"),
+        ("{}", "{'dependencies':{'a':{'required':['b']}}}", "requires the property b"),
+        (&tree(NUMBER), &tree(INTEGER), "b: the writer allows the type number"),
+    ]);
+}
+
+#[test]
+fn values_are_validated_by_their_draft() {
+    let siblings = "'$ref':'#/$defs/a','maximum':1,'$defs':{'a':{'type':'integer'}}";
+    // Each row has a schema, a valid value, an invalid one, and the latter's problem.
+    for (text, valid, invalid, expected) in [
+        ("{'items':{'required':['a']}}", "[{'a':1}]", "[{}]", "field 0: missing properties 'a'"),
+        ("{'additionalProperties':false}", "{}", "{'b':1}", "'b' not allowed"),
+        (r"{'pattern':'^\\w{1,255}$'}", "'a'", "'é'", "does not match"),
+        ("{'format':'date'}", "'2025-01-31'", "'today'", "not valid date"),
+        ("{'$schema':'file:///dev/zero','type':'null'}", "null", "1", "want null"),
+        (&format!("{{{siblings}}}"), "2", "'a'", "want integer"),
+        (&format!("{{{DRAFT_2020},{siblings}}}"), "1", "2", "must be <=1"),
+    ] {
+        let schema = parse(text).unwrap();
+        let record = schema.encode(1, None, &value(valid)).unwrap();
+        assert_eq!(schema.decode(&record), Ok(value(valid)));
+        assert_error(schema.encode(1, None, &value(invalid)), expected);
+    }
+}
+
+#[test]
+fn unsupported_pattern_parses_but_does_not_encode() {
+    for pattern in ["^(?!a)", "((a{999}){999}){999}"] {
+        let schema = parse(&format!("{{'pattern':'{pattern}'}}")).unwrap();
+        assert_verdict(&schema, &schema, "");
+        assert_error(schema.encode(1, None, &json!("b")), "cannot check values");
+    }
+}
+
+#[test]
+fn hostile_schemas_exhaust_neither_stack_nor_time() {
+    let pair =
+        |length, link| [NUMBER, INTEGER].map(|last| parse(&chain(length, link, last)).unwrap());
+    let [wide, narrow] = pair(300, "{'type':'object','properties':{'a':NEXT}}");
+    assert_verdict(&wide, &wide, "");
+    assert_verdict(&wide, &narrow, "too complex");
+    let [wide, narrow] = pair(15, "{'anyOf':[NEXT,NEXT,NEXT,NEXT,NEXT]}");
+    assert_verdict(&narrow, &wide, "type number");
+    assert_error(wide.encode(1, None, &json!("a")), "too complex");
+    let [wide, narrow] = pair(20, "{'type':'object','properties':{'a':NEXT,'b':NEXT,'c':NEXT}}");
+    assert_verdict(&wide, &narrow, "");
+
+    let list = parse("{'type':'object','properties':{'a':{'$ref':'#'}}}").unwrap();
+    let nested = |depth| (0..depth).fold(json!(1), |inner, _| json!({"a": inner}));
+    assert_error(list.encode(1, None, &nested(32)), "want object");
+    assert_error(list.encode(1, None, &nested(33)), "too complex");
+}

@@ -1,0 +1,93 @@
+//! Protobuf schemas, which clients register as `.proto` text or as a descriptor in base64.
+//!
+//! Two schemas are the same if they compile to the same declarations. Comments, the file's name,
+//! the order of options and the way a type's name is qualified do not count. An application
+//! therefore finds the schema that was registered from the file that it was compiled from.
+
+mod built_in;
+mod compatibility;
+mod declarations;
+mod linker;
+mod options;
+mod printer;
+mod records;
+#[cfg(test)]
+mod tests;
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use serde_json::Value;
+
+use self::linker::LinkedFile;
+use self::printer::Order;
+use crate::{Dependency, Error, Incompatibility};
+
+/// One `.proto` file, with the files that it imports.
+#[derive(Debug)]
+pub(crate) struct ProtobufSchema {
+    file: LinkedFile,
+    text: String,
+    identity: String,
+}
+
+impl ProtobufSchema {
+    pub(crate) fn parse(text: &str, dependencies: &[Dependency]) -> Result<Self, Error> {
+        let parse = || {
+            // A descriptor is stored as text, so that text is what must be valid.
+            let text = match linker::descriptor_bytes(text) {
+                Some(_) => printer::print(&linker::link(text, dependencies)?, Order::Declared),
+                None => text.to_owned(),
+            };
+            let file = linker::link(&text, dependencies)?;
+            Ok(ProtobufSchema { identity: printer::print(&file, Order::Declared), file, text })
+        };
+        without_panic(parse, Error::schema)
+    }
+
+    /// The text as it was given, or the text of the descriptor that was given.
+    pub(crate) fn text(&self) -> &str {
+        &self.text
+    }
+
+    pub(crate) fn normalized_text(&self) -> String {
+        printer::print(&self.file, Order::Sorted)
+    }
+
+    pub(crate) fn identity(&self) -> &str {
+        &self.identity
+    }
+
+    /// The file's descriptor in base64.
+    pub(crate) fn serialized(&self) -> String {
+        BASE64_STANDARD.encode(self.file.serialize())
+    }
+
+    pub(crate) fn check_reads(&self, writer: &ProtobufSchema) -> Vec<Incompatibility> {
+        compatibility::check(&self.file.descriptor, &writer.file.descriptor)
+    }
+
+    /// Returns the message's indexes, followed by its data.
+    pub(crate) fn encode(&self, message: Option<&str>, value: &Value) -> Result<Vec<u8>, Error> {
+        let encode =
+            || records::encode(&self.file.descriptor, message, value).map_err(Error::InvalidValue);
+        without_panic(encode, Error::InvalidValue)
+    }
+
+    pub(crate) fn decode(&self, bytes: &[u8]) -> Result<Value, Error> {
+        let decode =
+            || records::decode(&self.file.descriptor, bytes).map_err(Error::InvalidRecord);
+        without_panic(decode, Error::InvalidRecord)
+    }
+}
+
+/// The library trusts that `protoc` has checked a descriptor, and panics on some that it has not.
+fn without_panic<T>(
+    work: impl FnOnce() -> Result<T, Error>,
+    error: fn(String) -> Error,
+) -> Result<T, Error> {
+    catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|_| {
+        Err(error("the Protobuf library cannot use this schema: check it with protoc".to_owned()))
+    })
+}

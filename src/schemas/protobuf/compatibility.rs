@@ -1,0 +1,171 @@
+//! Whether one Protobuf schema reads the records of another, by the rules of Confluent's registry.
+//! Messages are matched by name, and fields by number. Any change to an enum is compatible.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use prost_reflect::{Cardinality, FieldDescriptor, FileDescriptor, Kind, MessageDescriptor};
+
+use super::declarations::{all_messages, declared_oneof};
+use crate::Incompatibility;
+
+pub(super) fn check(reader: &FileDescriptor, writer: &FileDescriptor) -> Vec<Incompatibility> {
+    let (read, written) = (reader.package_name(), writer.package_name());
+    if read != written {
+        let problem =
+            format!("the reader's package is \"{read}\", but the writer's is \"{written}\"");
+        return vec![Incompatibility::Breaking(problem)];
+    }
+    let mut check = Check { pending: VecDeque::new(), found: Vec::new() };
+    for written in all_messages(writer).into_iter().filter(|it| !it.is_map_entry()) {
+        let read = reader.parent_pool().get_message_by_name(written.full_name());
+        match read.filter(|it| it.parent_file() == *reader) {
+            Some(read) => check.pending.push_back((read, written)),
+            None => check.breaking(written.full_name(), "the reader lacks this message"),
+        }
+    }
+    let mut compared = BTreeSet::new();
+    while let Some((read, written)) = check.pending.pop_front() {
+        if compared.insert([read.full_name(), written.full_name()].join(" ")) {
+            check.fields(&read, &written);
+            check.oneofs(&read, &written);
+            check.extensions(&read, &written);
+        }
+    }
+    check.found
+}
+
+struct Check {
+    /// The reader's and the writer's messages that are still to be compared.
+    pending: VecDeque<(MessageDescriptor, MessageDescriptor)>,
+    found: Vec<Incompatibility>,
+}
+
+impl Check {
+    fn fields(&mut self, reader: &MessageDescriptor, writer: &MessageDescriptor) {
+        for read in reader.fields() {
+            let written = writer.get_field(read.number());
+            if read.is_required() && !written.as_ref().is_some_and(FieldDescriptor::is_required) {
+                let problem = "the reader requires this field, but the writer does not";
+                self.breaking(read.full_name(), problem);
+            } else if let Some(written) = written {
+                self.field(&read, &written);
+            }
+        }
+        for written in writer.fields().filter(FieldDescriptor::is_required) {
+            if reader.get_field(written.number()).is_none() {
+                self.breaking(written.full_name(), "the reader lacks this required field");
+            }
+        }
+    }
+
+    fn field(&mut self, read: &FieldDescriptor, written: &FieldDescriptor) {
+        let is_compatible = match (read.kind(), written.kind()) {
+            (Kind::Message(reader), Kind::Message(writer)) => {
+                let is_same =
+                    reader.full_name() == writer.full_name() || read.is_map() && written.is_map();
+                if is_same {
+                    self.pending.push_back((reader, writer));
+                }
+                is_same && read.is_group() == written.is_group()
+            }
+            (Kind::String | Kind::Bytes, Kind::String | Kind::Bytes) => true,
+            // Repeated numbers may be packed, which a single field cannot read.
+            (reader, writer) => {
+                encoding(reader) == encoding(writer) && read.cardinality() == written.cardinality()
+            }
+        };
+        if !is_compatible {
+            let problem = format!(
+                "field {} is {} for the reader, but {} for the writer",
+                read.number(),
+                describe(read),
+                describe(written)
+            );
+            self.breaking(read.full_name(), &problem);
+        }
+    }
+
+    fn oneofs(&mut self, reader: &MessageDescriptor, writer: &MessageDescriptor) {
+        let mut names = BTreeSet::new();
+        for oneof in reader.oneofs().filter(|it| !it.is_synthetic()) {
+            names.insert(oneof.name().to_owned());
+            let mut written = oneof.fields().filter_map(|it| writer.get_field(it.number()));
+            let Some(first) = written.next() else { continue };
+            let origin = declared_oneof(&first);
+            if let Some(other) =
+                written.find(|it| origin.is_none() || declared_oneof(it) != origin)
+            {
+                let problem = format!(
+                    "the writer can set both {} and {}, but the reader's oneof keeps only one",
+                    first.name(),
+                    other.name()
+                );
+                self.breaking(oneof.full_name(), &problem);
+            }
+        }
+        for oneof in writer.oneofs().filter(|it| names.contains(it.name())) {
+            for written in oneof.fields() {
+                let read = reader.get_field(written.number()).and_then(|it| declared_oneof(&it));
+                if read.is_none_or(|it| it.name() != oneof.name()) {
+                    let problem = format!("the reader's oneof {} lacks this field", oneof.name());
+                    self.breaking(written.full_name(), &problem);
+                }
+            }
+        }
+    }
+
+    /// Extensions may be added and removed. There is no rule for one that changes.
+    fn extensions(&mut self, reader: &MessageDescriptor, writer: &MessageDescriptor) {
+        let shape = |it: &prost_reflect::ExtensionDescriptor| {
+            (format!("{:?}", it.kind()), it.cardinality(), it.is_group())
+        };
+        let mut changed: Vec<_> =
+            reader.extensions().filter(|it| writer.get_field(it.number()).is_some()).collect();
+        let by_number: BTreeMap<_, _> = reader.extensions().map(|it| (it.number(), it)).collect();
+        for written in writer.extensions() {
+            let read = by_number.get(&written.number());
+            if reader.get_field(written.number()).is_some()
+                || read.is_some_and(|read| shape(read) != shape(&written))
+            {
+                changed.push(written);
+            } else if let (Some(Kind::Message(read)), Kind::Message(written)) =
+                (read.map(|it| it.kind()), written.kind())
+            {
+                self.pending.push_back((read, written));
+            }
+        }
+        for extension in changed {
+            let problem = "there is no rule for a change to an extension";
+            let path = extension.full_name();
+            self.found.push(Incompatibility::CannotJudge(format!("{path}: {problem}")));
+        }
+    }
+
+    fn breaking(&mut self, path: &str, problem: &str) {
+        self.found.push(Incompatibility::Breaking(format!("{path}: {problem}")));
+    }
+}
+
+/// One type that stands for all those with the same encoding.
+fn encoding(kind: Kind) -> Kind {
+    match kind {
+        Kind::Int32 | Kind::Int64 | Kind::Uint32 | Kind::Uint64 | Kind::Bool | Kind::Enum(_) => {
+            Kind::Int64
+        }
+        Kind::Sint32 | Kind::Sint64 => Kind::Sint64,
+        Kind::Fixed32 | Kind::Sfixed32 => Kind::Fixed32,
+        Kind::Fixed64 | Kind::Sfixed64 => Kind::Fixed64,
+        Kind::String | Kind::Bytes => Kind::Bytes,
+        Kind::Float | Kind::Double | Kind::Message(_) => kind,
+    }
+}
+
+fn describe(field: &FieldDescriptor) -> String {
+    let label = match field.cardinality() {
+        Cardinality::Repeated if field.is_map() => return "a map".to_owned(),
+        Cardinality::Repeated => "repeated ",
+        Cardinality::Required => "required ",
+        Cardinality::Optional => "",
+    };
+    format!("{label}{}{:?}", if field.is_group() { "group " } else { "" }, field.kind())
+}

@@ -1,0 +1,227 @@
+//! Parses a file and its imports, and resolves the names in them. Imports come from the schema's
+//! references and from the built-in files, never from the disk.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use prost_reflect::prost::{DecodeError, Message};
+use prost_reflect::prost_types::{FileDescriptorProto, SourceCodeInfo};
+use prost_reflect::{DescriptorPool, DynamicMessage, FileDescriptor, ReflectMessage};
+
+use super::built_in;
+use super::declarations::{self, Fault, UndeclaredOptions};
+use crate::{Dependency, Error};
+
+/// The name that Confluent's registry gives to every schema's own file.
+const ROOT_NAME: &str = "default";
+const IMPORT_DEPTH_MAX: usize = 64;
+/// In a debug build, the lexer takes a stack frame for each such byte of a comment or a string.
+const LINE_NON_ASCII_BYTES_MAX: usize = 3000;
+
+/// A file whose names are resolved.
+#[derive(Debug)]
+pub(super) struct LinkedFile {
+    /// Its imports are all the files that it can see, rather than those that it declares.
+    pub descriptor: FileDescriptor,
+    /// Has only the name, and the imports as they were declared.
+    pub header: FileDescriptorProto,
+    pub undeclared_options: UndeclaredOptions,
+}
+
+impl LinkedFile {
+    /// The descriptor as clients expect it.
+    pub fn serialize(&self) -> Vec<u8> {
+        with_header(&self.descriptor.encode_to_vec(), &self.header)
+            .expect("the library decodes a descriptor that it has encoded")
+    }
+}
+
+/// The descriptor, if that is what a schema is. No `.proto` text is valid base64.
+pub(super) fn descriptor_bytes(schema: &str) -> Option<Vec<u8>> {
+    BASE64_STANDARD.decode(schema.split_ascii_whitespace().collect::<String>()).ok()
+}
+
+/// Compiles a schema, which is text or a descriptor.
+pub(super) fn link(schema: &str, dependencies: &[Dependency]) -> Result<LinkedFile, Error> {
+    if schema.trim().is_empty() {
+        return Err(Error::schema("the schema is empty"));
+    }
+    if dependencies.iter().any(|it| it.name == ROOT_NAME) {
+        return Err(Error::schema(format!("a reference must not be named \"{ROOT_NAME}\"")));
+    }
+    let mut linker = Linker {
+        pool: DescriptorPool::new(),
+        references: dependencies.iter().map(|it| (it.name.as_str(), it.text.as_str())).collect(),
+        exports: BTreeMap::new(),
+    };
+    linker.add(ROOT_NAME, Source::parse(schema)?, 0)
+}
+
+struct Linker<'a> {
+    pool: DescriptorPool,
+    /// The references that no file has imported yet.
+    references: BTreeMap<&'a str, &'a str>,
+    /// The files that become visible by importing a file. The library's own search follows public
+    /// imports for one step only, and never ends if they form a cycle.
+    exports: BTreeMap<String, BTreeSet<String>>,
+}
+
+impl Linker<'_> {
+    fn add(&mut self, name: &str, source: Source, depth: usize) -> Result<LinkedFile, Error> {
+        let Source { mut file, bytes } = source;
+        // With the locations, the library takes quadratic time.
+        let locations = file.source_code_info.take().unwrap_or_default();
+        let header = FileDescriptorProto {
+            name: Some(name.to_owned()),
+            dependency: std::mem::take(&mut file.dependency),
+            public_dependency: std::mem::take(&mut file.public_dependency),
+            weak_dependency: std::mem::take(&mut file.weak_dependency),
+            ..FileDescriptorProto::default()
+        };
+        file.name = Some(name.to_owned());
+        file.dependency = self.add_imports(&header, &locations, depth)?;
+        let undeclared_options =
+            declarations::prepare(&mut file, &self.pool).map_err(|it| locate(it, &locations))?;
+        let added = match bytes {
+            Some(bytes) => {
+                let FileDescriptorProto { name, dependency, .. } = file;
+                let visible = FileDescriptorProto { name, dependency, ..Default::default() };
+                let bytes = with_header(&bytes, &visible).map_err(Error::schema)?;
+                self.pool.decode_file_descriptor_proto(bytes.as_slice())
+            }
+            None => self.pool.add_file_descriptor_proto(file),
+        };
+        added.map_err(|error| {
+            let path = error.path().unwrap_or_default().to_vec();
+            locate(Fault { path, message: error.to_string().replace('\'', "\"") }, &locations)
+        })?;
+        let descriptor = self.pool.get_file_by_name(name).expect("the file was just added");
+        declarations::check_maps(&descriptor).map_err(|it| locate(it, &locations))?;
+        Ok(LinkedFile { descriptor, header, undeclared_options })
+    }
+
+    /// Adds what a file imports, and returns the files that it can see.
+    fn add_imports(
+        &mut self,
+        header: &FileDescriptorProto,
+        locations: &SourceCodeInfo,
+        depth: usize,
+    ) -> Result<Vec<String>, Error> {
+        let mut visible = BTreeSet::new();
+        let mut exported = BTreeSet::from([header.name().to_owned()]);
+        let mut seen = BTreeSet::new();
+        let mut missing = Vec::new();
+        let error = |index, message| {
+            locate(Fault { path: vec![declarations::FILE_IMPORTS, index], message }, locations)
+        };
+        for (index, name) in (0..).zip(&header.dependency) {
+            if !seen.insert(name) {
+                return Err(error(index, format!("\"{name}\" is imported twice")));
+            }
+            let Some(files) = self.import(name, depth)? else {
+                missing.push((index, name));
+                continue;
+            };
+            if header.public_dependency.contains(&index) {
+                exported.extend(files.iter().cloned());
+            }
+            visible.extend(files);
+        }
+        for (index, name) in missing {
+            // Karapace stores references whose names differ from the imports that they stand for.
+            let Some(unused) = self.references.keys().next().copied() else {
+                let advice = "register that file, and add a reference with this name";
+                return Err(error(index, format!("the import \"{name}\" is unknown: {advice}")));
+            };
+            visible.extend(self.import(unused, depth)?.unwrap_or_default());
+        }
+        self.exports.insert(header.name().to_owned(), exported);
+        Ok(visible.into_iter().collect())
+    }
+
+    /// Returns the files that the import makes visible, or `None` if there is no such file.
+    fn import(&mut self, name: &str, depth: usize) -> Result<Option<BTreeSet<String>>, Error> {
+        if depth >= IMPORT_DEPTH_MAX {
+            return Err(Error::schema(format!("imports are nested over {IMPORT_DEPTH_MAX} deep")));
+        }
+        if !self.exports.contains_key(name) {
+            let Some(source) = self.take_source(name) else { return Ok(None) };
+            source
+                .and_then(|source| self.add(name, source, depth + 1))
+                .map_err(|error| Error::schema(format!("in \"{name}\": {error}")))?;
+        }
+        Ok(self.exports.get(name).cloned())
+    }
+
+    fn take_source(&mut self, name: &str) -> Option<Result<Source, Error>> {
+        let reference = self.references.remove(name);
+        // The library's conversion to JSON relies on its own version of the well-known types.
+        if let Some(known) = DescriptorPool::global().get_file_by_name(name) {
+            return Some(Ok(Source { file: known.file_descriptor_proto().clone(), bytes: None }));
+        }
+        reference.map(Source::parse).or_else(|| Some(Source::parse(&built_in::text(name)?)))
+    }
+}
+
+/// A file whose names are not resolved yet.
+struct Source {
+    file: FileDescriptorProto,
+    /// The descriptor, if one was given. Only its bytes have the custom options.
+    bytes: Option<Vec<u8>>,
+}
+
+impl Source {
+    fn parse(schema: &str) -> Result<Source, Error> {
+        let Some(bytes) = descriptor_bytes(schema) else {
+            return Ok(Source { file: parse_text(schema)?, bytes: None });
+        };
+        let decoded = FileDescriptorProto::decode(bytes.as_slice()).ok();
+        let Some(file) = decoded.filter(|it| it.encoded_len() > 0) else {
+            return Err(Error::schema("expected .proto text, or a file's descriptor in base64"));
+        };
+        if file.syntax() == "editions" {
+            return Err(Error::schema(NO_EDITIONS));
+        }
+        Ok(Source { file, bytes: Some(bytes) })
+    }
+}
+
+const NO_EDITIONS: &str = "Protobuf editions are not supported: use syntax = \"proto3\"";
+
+fn parse_text(text: &str) -> Result<FileDescriptorProto, Error> {
+    let text = text.trim_start_matches('\u{feff}');
+    let non_ascii = |line: &str| line.bytes().filter(|byte| !byte.is_ascii()).count();
+    if let Some(index) = text.lines().position(|it| non_ascii(it) > LINE_NON_ASCII_BYTES_MAX) {
+        let message =
+            format!("a line has over {LINE_NON_ASCII_BYTES_MAX} non-ASCII bytes: split it");
+        return Err(Error::InvalidSchema { message, line: Some(index + 1) });
+    }
+    protox_parse::parse(ROOT_NAME, text).map_err(|error| {
+        let parts = error.span().and_then(|span| text.split_at_checked(span.start));
+        let (before, after) = parts.unwrap_or((text.trim_end(), ""));
+        let is_edition = after.split([' ', '=']).next() == Some("edition");
+        Error::InvalidSchema {
+            message: if is_edition { NO_EDITIONS.to_owned() } else { error.to_string() },
+            line: Some(before.matches('\n').count() + 1),
+        }
+    })
+}
+
+/// Replaces the name and the imports in a descriptor, and keeps its custom options.
+fn with_header(bytes: &[u8], header: &FileDescriptorProto) -> Result<Vec<u8>, DecodeError> {
+    let mut file = DynamicMessage::decode(header.descriptor(), bytes)?;
+    for field in ["dependency", "public_dependency", "weak_dependency", "source_code_info"] {
+        file.clear_field_by_name(field);
+    }
+    file.merge(header.encode_to_vec().as_slice())?;
+    Ok(file.encode_to_vec())
+}
+
+/// Adds the line of the innermost declaration that contains the fault.
+fn locate(fault: Fault, locations: &SourceCodeInfo) -> Error {
+    let around = locations.location.iter().filter(|it| fault.path.starts_with(&it.path));
+    let innermost = around.filter(|it| !it.path.is_empty()).max_by_key(|it| it.path.len());
+    let index = innermost.and_then(|it| usize::try_from(*it.span.first()?).ok());
+    Error::InvalidSchema { message: fault.message, line: index.map(|index| index + 1) }
+}
