@@ -27,10 +27,11 @@ const FILE_BYTES_MAX: usize = 1 << 20;
 
 /// The crates of ours that each crate may depend on. A crate that is not listed may depend on
 /// none.
-const DIRECTION: [(&str, &[&str]); 20] = [
+const DIRECTION: [(&str, &[&str]); 22] = [
     ("chaos", &[]),
     ("protocol", &[]),
     ("config", &[]),
+    ("schemas", &[]),
     ("storage", &["protocol"]),
     ("mirror", &["protocol"]),
     ("coordinator", &["protocol"]),
@@ -51,12 +52,14 @@ const DIRECTION: [(&str, &[&str]); 20] = [
         ],
     ),
     ("client", &["protocol", "config", "mirror", "net"]),
+    ("registry", &["protocol", "config", "chaos", "net", "actors", "client", "schemas"]),
     ("operations", &["protocol", "config", "mirror", "net", "client"]),
     ("standby", &["protocol", "config", "mirror", "net", "client", "operations"]),
     ("wording", &["protocol", "mirror", "client", "operations", "standby"]),
     (
         "tools",
         &[
+            "schemas",
             "protocol",
             "config",
             "storage",
@@ -72,6 +75,8 @@ const DIRECTION: [(&str, &[&str]); 20] = [
     (
         "console",
         &[
+            "schemas",
+            "registry",
             "protocol",
             "config",
             "mirror",
@@ -87,6 +92,9 @@ const DIRECTION: [(&str, &[&str]); 20] = [
     (
         "embedded",
         &[
+            "schemas",
+            "registry",
+            "raft",
             "protocol",
             "config",
             "storage",
@@ -101,11 +109,18 @@ const DIRECTION: [(&str, &[&str]); 20] = [
             "console",
         ],
     ),
-    ("chaos-test", &["protocol", "chaos", "client", "wording", "tools", "embedded"]),
+    (
+        "chaos-test",
+        &[
+            "protocol", "config", "chaos", "client", "wording", "schemas", "registry", "tools",
+            "embedded",
+        ],
+    ),
     (
         "cli",
         &[
             "chaos-test",
+            "registry",
             "protocol",
             "config",
             "storage",

@@ -1,0 +1,329 @@
+//! The routes of Confluent's REST API, as a function from a request to records and a response.
+
+mod request;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+
+use schemas::Format;
+use serde_json::{Value, json};
+
+use crate::error::{
+    CONFIG_NOT_FOUND, Error, INVALID_SCHEMA, METHOD_NOT_ALLOWED, MODE_NOT_FOUND, ROUTE_NOT_FOUND,
+};
+use crate::record::Record;
+use crate::state::{Decision, LATEST, State, Version, split_context};
+pub use request::Request;
+use request::parse_version;
+
+/// Answers a request. The response is the body, and its status is 200.
+pub fn decide(state: &State, request: &Request) -> Result<Decision<String>, Error> {
+    let segments = request.segments();
+    let path =
+        Vec::from_iter(segments.iter().map(|part| part.strip_prefix(":.:").unwrap_or(part)));
+    let mut handler = Handler { state, request, records: Vec::new() };
+    let body = handler.route(&path)?;
+    // Only now, because serializers rely on a 404 for /associations, whatever its parameters.
+    request.check_parameters()?;
+    // The routes that end in /schema respond with the bare text.
+    let response = body.as_str().map_or_else(|| body.to_string(), str::to_owned);
+    Ok(Decision { records: handler.records, response })
+}
+
+/// Handles one request, and collects the records to write.
+struct Handler<'a> {
+    state: &'a State,
+    request: &'a Request,
+    records: Vec<Record>,
+}
+
+type Response = Result<Value, Error>;
+
+impl Handler<'_> {
+    fn route(&mut self, path: &[&str]) -> Response {
+        let scope = path.get(1).copied().filter(|subject| !subject.is_empty());
+        match (self.request.method.as_str(), path) {
+            ("GET" | "HEAD" | "POST", [""]) => Ok(json!({})),
+            ("GET", ["contexts"]) => self.list_contexts(),
+            ("GET", ["schemas"]) => self.list_schemas(),
+            ("GET", ["schemas", "types"]) => Ok(json!(["JSON", "PROTOBUF", "AVRO"])),
+            ("GET", ["schemas", "ids", id]) => self.get_schema(id),
+            ("GET", ["schemas", "ids", id, "schema"]) => self.text(self.find_id(id)?),
+            ("GET", ["schemas", "ids", id, "subjects"]) => {
+                self.list_uses(id, |version| json!(version.subject))
+            }
+            ("GET", ["schemas", "ids", id, "versions"]) => {
+                self.list_uses(id, |v| json!({"subject": v.subject, "version": v.version}))
+            }
+            ("GET", ["subjects"]) => self.list_subjects(),
+            ("POST", ["subjects", subject]) => self.look_up(subject),
+            ("DELETE", ["subjects", subject]) => self.delete_subject(subject),
+            ("GET", ["subjects", subject, "versions"]) => self.list_versions(subject),
+            ("POST", ["subjects", subject, "versions"]) => self.register(subject),
+            ("GET", ["subjects", subject, "versions", version]) => {
+                self.describe(self.find_version(subject, version)?)
+            }
+            ("DELETE", ["subjects", subject, "versions", version]) => {
+                self.delete_version(subject, parse_version(version)?)
+            }
+            ("GET", ["subjects", subject, "versions", version, "schema"]) => {
+                self.text(self.find_version(subject, version)?)
+            }
+            ("GET", ["subjects", subject, "versions", version, "referencedby"]) => {
+                self.list_referrers(subject, parse_version(version)?)
+            }
+            ("POST", ["compatibility", "subjects", subject, "versions"]) => {
+                self.check_compatibility(subject, None)
+            }
+            ("POST", ["compatibility", "subjects", subject, "versions", version]) => {
+                self.check_compatibility_with(subject, parse_version(version)?)
+            }
+            ("GET", ["config"] | ["config", _]) => self.get_config(scope),
+            ("PUT", ["config"] | ["config", _]) => self.put_config(scope),
+            ("DELETE", ["config"] | ["config", _]) => self.delete_config(scope),
+            ("GET", ["mode"] | ["mode", _]) => self.get_mode(scope),
+            ("PUT", ["mode"] | ["mode", _]) => self.put_mode(scope),
+            ("DELETE", ["mode"] | ["mode", _]) => self.delete_mode(scope),
+            (
+                _,
+                ["config" | "mode" | "subjects" | "schemas"]
+                | ["config" | "mode" | "subjects", _]
+                | ["schemas", "ids", _]
+                | ["subjects", _, "versions"]
+                | ["subjects", _, "versions", _],
+            ) => Err(self.no_route(METHOD_NOT_ALLOWED)),
+            _ => Err(self.no_route(ROUTE_NOT_FOUND)),
+        }
+    }
+
+    fn no_route(&self, code: u32) -> Error {
+        let Request { method, path, .. } = self.request;
+        let message = format!(
+            "This registry does not serve {method} {path}. For its routes, run: heliograph guide \
+             schema-registry"
+        );
+        Error::new(code, message)
+    }
+
+    fn find_id(&self, id: &str) -> Result<&Version, Error> {
+        let id = id.parse().map_err(|_| Error::new(ROUTE_NOT_FOUND, "HTTP 404 Not Found"))?;
+        self.state.find_id(id, &self.request.parameter("subject"))
+    }
+
+    fn find_version(&self, subject: &str, version: &str) -> Result<&Version, Error> {
+        self.state.find_version(subject, parse_version(version)?, self.request.flag("deleted")?)
+    }
+
+    /// The schema in the requested `format`. Clients ask before they know the schema's type, so
+    /// a format of another type has no effect.
+    fn text(&self, version: &Version) -> Response {
+        match (self.request.parameter("format").as_str(), version.format) {
+            ("serialized", Format::Protobuf) => {
+                Ok(self.state.parse_version(version)?.serialized().into())
+            }
+            ("resolved", Format::Avro) if !version.references.is_empty() => {
+                Ok(self.state.parse_version(version)?.resolved_text()?.into())
+            }
+            ("" | "default" | "serialized" | "resolved", _)
+            | ("ignore_extensions", Format::Avro | Format::Json) => Ok((*version.text).into()),
+            (format, _) => Err(Error::unsupported(&format!("format={format}"))),
+        }
+    }
+
+    fn describe(&self, version: &Version) -> Response {
+        let mut fields = version.to_json();
+        fields["schema"] = self.text(version)?;
+        Ok(fields)
+    }
+
+    fn get_schema(&self, id: &str) -> Response {
+        let version = self.find_id(id)?;
+        let mut fields = version.schema_to_json();
+        fields["schema"] = self.text(version)?;
+        if self.request.flag("fetchMaxId")? {
+            fields["maxId"] = self.state.highest_id().into();
+        }
+        Ok(fields)
+    }
+
+    fn list_uses(&self, id: &str, describe: fn(&Version) -> Value) -> Response {
+        let (schema, with_deleted) = (self.find_id(id)?, self.request.flag("deleted")?);
+        let mut versions = Vec::from_iter(self.state.with_id(schema.id));
+        versions
+            .retain(|other| other.is_listed(with_deleted) && other.context() == schema.context());
+        let mut uses = Vec::from_iter(versions.into_iter().map(describe));
+        let mut seen = BTreeSet::new();
+        uses.retain(|item| seen.insert(item.to_string()));
+        self.request.page(uses)
+    }
+
+    fn list_contexts(&self) -> Response {
+        let prefix = self.request.parameter("contextPrefix");
+        let names =
+            self.state.all_versions(true).map(|version| version.context().trim_matches(':'));
+        let names =
+            names.chain(["."]).filter(|name| !name.is_empty() && name.starts_with(&prefix));
+        self.request.page(BTreeSet::from_iter(names).into_iter().map(Value::from).collect())
+    }
+
+    /// The versions that `subjectPrefix` selects. A prefix that begins with `:*:` spans contexts.
+    fn versions_with_prefix(&self, with_deleted: bool) -> Vec<&Version> {
+        let prefix = self.request.parameter("subjectPrefix");
+        let (context, start) = split_context(&prefix);
+        let is_selected = |version: &&Version| {
+            let name = split_context(&version.subject).1;
+            match prefix.strip_prefix(":*:") {
+                Some(start) => name.starts_with(start),
+                None => {
+                    prefix.is_empty() || version.context() == context && name.starts_with(start)
+                }
+            }
+        };
+        self.state.all_versions(with_deleted).filter(is_selected).collect()
+    }
+
+    fn list_schemas(&self) -> Response {
+        let mut versions = self.versions_with_prefix(self.request.flag("deleted")?);
+        if self.request.flag("latestOnly")? {
+            let subjects = versions.chunk_by(|a, b| a.subject == b.subject);
+            versions = subjects.filter_map(|versions| versions.last().copied()).collect();
+        }
+        self.request.page(versions.into_iter().map(Version::to_json).collect())
+    }
+
+    fn list_subjects(&self) -> Response {
+        let only_deleted = self.request.flag("deletedOnly")?;
+        let versions = self.versions_with_prefix(only_deleted || self.request.flag("deleted")?);
+        let subjects = versions
+            .chunk_by(|a, b| a.subject == b.subject)
+            .filter(|versions| !only_deleted || versions.iter().all(|version| version.is_deleted));
+        self.request.page(subjects.map(|versions| json!(versions[0].subject)).collect())
+    }
+
+    fn list_versions(&self, subject: &str) -> Response {
+        let only_deleted = self.request.flag("deletedOnly")?;
+        let with_deleted = only_deleted || self.request.flag("deleted")?;
+        let mut versions = self.state.versions_of(subject, with_deleted);
+        if versions.is_empty() {
+            return Err(Error::subject_not_found(subject));
+        }
+        versions.retain(|version| !only_deleted || version.is_deleted);
+        self.request.page(versions.iter().map(|version| version.version.into()).collect())
+    }
+
+    fn list_referrers(&self, subject: &str, number: i32) -> Response {
+        let target = self.state.find_version(subject, number, number != LATEST)?;
+        let referrers = self.state.referrers(target, self.request.flag("deleted")?);
+        let ids = BTreeSet::from_iter(referrers.iter().map(|version| version.id));
+        self.request.page(ids.into_iter().map(Value::from).collect())
+    }
+
+    fn look_up(&self, subject: &str) -> Response {
+        let (submission, with_deleted) =
+            (self.request.submission()?, self.request.flag("deleted")?);
+        self.describe(self.state.look_up(subject, &submission, with_deleted)?)
+    }
+
+    fn register(&mut self, subject: &str) -> Response {
+        let version =
+            self.write(self.state.decide_submission(subject, &self.request.submission()?)?);
+        if version.contract.is_empty() {
+            return Ok(json!({"id": version.id}));
+        }
+        // The client must learn of the rules that the schema has inherited.
+        self.describe(&version)
+    }
+
+    fn delete_subject(&mut self, subject: &str) -> Response {
+        let is_permanent = self.request.flag("permanent")?;
+        Ok(self.write(self.state.decide_delete_subject(subject, is_permanent)?).into())
+    }
+
+    fn delete_version(&mut self, subject: &str, number: i32) -> Response {
+        let is_permanent = self.request.flag("permanent")?;
+        Ok(self.write(self.state.decide_delete_version(subject, number, is_permanent)?).into())
+    }
+
+    fn write<T>(&mut self, decision: Decision<T>) -> T {
+        self.records = decision.records;
+        decision.response
+    }
+
+    fn check_compatibility_with(&self, subject: &str, number: i32) -> Response {
+        let version = self.state.find_version(subject, number, false).ok();
+        if version.is_none() && number != LATEST {
+            return Err(Error::version_not_found(number));
+        }
+        self.check_compatibility(subject, version)
+    }
+
+    fn check_compatibility(&self, subject: &str, version: Option<&Version>) -> Response {
+        let is_verbose = self.request.flag("verbose")?;
+        let schema = self.request.submission()?.schema;
+        let reasons = match self.state.test_compatibility(subject, &schema, version) {
+            // A bare "false" would claim more than we know about an uncertain change.
+            Ok(verdict) if is_verbose || verdict.is_uncertain => verdict.reasons,
+            Ok(verdict) => return Ok(json!({"is_compatible": verdict.reasons.is_empty()})),
+            Err(error) if is_verbose && error.code == INVALID_SCHEMA => vec![error.message],
+            Err(error) => return Err(error),
+        };
+        Ok(json!({"is_compatible": reasons.is_empty(), "messages": reasons}))
+    }
+
+    fn get_config(&self, scope: Option<&str>) -> Response {
+        let inherits = self.request.flag("defaultToGlobal")?;
+        let Some(subject) = scope.filter(|_| !inherits) else {
+            return Ok(self.state.effective_config(scope).into());
+        };
+        let config = self.state.config(scope).cloned().map(Value::Object);
+        config.ok_or_else(|| not_configured(CONFIG_NOT_FOUND, subject, "compatibility"))
+    }
+
+    fn put_config(&mut self, scope: Option<&str>) -> Response {
+        let mut update = self.request.object()?;
+        update.retain(|_, field| !field.is_null());
+        self.records = self.state.decide_config(scope, &update)?;
+        Ok(update.into())
+    }
+
+    fn delete_config(&mut self, scope: Option<&str>) -> Response {
+        if let (Some(subject), None) = (scope, self.state.config(scope)) {
+            return Err(Error::subject_not_found(subject));
+        }
+        self.state.check_writable(scope)?;
+        self.records.push(Record::config(scope, None));
+        self.get_config(scope)
+    }
+
+    fn get_mode(&self, scope: Option<&str>) -> Response {
+        if let (Some(subject), None) = (scope, self.state.mode(scope))
+            && !self.request.flag("defaultToGlobal")?
+        {
+            return Err(not_configured(MODE_NOT_FOUND, subject, "mode"));
+        }
+        Ok(json!({"mode": self.state.effective_mode(scope)}))
+    }
+
+    fn put_mode(&mut self, scope: Option<&str>) -> Response {
+        let update = self.request.object()?;
+        let mode = update.get("mode").and_then(Value::as_str).unwrap_or_default();
+        self.records = self.state.decide_mode(scope, mode, self.request.flag("force")?)?;
+        Ok(json!({"mode": mode}))
+    }
+
+    fn delete_mode(&mut self, scope: Option<&str>) -> Response {
+        if let (Some(subject), None) = (scope, self.state.mode(scope)) {
+            return Err(Error::subject_not_found(subject));
+        }
+        self.records.push(Record::mode(scope, None));
+        self.get_mode(scope)
+    }
+}
+
+fn not_configured(code: u32, subject: &str, setting: &str) -> Error {
+    Error::new(
+        code,
+        format!("Subject '{subject}' does not have subject-level {setting} configured"),
+    )
+}

@@ -1,0 +1,260 @@
+//! The subjects, versions and settings that result from replaying `_schemas`.
+//!
+//! The `decide_` functions return records and change nothing. A subject named `:.CONTEXT:NAME`
+//! belongs to one of Confluent's contexts, each of which has ids of its own.
+
+mod compatibility;
+mod deletion;
+mod references;
+mod registration;
+mod settings;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use schemas::{Format, Schema};
+use serde_json::{Value, json};
+
+use crate::error::{Error, SCHEMA_NOT_FOUND};
+use crate::record::{Change, Object, Record, Reference};
+pub(crate) use registration::Submission;
+
+/// The version number that stands for a subject's latest version.
+pub(crate) const LATEST: i32 = -1;
+
+/// The unlisted subject that keeps the ids of removed schemas taken, even after compaction. Each
+/// is a soft-deleted version whose number is the id, so other registries can read the topic too.
+const ARCHIVE: &str = "_heliograph-archive";
+
+/// A subject and a version number.
+type VersionKey = (String, i32);
+
+/// Everything that the registry knows.
+#[derive(Debug, Default)]
+pub struct State {
+    versions: BTreeMap<VersionKey, Version>,
+    /// The versions that have each id, in any context, in the order of their records.
+    ids: BTreeMap<i32, Vec<VersionKey>>,
+    /// By subject; `None` is the whole registry.
+    configs: BTreeMap<Option<String>, Object>,
+    modes: BTreeMap<Option<String>, String>,
+    highest_id: i32,
+    first_free_id: i32,
+    /// Schemas are parsed on first use, so that a large topic replays quickly.
+    parsed: Mutex<BTreeMap<VersionKey, Result<Arc<Schema>, Error>>>,
+}
+
+/// A schema to register.
+#[derive(Clone, Debug)]
+pub struct NewSchema {
+    pub format: Format,
+    pub text: String,
+    pub references: Vec<Reference>,
+}
+
+/// One version of a subject.
+#[derive(Clone, Debug)]
+pub struct Version {
+    pub subject: String,
+    pub version: i32,
+    pub id: i32,
+    pub format: Format,
+    pub text: Arc<str>,
+    pub references: Vec<Reference>,
+    /// The fields `metadata` and `ruleSet`, if the schema has them.
+    pub(crate) contract: Object,
+    pub(crate) is_deleted: bool,
+    /// Marks a schema that a permanent deletion archived, which is no longer served by its id.
+    pub(crate) is_purged: bool,
+}
+
+/// The records to write, and the response to give once they are written.
+#[derive(Debug)]
+pub struct Decision<T> {
+    pub records: Vec<Record>,
+    pub response: T,
+}
+
+impl State {
+    /// Applies one record. An unreadable record changes nothing.
+    pub fn replay(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), Error> {
+        match Change::decode(key, value)? {
+            Change::PutVersion(version) => self.put(version),
+            Change::RemoveVersion { subject, version } => self.remove(&(subject, version)),
+            Change::SoftDeleteSubject { subject, up_to_version } => {
+                let range = (subject.clone(), i32::MIN)..=(subject, up_to_version);
+                self.versions.range_mut(range).for_each(|(_, version)| version.is_deleted = true);
+            }
+            Change::RemoveSoftDeleted { subject } => {
+                let versions = self.versions_in_scope(subject.as_deref()).into_iter();
+                let deleted = versions.filter(|version| version.is_deleted).map(Version::key);
+                Vec::from_iter(deleted).iter().for_each(|key| self.remove(key));
+            }
+            Change::SetConfig { subject, config } => set(&mut self.configs, subject, config),
+            Change::SetMode { subject, mode } => set(&mut self.modes, subject, mode),
+            Change::Nothing => {}
+        }
+        Ok(())
+    }
+
+    fn put(&mut self, version: Version) {
+        let key = version.key();
+        if self.versions.get(&key).is_none_or(|old| old.id != version.id) {
+            self.remove(&key);
+            self.ids.entry(version.id).or_default().push(key.clone());
+        }
+        // A schema may have failed to parse for lack of this version.
+        self.parsed.get_mut().retain(|other, schema| schema.is_ok() && *other != key);
+        self.highest_id = self.highest_id.max(version.id);
+        self.versions.insert(key, version);
+    }
+
+    fn remove(&mut self, key: &VersionKey) {
+        if let Some(version) = self.versions.remove(key) {
+            self.ids.entry(version.id).or_default().retain(|other| other != key);
+            self.parsed.get_mut().clear();
+        }
+    }
+
+    /// Makes new ids begin at `id`, or above.
+    pub fn set_first_free_id(&mut self, id: i32) {
+        self.first_free_id = id;
+    }
+
+    /// The highest id in any replayed record, or 0.
+    pub fn highest_id(&self) -> i32 {
+        self.highest_id
+    }
+
+    /// The schema that has this id in the default context.
+    pub fn schema(&self, id: i32) -> Result<Arc<Schema>, Error> {
+        self.parse_version(self.find_id(id, "")?)
+    }
+
+    /// The subjects that have a version that is not deleted, sorted.
+    pub fn subjects(&self) -> Vec<String> {
+        let mut subjects = Vec::from_iter(self.all_versions(false).map(|v| v.subject.clone()));
+        subjects.dedup();
+        subjects
+    }
+
+    /// The subject's versions that are not deleted, oldest first.
+    pub fn versions(&self, subject: &str) -> Vec<Version> {
+        self.versions_of(subject, false).into_iter().cloned().collect()
+    }
+
+    /// The versions of all subjects, sorted by subject and version.
+    pub(crate) fn all_versions(&self, with_deleted: bool) -> impl Iterator<Item = &Version> {
+        self.versions.values().filter(move |version| version.is_listed(with_deleted))
+    }
+
+    pub(crate) fn versions_of(&self, subject: &str, with_deleted: bool) -> Vec<&Version> {
+        let range = (subject.to_owned(), i32::MIN)..=(subject.to_owned(), i32::MAX);
+        let versions = self.versions.range(range).map(|(_, version)| version);
+        versions.filter(|version| version.is_listed(with_deleted)).collect()
+    }
+
+    /// The versions of a subject, a context or the whole registry, including soft-deleted ones.
+    fn versions_in_scope(&self, scope: Option<&str>) -> Vec<&Version> {
+        let is_in_scope = |version: &&Version| {
+            scope.is_none_or(|scope| scope == version.subject || scope == version.context())
+        };
+        self.all_versions(true).filter(is_in_scope).collect()
+    }
+
+    /// Finds a version by its number, which may be [`LATEST`].
+    pub(crate) fn find_version(
+        &self,
+        subject: &str,
+        number: i32,
+        with_deleted: bool,
+    ) -> Result<&Version, Error> {
+        // Clients follow the references of an archived schema without asking for deleted ones.
+        if let Some(version) = self.versions.get(&(subject.to_owned(), number))
+            && (version.is_listed(with_deleted) || version.is_archived())
+        {
+            return Ok(version);
+        }
+        match self.versions_of(subject, with_deleted).pop() {
+            Some(latest) if number == LATEST => Ok(latest),
+            Some(_) => Err(Error::version_not_found(number)),
+            None => Err(Error::subject_not_found(subject)),
+        }
+    }
+
+    /// Finds an id in the context of `subject`, or else under that subject in another context.
+    pub(crate) fn find_id(&self, id: i32, subject: &str) -> Result<&Version, Error> {
+        self.definition(split_context(subject).0, id)
+            .or_else(|| self.with_id(id).find(|v| split_context(&v.subject).1 == subject))
+            .filter(|version| !version.is_purged)
+            .ok_or_else(|| Error::new(SCHEMA_NOT_FOUND, format!("Schema {id} not found")))
+    }
+
+    /// The version that says what an id means. If a damaged topic gives the id to several schemas,
+    /// the first one counts, as in Confluent's registry.
+    fn definition(&self, context: &str, id: i32) -> Option<&Version> {
+        let versions = self.with_id(id).filter(|version| version.context() == context);
+        versions.min_by_key(|version| version.is_archived())
+    }
+
+    pub(crate) fn with_id(&self, id: i32) -> impl Iterator<Item = &Version> {
+        self.ids.get(&id).into_iter().flatten().filter_map(|key| self.versions.get(key))
+    }
+}
+
+impl Version {
+    fn key(&self) -> VersionKey {
+        (self.subject.clone(), self.version)
+    }
+
+    pub(crate) fn context(&self) -> &str {
+        split_context(&self.subject).0
+    }
+
+    fn is_archived(&self) -> bool {
+        split_context(&self.subject).1 == ARCHIVE
+    }
+
+    pub(crate) fn is_listed(&self, with_deleted: bool) -> bool {
+        (with_deleted || !self.is_deleted) && !self.is_archived()
+    }
+
+    /// The fields that describe the schema. Defaults are left out, as old clients require.
+    pub(crate) fn schema_to_json(&self) -> Value {
+        let mut fields = Value::Object(self.contract.clone());
+        fields["schema"] = (*self.text).into();
+        if self.format != Format::Avro {
+            fields["schemaType"] = self.format.name().into();
+        }
+        if !self.references.is_empty() {
+            fields["references"] = json!(self.references);
+        }
+        fields
+    }
+
+    /// The fields that responses and records have in common.
+    pub(crate) fn to_json(&self) -> Value {
+        let mut fields = self.schema_to_json();
+        fields["subject"] = self.subject.as_str().into();
+        fields["version"] = self.version.into();
+        fields["id"] = self.id.into();
+        fields
+    }
+}
+
+/// Splits `:.test:orders` into `:.test:` and `orders`. The default context, `:.:`, becomes empty.
+pub(crate) fn split_context(subject: &str) -> (&str, &str) {
+    match subject.strip_prefix(":.").and_then(|rest| rest.split_once(':')) {
+        Some(("", name)) => ("", name),
+        Some((_, name)) => subject.split_at(subject.len() - name.len()),
+        None => ("", subject),
+    }
+}
+
+fn set<T>(settings: &mut BTreeMap<Option<String>, T>, subject: Option<String>, value: Option<T>) {
+    match value {
+        Some(value) => settings.insert(subject, value),
+        None => settings.remove(&subject),
+    };
+}

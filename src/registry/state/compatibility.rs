@@ -1,0 +1,121 @@
+//! The compatibility levels: which versions a new schema is compared with, and in which direction.
+
+use schemas::{Incompatibility, Schema};
+
+use super::{NewSchema, State, Version};
+use crate::error::{Error, INCOMPATIBLE_SCHEMA, INVALID_COMPATIBILITY};
+
+/// How many reasons a refusal lists.
+const REASONS_MAX: usize = 10;
+
+const LEVELS: [&str; 7] = [
+    "NONE",
+    "BACKWARD",
+    "BACKWARD_TRANSITIVE",
+    "FORWARD",
+    "FORWARD_TRANSITIVE",
+    "FULL",
+    "FULL_TRANSITIVE",
+];
+
+/// The result of a compatibility check.
+#[derive(Default)]
+pub(crate) struct Verdict {
+    /// Empty if the schema is compatible.
+    pub reasons: Vec<String>,
+    /// The schema is refused only because we cannot judge the change.
+    pub is_uncertain: bool,
+}
+
+impl State {
+    /// Compares a schema with one version, or with those that the subject's level asks for.
+    pub(crate) fn test_compatibility(
+        &self,
+        subject: &str,
+        schema: &NewSchema,
+        version: Option<&Version>,
+    ) -> Result<Verdict, Error> {
+        let versions = version.map_or_else(|| self.versions_of(subject, false), |one| vec![one]);
+        let schema = self.parse(subject, schema)?;
+        schema.check_new()?;
+        self.judge(subject, &schema, &versions)
+    }
+
+    pub(super) fn check_compatible(&self, subject: &str, schema: &Schema) -> Result<(), Error> {
+        let verdict = self.judge(subject, schema, &self.versions_of(subject, false))?;
+        if verdict.reasons.is_empty() {
+            return Ok(());
+        }
+        let message = format!(
+            "Schema being registered {} incompatible with an earlier schema for subject \
+             \"{subject}\". {}",
+            if verdict.is_uncertain { "may be" } else { "is" },
+            verdict.reasons.join(" ")
+        );
+        Err(Error::new(INCOMPATIBLE_SCHEMA, message))
+    }
+
+    fn judge(&self, subject: &str, new: &Schema, versions: &[&Version]) -> Result<Verdict, Error> {
+        let level = self.level(subject)?;
+        let count = match level {
+            "NONE" => 0,
+            "BACKWARD" | "FORWARD" | "FULL" => 1,
+            _ => versions.len(),
+        };
+        for version in versions.iter().rev().take(count) {
+            let findings = self.findings(level, new, version);
+            if findings.is_empty() {
+                continue;
+            }
+            let is_uncertain =
+                findings.iter().all(|(_, found)| matches!(found, Incompatibility::CannotJudge(_)));
+            let mut reasons = Vec::new();
+            for (direction, found) in findings.iter().take(REASONS_MAX) {
+                reasons.push(format!("{direction}: {}.", found.to_string().trim_end_matches('.')));
+            }
+            reasons.push(format!(
+                "The subject's compatibility is {level}. To register the schema anyway, set it to \
+                 NONE: PUT /config/{subject} with {{\"compatibility\": \"NONE\"}}."
+            ));
+            return Ok(Verdict { reasons, is_uncertain });
+        }
+        Ok(Verdict::default())
+    }
+
+    /// The incompatibilities with one version, each with the direction in which it occurs.
+    fn findings(
+        &self,
+        level: &str,
+        new: &Schema,
+        old: &Version,
+    ) -> Vec<(String, Incompatibility)> {
+        let number = old.version;
+        let old = match self.parse_version(old) {
+            Ok(old) => old,
+            Err(error) => {
+                let found = Incompatibility::CannotJudge(error.message);
+                return vec![(format!("Parsing version {number}"), found)];
+            }
+        };
+        let mut findings = Vec::new();
+        let mut check = |reader: &Schema, writer: &Schema, direction: String| {
+            let found = reader.check_reads(writer).into_iter();
+            findings.extend(found.map(|found| (direction.clone(), found)));
+        };
+        if !level.starts_with("FORWARD") {
+            check(new, &old, format!("Reading records of version {number} with the new schema"));
+        }
+        if !level.starts_with("BACKWARD") {
+            check(&old, new, format!("Reading new records with version {number}"));
+        }
+        findings
+    }
+}
+
+pub(super) fn parse_level(text: &str) -> Result<&'static str, Error> {
+    LEVELS.into_iter().find(|level| level.eq_ignore_ascii_case(text)).ok_or_else(|| {
+        let message = "Invalid compatibility level. Valid values are none, backward, forward, \
+                       full, backward_transitive, forward_transitive, and full_transitive";
+        Error::new(INVALID_COMPATIBILITY, message)
+    })
+}

@@ -1,0 +1,159 @@
+//! Soft deletion, permanent deletion and the reset. None of them frees an id.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{ARCHIVE, Decision, LATEST, State, Version};
+use crate::error::{
+    Error, REFERENCE_EXISTS, SUBJECT_NOT_SOFT_DELETED, SUBJECT_SOFT_DELETED,
+    VERSION_NOT_SOFT_DELETED, VERSION_SOFT_DELETED,
+};
+use crate::record::{Record, Reference};
+
+impl State {
+    /// Removes all subjects, configs and modes. Ids are still served, because clients cache them.
+    pub fn decide_reset(&self) -> Decision<()> {
+        let mut records = self.archive(&self.versions_in_scope(None), false);
+        records.extend(self.configs.keys().map(|scope| Record::config(scope.as_deref(), None)));
+        records.extend(self.modes.keys().map(|scope| Record::mode(scope.as_deref(), None)));
+        Decision { records, response: () }
+    }
+
+    /// Responds with the numbers of the versions that it deletes.
+    pub(crate) fn decide_delete_subject(
+        &self,
+        subject: &str,
+        is_permanent: bool,
+    ) -> Result<Decision<Vec<i32>>, Error> {
+        let highest = self.find_version(subject, LATEST, true)?.version;
+        self.check_writable(Some(subject))?;
+        let versions = self.versions_of(subject, is_permanent);
+        let name = format!("Subject '{subject}'");
+        let records = match (is_permanent, versions.iter().all(|version| version.is_deleted)) {
+            (true, true) => self.decide_purge(&versions)?,
+            (true, false) => return Err(not_soft_deleted(SUBJECT_NOT_SOFT_DELETED, &name)),
+            (false, true) => return Err(soft_deleted(SUBJECT_SOFT_DELETED, &name)),
+            (false, false) => {
+                self.check_unreferenced(&versions, false)?;
+                let mut records = vec![Record::delete_subject(subject, highest)];
+                records.extend(self.remove_settings(subject));
+                records
+            }
+        };
+        Ok(Decision { records, response: versions.iter().map(|v| v.version).collect() })
+    }
+
+    /// Responds with the number of the version that it deletes.
+    pub(crate) fn decide_delete_version(
+        &self,
+        subject: &str,
+        number: i32,
+        is_permanent: bool,
+    ) -> Result<Decision<i32>, Error> {
+        let version = self.find_version(subject, number, is_permanent || number != LATEST)?;
+        if version.is_archived() {
+            return Err(Error::subject_not_found(subject));
+        }
+        self.check_writable(Some(subject))?;
+        let name = format!("Subject '{subject}' Version {}", version.version);
+        let records = match (is_permanent, version.is_deleted) {
+            (true, true) => self.decide_purge(&[version])?,
+            (true, false) => return Err(not_soft_deleted(VERSION_NOT_SOFT_DELETED, &name)),
+            (false, true) => return Err(soft_deleted(VERSION_SOFT_DELETED, &name)),
+            (false, false) => {
+                self.check_unreferenced(&[version], false)?;
+                let deleted = Version { is_deleted: true, ..version.clone() };
+                let mut records = vec![Record::schema(&deleted)];
+                if self.versions_of(subject, false).len() == 1 {
+                    records.extend(self.remove_settings(subject));
+                }
+                records
+            }
+        };
+        Ok(Decision { records, response: version.version })
+    }
+
+    /// Deletes versions permanently.
+    pub(super) fn decide_purge(&self, versions: &[&Version]) -> Result<Vec<Record>, Error> {
+        // A soft-deleted schema is still served by its id, so it still needs its references.
+        self.check_unreferenced(versions, true)?;
+        Ok(self.archive(versions, true))
+    }
+
+    fn check_unreferenced(&self, versions: &[&Version], with_deleted: bool) -> Result<(), Error> {
+        let keys = BTreeSet::from_iter(versions.iter().map(|version| version.key()));
+        for user in self.all_versions(with_deleted) {
+            if let Some(target) = self.targets(user).find(|target| keys.contains(&target.key()))
+                && !keys.contains(&user.key())
+            {
+                let message = format!(
+                    "One or more references exist to the schema \
+                     {{magic=1,keytype=SCHEMA,subject={},version={}}}.",
+                    target.subject, target.version
+                );
+                return Err(Error::new(REFERENCE_EXISTS, message));
+            }
+        }
+        Ok(())
+    }
+
+    fn remove_settings(&self, subject: &str) -> Vec<Record> {
+        let subject = Some(subject);
+        let mode = self.mode(subject).map(|_| Record::mode(subject, None));
+        let config = self.config(subject).map(|_| Record::config(subject, None));
+        mode.into_iter().chain(config).collect()
+    }
+
+    /// Copies versions and their dependencies to the archive, and then removes the versions. In
+    /// this order, a crash between two records loses no id.
+    fn archive(&self, versions: &[&Version], is_purged: bool) -> Vec<Record> {
+        let mut copies = BTreeMap::new();
+        let mut pending = versions.to_vec();
+        while let Some(version) = pending.pop() {
+            let version = self.definition(version.context(), version.id).unwrap_or(version);
+            let copy = Version {
+                subject: archive_of(version),
+                version: version.id,
+                references: self.archived_references(&version.subject, &version.references),
+                is_deleted: true,
+                is_purged,
+                ..version.clone()
+            };
+            if copies.insert(copy.key(), copy).is_none() {
+                pending.extend(self.targets(version));
+            }
+        }
+        copies
+            .retain(|key, _| self.versions.get(key).is_none_or(|old| old.is_purged != is_purged));
+        let tombstones = versions.iter().copied().map(Record::tombstone);
+        copies.values().map(Record::schema).chain(tombstones).collect()
+    }
+
+    /// Points references at the archive, because their subjects may get other schemas later.
+    pub(super) fn archived_references(&self, subject: &str, all: &[Reference]) -> Vec<Reference> {
+        let mut references = all.to_vec();
+        for reference in &mut references {
+            if let Ok(target) = self.target(subject, reference) {
+                reference.subject = archive_of(target);
+                reference.version = target.id;
+            }
+        }
+        references
+    }
+}
+
+fn archive_of(version: &Version) -> String {
+    format!("{}{ARCHIVE}", version.context())
+}
+
+fn soft_deleted(code: u32, name: &str) -> Error {
+    // Confluent's registry and Karapace both omit this space for a subject.
+    let space = if code == SUBJECT_SOFT_DELETED { "" } else { " " };
+    Error::new(
+        code,
+        format!("{name} was soft deleted.{space}Set permanent=true to delete permanently"),
+    )
+}
+
+fn not_soft_deleted(code: u32, name: &str) -> Error {
+    Error::new(code, format!("{name} was not deleted first before being permanently deleted"))
+}

@@ -1,0 +1,112 @@
+//! Follows the references between schemas, within limits, and parses a schema with their help.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use schemas::{Dependency, Format, Schema};
+
+use super::{LATEST, NewSchema, State, Version, split_context};
+use crate::error::{Error, INVALID_SCHEMA};
+use crate::record::Reference;
+
+const DEPTH_MAX: usize = 100;
+const DEPENDENCIES_MAX: usize = 1000;
+const DEPENDENCY_MEGABYTES_MAX: usize = 16;
+
+/// A depth-first walk over the schemas that one schema depends on.
+struct Walk<'a> {
+    state: &'a State,
+    format: Format,
+    names: BTreeSet<String>,
+    bytes: usize,
+    dependencies: Vec<Dependency>,
+}
+
+impl State {
+    pub(crate) fn parse_version(&self, version: &Version) -> Result<Arc<Schema>, Error> {
+        let parse = || {
+            let Version { subject, format, text, references, .. } = version;
+            let (text, references) = (text.to_string(), references.clone());
+            self.parse(subject, &NewSchema { format: *format, text, references }).map(Arc::new)
+        };
+        self.parsed.lock().entry(version.key()).or_insert_with(parse).clone()
+    }
+
+    pub(super) fn parse(&self, subject: &str, schema: &NewSchema) -> Result<Schema, Error> {
+        let format = schema.format;
+        let mut walk =
+            Walk { state: self, format, names: BTreeSet::new(), bytes: 0, dependencies: vec![] };
+        walk.visit(subject, &schema.references, 1)?;
+        Schema::parse(format, &schema.text, &walk.dependencies).map_err(|error| {
+            Error::new(INVALID_SCHEMA, format!("Invalid {} schema: {error}", format.name()))
+        })
+    }
+
+    /// The version that a reference in a schema of `subject` points to. It may be soft-deleted.
+    pub(super) fn target(&self, subject: &str, reference: &Reference) -> Result<&Version, Error> {
+        let (context, name) = match split_context(&reference.subject) {
+            (_, name) if name == reference.subject => (split_context(subject).0, name),
+            qualified => qualified,
+        };
+        let with_deleted = reference.version != LATEST;
+        self.find_version(&format!("{context}{name}"), reference.version, with_deleted)
+            .map_err(|_| missing_target(reference))
+    }
+
+    /// The versions that refer directly to `target`.
+    pub(crate) fn referrers(&self, target: &Version, with_deleted: bool) -> Vec<&Version> {
+        let refers = |version: &&Version| self.targets(version).any(|t| std::ptr::eq(t, target));
+        self.all_versions(with_deleted).filter(refers).collect()
+    }
+
+    pub(super) fn targets<'a>(&'a self, user: &'a Version) -> impl Iterator<Item = &'a Version> {
+        user.references.iter().filter_map(|reference| self.target(&user.subject, reference).ok())
+    }
+}
+
+impl Walk<'_> {
+    fn visit(
+        &mut self,
+        subject: &str,
+        references: &[Reference],
+        depth: usize,
+    ) -> Result<(), Error> {
+        for reference in references {
+            // The first use of a name counts, as it does in clients. This also ends a cycle.
+            if !self.names.insert(reference.name.clone()) {
+                continue;
+            }
+            let target = self.state.target(subject, reference)?;
+            if target.format != self.format {
+                let (name, found) = (&reference.name, target.format.name());
+                let expected = self.format.name();
+                let message =
+                    format!("The reference '{name}' is {found}, but must be {expected}.");
+                return Err(Error::new(INVALID_SCHEMA, message));
+            }
+            self.bytes += target.text.len();
+            if depth > DEPTH_MAX
+                || self.names.len() > DEPENDENCIES_MAX
+                || self.bytes > DEPENDENCY_MEGABYTES_MAX << 20
+            {
+                let message = format!(
+                    "The schema has too many references. They may be {DEPTH_MAX} levels deep, and \
+                     reach {DEPENDENCIES_MAX} schemas of {DEPENDENCY_MEGABYTES_MAX} MB in total."
+                );
+                return Err(Error::new(INVALID_SCHEMA, message));
+            }
+            self.visit(&target.subject, &target.references, depth + 1)?;
+            let (name, text) = (reference.name.clone(), target.text.to_string());
+            self.dependencies.push(Dependency { name, text });
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn missing_target(Reference { name, subject, version }: &Reference) -> Error {
+    let message = format!(
+        "The reference '{name}' needs version {version} of the subject '{subject}', which does \
+         not exist. Register that schema first."
+    );
+    Error::new(INVALID_SCHEMA, message)
+}

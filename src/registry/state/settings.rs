@@ -1,0 +1,148 @@
+//! The configs and modes of subjects. A subject of `None` stands for the whole registry.
+
+use serde_json::Value;
+
+use super::compatibility::parse_level;
+use super::registration::check_subject;
+use super::{Decision, State, split_context};
+use crate::error::{Error, INVALID_MODE, NOT_PERMITTED, UNPROCESSABLE};
+use crate::record::{Object, Record, is_set};
+
+/// The name of the level in records and responses. Requests call it `compatibility`.
+const LEVEL: &str = "compatibilityLevel";
+const MODES: [&str; 4] = ["READWRITE", "READONLY", "READONLY_OVERRIDE", "IMPORT"];
+
+impl State {
+    /// The config that is set for exactly this subject.
+    pub(crate) fn config(&self, subject: Option<&str>) -> Option<&Object> {
+        self.configs.get(&subject.map(str::to_owned))
+    }
+
+    pub(crate) fn effective_config(&self, subject: Option<&str>) -> Object {
+        let mut config = Object::from_iter([(LEVEL.to_owned(), "BACKWARD".into())]);
+        for scope in scopes(subject).into_iter().rev() {
+            config.extend(self.config(scope).cloned().unwrap_or_default());
+        }
+        config
+    }
+
+    /// The level for new schemas. Fails if another registry has stored further rules for them.
+    pub(super) fn level(&self, subject: &str) -> Result<&'static str, Error> {
+        let config = self.effective_config(Some(subject));
+        for (name, field) in &config {
+            if name != LEVEL && name != "normalize" && is_set(field) {
+                let message = format!(
+                    "The config of '{subject}' has '{name}', which this registry does not \
+                     support. Remove it with DELETE /config/{subject} or DELETE /config."
+                );
+                return Err(Error::new(NOT_PERMITTED, message));
+            }
+        }
+        parse_level(config.get(LEVEL).and_then(Value::as_str).unwrap_or_default())
+    }
+
+    /// Sets the compatibility level, unless it is set to `level` already.
+    pub fn decide_compatibility(
+        &self,
+        subject: Option<&str>,
+        level: &str,
+    ) -> Result<Decision<()>, Error> {
+        let update = Object::from_iter([("compatibility".to_owned(), level.into())]);
+        Ok(Decision { records: self.decide_config(subject, &update)?, response: () })
+    }
+
+    /// Changes the fields that a request names, and keeps the others.
+    pub(crate) fn decide_config(
+        &self,
+        subject: Option<&str>,
+        update: &Object,
+    ) -> Result<Vec<Record>, Error> {
+        subject.map_or(Ok(()), check_subject)?;
+        let mut changes = Object::new();
+        for (name, field) in update.iter().filter(|(_, field)| !field.is_null()) {
+            if name == "compatibility" || name == LEVEL {
+                let level = parse_level(field.as_str().unwrap_or_default())?;
+                changes.entry(LEVEL).or_insert(level.into());
+            } else if name == "normalize" && field.is_boolean() {
+                changes.insert(name.clone(), field.clone());
+            } else if is_set(field) {
+                return Err(Error::unsupported(name));
+            }
+        }
+        if changes.is_empty() {
+            return Err(Error::new(UNPROCESSABLE, "Give 'compatibility' or 'normalize'."));
+        }
+        let mut config = self.config(subject).cloned().unwrap_or_default();
+        config.extend(changes);
+        if self.config(subject) == Some(&config) {
+            return Ok(Vec::new());
+        }
+        self.check_writable(subject)?;
+        Ok(vec![Record::config(subject, Some(config))])
+    }
+
+    /// The mode that is set for exactly this subject.
+    pub(crate) fn mode(&self, subject: Option<&str>) -> Option<&str> {
+        self.modes.get(&subject.map(str::to_owned)).map(String::as_str)
+    }
+
+    pub(crate) fn effective_mode(&self, subject: Option<&str>) -> &str {
+        self.mode(None)
+            .filter(|mode| *mode == "READONLY_OVERRIDE")
+            .or_else(|| scopes(subject).into_iter().find_map(|scope| self.mode(scope)))
+            .unwrap_or("READWRITE")
+    }
+
+    /// Without `force`, an import needs an empty subject, and removes its soft-deleted versions.
+    pub(crate) fn decide_mode(
+        &self,
+        subject: Option<&str>,
+        mode: &str,
+        force: bool,
+    ) -> Result<Vec<Record>, Error> {
+        subject.map_or(Ok(()), check_subject)?;
+        let Some(mode) = MODES.into_iter().find(|known| known.eq_ignore_ascii_case(mode)) else {
+            let message = format!("Invalid mode. Valid values are {}.", MODES.join(", "));
+            return Err(Error::new(INVALID_MODE, message));
+        };
+        let mut records = Vec::new();
+        if mode == "IMPORT" && self.effective_mode(subject) != mode && !force {
+            let versions = self.versions_in_scope(subject);
+            if versions.iter().any(|version| !version.is_deleted) {
+                let message = "Cannot import since found existing subjects. Delete them, or add \
+                               force=true.";
+                return Err(Error::new(NOT_PERMITTED, message));
+            }
+            records = self.decide_purge(&versions)?;
+        }
+        records.push(Record::mode(subject, Some(mode)));
+        Ok(records)
+    }
+
+    pub(crate) fn check_writable(&self, subject: Option<&str>) -> Result<(), Error> {
+        if matches!(self.effective_mode(subject), "READWRITE" | "IMPORT") {
+            return Ok(());
+        }
+        let scope = subject.map_or("The registry".to_owned(), |name| format!("Subject {name}"));
+        let message = format!("{scope} is in read-only mode. Set the mode to READWRITE first.");
+        Err(Error::new(NOT_PERMITTED, message))
+    }
+
+    /// Checks that the mode permits a new schema, which has an id exactly if it is imported.
+    pub(super) fn check_mode(&self, subject: &str, has_id: bool) -> Result<(), Error> {
+        self.check_writable(Some(subject))?;
+        let reason = match (self.effective_mode(Some(subject)) == "IMPORT", has_id) {
+            (true, false) => {
+                "read-write mode. Give the schema an id, or set the mode to READWRITE"
+            }
+            (false, true) => "import mode. Leave out the id, or set the mode to IMPORT",
+            (true, true) | (false, false) => return Ok(()),
+        };
+        Err(Error::new(NOT_PERMITTED, format!("Subject {subject} is not in {reason}.")))
+    }
+}
+
+/// Where a subject's settings come from, in order of precedence.
+fn scopes(subject: Option<&str>) -> [Option<&str>; 3] {
+    [subject, subject.map(|subject| split_context(subject).0), None]
+}
