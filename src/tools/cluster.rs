@@ -20,6 +20,7 @@ use wording::text::printable;
 use crate::layout::paragraph;
 use crate::progress::with_spinner;
 use crate::properties::{Properties, jaas, read_properties};
+use crate::schema_registry::SchemaRegistry;
 use crate::terminal_width;
 
 /// The options of a tool that works with brokers.
@@ -86,7 +87,7 @@ impl NodeOptions {
         let (addresses, endpoint_type) = self.bootstrap()?;
         let mut settings = Properties::read(self.command_config(), &[])?;
         settings.drop_node_settings();
-        Box::pin(connect_to(&addresses, endpoint_type, settings, tool, None)).await
+        Box::pin(connect_to(&addresses, endpoint_type, settings, tool, None, None)).await
     }
 
     /// The file of `--command-config`.
@@ -185,8 +186,19 @@ pub async fn connect(
     client_id: &str,
     timeout: Option<Duration>,
 ) -> Result<Admin> {
+    connect_with_registry(servers, settings, client_id, timeout, None).await
+}
+
+/// Like [`connect`], and lets the registry inherit the client's certificates and login.
+pub(crate) async fn connect_with_registry(
+    servers: &str,
+    settings: Properties,
+    client_id: &str,
+    timeout: Option<Duration>,
+    registry: Option<&mut SchemaRegistry>,
+) -> Result<Admin> {
     let addresses = bootstrap_servers(servers).map_err(anyhow::Error::msg)?;
-    connect_to(&addresses, EndpointType::Brokers, settings, client_id, timeout).await
+    connect_to(&addresses, EndpointType::Brokers, settings, client_id, timeout, registry).await
 }
 
 async fn connect_to(
@@ -195,11 +207,15 @@ async fn connect_to(
     mut settings: Properties,
     client_id: &str,
     timeout: Option<Duration>,
+    registry: Option<&mut SchemaRegistry>,
 ) -> Result<Admin> {
     let servers = addresses.join(",");
     let configured = settings.take_millis("default.api.timeout.ms")?;
     let timeout = timeout.or(configured).unwrap_or(TIMEOUT);
     let settings = parse_settings(settings.into_map(), client_id)?;
+    if let Some(registry) = registry {
+        registry.inherit(&settings.security);
+    }
     let options = ClientOptions { endpoint_type, ..settings.options(&servers) };
     let admin = Admin::new(Client::new(options), timeout).with_notices(warn);
     ensure!(admin.wait_for_brokers().await?, "The cluster at {servers} lists no brokers.");

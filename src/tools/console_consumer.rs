@@ -25,6 +25,7 @@ use self::reader::{Reader, ReaderSettings};
 use crate::cluster::{self, warn};
 use crate::interrupt::Interrupt;
 use crate::properties::{Properties, unsupported};
+use crate::schema_registry::SchemaRegistry;
 use crate::topics::topic_pattern;
 
 const EXAMPLES: &str = "\
@@ -34,6 +35,8 @@ Examples:
   heliograph kafka-console-consumer --bootstrap-server localhost:9092 \\
       --topic orders --group billing --max-messages 10 \\
       --formatter-property print.key=true
+  heliograph kafka-console-consumer --bootstrap-server localhost:9092 \\
+      --topic orders --schema-registry http://localhost:8081
 
 Formatter properties, with their defaults:
   print.timestamp=false  print.partition=false  print.offset=false
@@ -42,6 +45,9 @@ Formatter properties, with their defaults:
   headers.separator=,    null.literal=null
   key.deserializer, value.deserializer, headers.deserializer: Kafka's classes
   for String, Short, Integer, Long and Double
+
+With --schema-registry, print.schema.ids=true adds the id of each schema. For
+the registry's login, see `heliograph guide schema-registry`.
 
 Client properties, besides those for TLS and SASL: allow.auto.create.topics,
 auto.commit.interval.ms, auto.offset.reset, client.id, default.api.timeout.ms,
@@ -96,6 +102,9 @@ pub struct Arguments {
     /// read_committed leaves out open and aborted transactions [default: read_uncommitted]
     #[arg(long, value_name = "LEVEL")]
     isolation_level: Option<String>,
+    /// Print Avro, Protobuf and JSON Schema records as JSON, with this registry's schemas
+    #[arg(long, value_name = "URL")]
+    schema_registry: Option<String>,
     /// Client properties
     #[arg(long, value_name = "FILE", visible_alias = "consumer.config")]
     command_config: Option<PathBuf>,
@@ -129,15 +138,20 @@ pub fn run(arguments: &Arguments) -> ExitCode {
 }
 
 async fn execute(arguments: &Arguments) -> Result<()> {
-    let formatter = arguments.formatter()?;
     let mut client =
         Properties::read(arguments.command_config.as_deref(), &arguments.command_property)?;
+    let mut formatter = arguments.formatter(&mut client)?;
     client.refuse("interceptor.classes", "Java classes cannot run here")?;
     let group = arguments.group(&mut client)?;
     let subscription = arguments.subscription(&mut client)?;
     let settings = arguments.reader_settings(&mut client)?;
-    let connecting =
-        cluster::connect(&arguments.bootstrap_server, client, "console-consumer", None);
+    let connecting = cluster::connect_with_registry(
+        &arguments.bootstrap_server,
+        client,
+        "console-consumer",
+        None,
+        formatter.registry.as_mut(),
+    );
     // A script that gives a timeout does not want to wait longer for a cluster that is down.
     let limit = settings.idle_max.map_or(Duration::MAX, |idle| idle.max(Duration::from_secs(5)));
     let admin = tokio::time::timeout(limit, connecting).await.ok();
@@ -156,12 +170,13 @@ async fn execute(arguments: &Arguments) -> Result<()> {
 }
 
 impl Arguments {
-    fn formatter(&self) -> Result<Formatter> {
+    fn formatter(&self, client: &mut Properties) -> Result<Formatter> {
         if let Some(class) =
             self.formatter.as_ref().filter(|it| !it.ends_with(".DefaultMessageFormatter"))
         {
             bail!(
                 "--formatter {class} is not supported: Java classes cannot run here. \
+                 --schema-registry decodes Avro and Protobuf, and \
                  kafka-dump-log decodes the records of internal topics."
             );
         }
@@ -169,7 +184,9 @@ impl Arguments {
             Properties::read(self.formatter_config.as_deref(), &self.formatter_property)?;
         all.set("key.deserializer", self.key_deserializer.as_ref());
         all.set("value.deserializer", self.value_deserializer.as_ref());
-        Formatter::new(all)
+        all.set("schema.registry.url", self.schema_registry.as_ref());
+        let registry = SchemaRegistry::take(&mut all, client)?;
+        Formatter::new(all, registry)
     }
 
     fn group(&self, client: &mut Properties) -> Result<Option<GroupSettings>> {

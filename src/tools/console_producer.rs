@@ -1,6 +1,7 @@
 //! `heliograph kafka-console-producer`: writes each line of standard input to a topic, with the
 //! options of Kafka's own tool.
 
+mod encoder;
 mod lines;
 mod settings;
 
@@ -11,10 +12,12 @@ use anyhow::Result;
 use client::producer::Producer;
 use tokio::sync::mpsc;
 
+use self::encoder::SchemaChoices;
 use self::lines::{Input, LineFormat};
 use crate::cluster;
 use crate::interrupt::Interrupt;
 use crate::properties::{Properties, unsupported};
+use crate::schema_registry::SchemaRegistry;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -23,11 +26,18 @@ Examples:
   echo 'alice:42' | heliograph kafka-console-producer \\
       --bootstrap-server localhost:9092 --topic orders \\
       --reader-property parse.key=true --reader-property key.separator=:
+  echo '{\"id\": 1}' | heliograph kafka-console-producer \\
+      --bootstrap-server localhost:9092 --topic orders \\
+      --schema-registry http://localhost:8081
 
 Reader properties, with their defaults. A line is HEADERS<tab>KEY<tab>VALUE:
   parse.key=false        key.separator=<tab>
   parse.headers=false    headers.delimiter=<tab>    headers.separator=,
   ignore.error=false     headers.key.separator=:    null.marker (none)
+
+With --schema-registry, the reader properties value.schema, value.schema.file
+and value.schema.id choose another schema; likewise for keys. For the other
+properties and the login, see `heliograph guide schema-registry`.
 
 Client properties, besides those for TLS and SASL: acks, batch.size, client.id,
 compression.type, default.api.timeout.ms, delivery.timeout.ms,
@@ -56,6 +66,9 @@ pub struct Arguments {
     /// The topic to write to
     #[arg(long)]
     topic: String,
+    /// Read JSON, and encode it with the topic's latest schema in this registry
+    #[arg(long, value_name = "URL")]
+    schema_registry: Option<String>,
     /// Client properties
     #[arg(long, value_name = "FILE", visible_alias = "producer.config")]
     command_config: Option<PathBuf>,
@@ -129,13 +142,26 @@ impl Arguments {
 }
 
 async fn execute(arguments: &Arguments) -> Result<ExitCode> {
-    let reader = Properties::read(arguments.reader_config.as_deref(), &arguments.reader_property)?;
-    let format = LineFormat::new(reader)?;
+    let mut reader =
+        Properties::read(arguments.reader_config.as_deref(), &arguments.reader_property)?;
+    reader.set("schema.registry.url", arguments.schema_registry.as_ref());
     let mut client = arguments.client_properties()?;
+    let mut registry = SchemaRegistry::take(&mut reader, &mut client)?;
+    let schemas = SchemaChoices::take(&mut reader, registry.is_some())?;
+    let mut format = LineFormat::new(reader)?;
     let settings = settings::take(&mut client, arguments.sync)?;
     let timeout = client.take_millis("max.block.ms")?;
-    let admin =
-        cluster::connect(&arguments.bootstrap_server, client, "console-producer", timeout).await?;
+    let admin = cluster::connect_with_registry(
+        &arguments.bootstrap_server,
+        client,
+        "console-producer",
+        timeout,
+        registry.as_mut(),
+    )
+    .await?;
+    if let Some(registry) = &registry {
+        format.encoder = schemas.resolve(registry, &arguments.topic, format.has_keys()).await?;
+    }
     let interrupt = Interrupt::listen(|| {})?;
     let input = lines::read_stdin(format, settings.record_bytes_max)?;
     let mut producer = Producer::new(admin, &arguments.topic, settings);

@@ -28,6 +28,7 @@ pub mod properties;
 pub mod waiting;
 
 mod export;
+mod schema_registry;
 
 use std::io::Write;
 use std::time::SystemTime;

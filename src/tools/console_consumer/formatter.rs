@@ -1,11 +1,18 @@
 //! Formats a record as Kafka's `DefaultMessageFormatter` does.
 
+use std::collections::BTreeMap;
+
 use anyhow::{Result, bail};
 use protocol::batch::BatchHeader;
 use protocol::record::Record;
+use schemas::{Schema, schema_id};
 
 use crate::java_double;
 use crate::properties::Properties;
+use crate::schema_registry::SchemaRegistry;
+
+/// The cache of schemas is emptied when it exceeds this size.
+const SCHEMAS_MAX: usize = 1000;
 
 /// The columns in their order, each with the property that selects it.
 const COLUMNS: [(&str, Column); 8] = [
@@ -43,6 +50,8 @@ enum Column {
 enum Deserializer {
     /// The bytes as they are.
     Text,
+    /// JSON if the bytes begin with a schema's id, and otherwise the bytes as they are.
+    Registry,
     Short,
     Integer,
     Long,
@@ -60,23 +69,28 @@ pub struct Formatter {
     keys: Deserializer,
     values: Deserializer,
     headers: Deserializer,
+    /// What precedes a schema's id; `None` if ids are not printed.
+    id_separator: Option<String>,
+    pub registry: Option<SchemaRegistry>,
+    /// By id; `None` if the registry does not have the id.
+    schemas: BTreeMap<i32, Option<Schema>>,
 }
 
 impl Formatter {
     /// From the formatter properties.
-    pub fn new(mut properties: Properties) -> Result<Formatter> {
+    pub fn new(mut properties: Properties, registry: Option<SchemaRegistry>) -> Result<Formatter> {
         let mut columns = Vec::new();
         for (key, column) in COLUMNS {
             if properties.take(key)?.unwrap_or(column == Column::Value) {
                 columns.push(column);
             }
         }
-        let mut deserializer = |key| {
-            properties.take_choice(key, &DESERIALIZERS).map(|it| it.unwrap_or(Deserializer::Text))
-        };
-        let (keys, values) =
-            (deserializer("key.deserializer")?, deserializer("value.deserializer")?);
-        let headers = deserializer("headers.deserializer")?;
+        let mut deserializer = |key| properties.take_choice(key, &DESERIALIZERS);
+        let default = if registry.is_some() { Deserializer::Registry } else { Deserializer::Text };
+        let keys = deserializer("key.deserializer")?.unwrap_or(default);
+        let values = deserializer("value.deserializer")?.unwrap_or(default);
+        let headers = deserializer("headers.deserializer")?.unwrap_or(Deserializer::Text);
+        let prints_ids = registry.is_some() && properties.take("print.schema.ids")? == Some(true);
         let mut text =
             |key, default: &str| properties.take_text(key).unwrap_or(default.to_owned());
         let formatter = Formatter {
@@ -88,9 +102,32 @@ impl Formatter {
             keys,
             values,
             headers,
+            id_separator: prints_ids.then(|| text("schema.id.separator", "\t")),
+            registry,
+            schemas: BTreeMap::new(),
         };
         properties.finish("formatter");
         Ok(formatter)
+    }
+
+    /// Fetches the schemas that [`Formatter::write`] needs for this record.
+    pub async fn fetch_schemas(&mut self, record: &Record) -> Result<()> {
+        let Some(registry) = &self.registry else { return Ok(()) };
+        if self.schemas.len() > SCHEMAS_MAX {
+            self.schemas.clear();
+        }
+        let parts =
+            [(Column::Key, self.keys, &record.key), (Column::Value, self.values, &record.value)];
+        for (column, deserializer, bytes) in parts {
+            if matches!(deserializer, Deserializer::Registry)
+                && self.columns.contains(&column)
+                && let Some(id) = bytes.as_deref().and_then(schema_id)
+                && !self.schemas.contains_key(&id)
+            {
+                self.schemas.insert(id, Box::pin(registry.schema(id)).await?);
+            }
+        }
+        Ok(())
     }
 
     /// Appends a record's line. If a deserializer fails, `out` is left as it was.
@@ -149,6 +186,20 @@ impl Formatter {
         Ok(())
     }
 
+    fn write_decoded(&self, out: &mut Vec<u8>, bytes: &[u8]) -> Result<()> {
+        let Some(id) = schema_id(bytes) else {
+            return self.field(out, Deserializer::Text, Some(bytes));
+        };
+        let Some(Some(schema)) = self.schemas.get(&id) else {
+            bail!("the registry has no schema with id {id}");
+        };
+        out.extend_from_slice(schema.decode(bytes)?.to_string().as_bytes());
+        if let Some(separator) = &self.id_separator {
+            out.extend_from_slice(format!("{separator}{id}").as_bytes());
+        }
+        Ok(())
+    }
+
     fn field(&self, out: &mut Vec<u8>, format: Deserializer, bytes: Option<&[u8]>) -> Result<()> {
         let Some(bytes) = bytes else {
             out.extend_from_slice(self.null_literal.as_bytes());
@@ -159,6 +210,7 @@ impl Formatter {
                 out.extend_from_slice(bytes);
                 return Ok(());
             }
+            Deserializer::Registry => return self.write_decoded(out, bytes),
             Deserializer::Short => bytes.try_into().map(|it| i16::from_be_bytes(it).to_string()),
             Deserializer::Integer => bytes.try_into().map(|it| i32::from_be_bytes(it).to_string()),
             Deserializer::Long => bytes.try_into().map(|it| i64::from_be_bytes(it).to_string()),
@@ -190,7 +242,7 @@ mod tests {
         let batch = batch.build_batch();
         let record = batch.records()?.next().unwrap()?;
         let mut out = Vec::new();
-        let formatter = Formatter::new(Properties::of(properties))?;
+        let formatter = Formatter::new(Properties::of(properties), None)?;
         let outcome = formatter.write(&mut out, 3, &batch.header, &record);
         assert!(outcome.is_ok() || out.is_empty());
         outcome.map(|()| String::from_utf8(out).unwrap())

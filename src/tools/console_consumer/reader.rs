@@ -381,6 +381,8 @@ impl Reader {
                     return Ok(());
                 }
                 let record = record?;
+                // An unreachable registry is no reason to skip a record.
+                self.formatter.fetch_schemas(&record).await?;
                 let line = self.formatter.write(
                     &mut page.text,
                     partition.partition.0,

@@ -9,6 +9,7 @@ use protocol::ids::TimestampMs;
 use protocol::record::RecordHeader;
 use tokio::sync::mpsc;
 
+use super::encoder::Encoder;
 use crate::properties::Properties;
 use crate::say;
 
@@ -20,7 +21,7 @@ const PIECES_MAX: usize = 16;
 /// The records of some lines, or why the input ends early.
 pub type Input = Result<Vec<ProducerRecord>>;
 
-/// How a line is split.
+/// How a line is split and encoded.
 #[derive(Debug)]
 pub struct LineFormat {
     /// What ends the headers; `None` if lines have none.
@@ -31,6 +32,7 @@ pub struct LineFormat {
     headers_key_separator: String,
     null_marker: Option<String>,
     ignore_error: bool,
+    pub encoder: Encoder,
 }
 
 impl LineFormat {
@@ -60,9 +62,15 @@ impl LineFormat {
             headers_separator: between,
             headers_key_separator: within,
             null_marker,
+            encoder: Encoder::default(),
         };
         properties.finish("line reader");
         Ok(format)
+    }
+
+    /// Whether lines have a key.
+    pub fn has_keys(&self) -> bool {
+        self.key_separator.is_some()
     }
 
     fn parse(&self, mut rest: Bytes, timestamp: TimestampMs) -> Result<ProducerRecord> {
@@ -176,7 +184,11 @@ impl LineReader {
             self.check_length(line.len())?;
             self.number += 1;
             let parsed = self.format.parse(text.slice_ref(line), now);
-            lines.push(parsed.map_err(|error| anyhow!("{error} on line number {}", self.number))?);
+            let number = self.number;
+            let mut record = parsed.map_err(|error| anyhow!("{error} on line number {number}"))?;
+            let encoded = self.format.encoder.encode(&mut record);
+            encoded.with_context(|| format!("Line number {number}"))?;
+            lines.push(record);
         }
         self.check_length(self.rest.len())
     }
