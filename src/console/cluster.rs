@@ -37,6 +37,10 @@ pub struct ClusterOverview {
     chaos: ChaosAccess,
     /// Whether the token of this request is `console.readonly.token`.
     read_only: bool,
+    /// Whether it is a development cluster, which accepts `/api/edit`.
+    development: bool,
+    /// The URL of its schema registry.
+    schema_registry: Option<String>,
     controller: Option<i32>,
     nodes: Vec<NodeOverview>,
     /// Without internal ones.
@@ -128,9 +132,11 @@ pub async fn describe(console: State<Console>, headers: HeaderMap) -> Json<Clust
             .members()
             .values()
             .any(|member| is_read_only(&member.config, &headers)),
+        development: chaos.has_controls(),
+        schema_registry: console.registry().map(|registry| registry.url().to_owned()),
         controller,
         nodes,
-        topics: image.topics.names().filter(|name| !raft::is_internal(name)).count(),
+        topics: image.topics.names().filter(|name| !console.is_internal(name)).count(),
         mirrors: image.mirror_names().count(),
         partitions: image.topics.partitions().count(),
         offline: offline.len(),

@@ -10,14 +10,14 @@ use client::admin::fetch::Isolation;
 use client::admin::group::GroupListing;
 use client::admin::group::commits::Commits;
 use client::admin::group::description::GroupDescription;
-use client::admin::offsets::{OffsetSpec, Offsets};
+use client::admin::offsets::{OffsetSpec, Offsets, topic_names};
 use futures_util::future::join_all;
 use protocol::ids::TopicPartition;
 use protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::query::{Filter, Named, Paging, Parameters};
+use crate::query::{Filter, Named, OfTopic, Paging, Parameters};
 use crate::scan::ClusterScan;
 use crate::{Console, Reply, topics};
 
@@ -25,7 +25,13 @@ use crate::{Console, Reply, topics};
 const LIMIT_DEFAULT: usize = 50;
 const LIMIT_MAX: usize = 100;
 
+/// The groups that are read to find the consumers of one topic.
+const SEARCHED_MAX: usize = 1_000;
+
 const END: OffsetSpec = OffsetSpec::Latest(Isolation::Uncommitted);
+
+/// A group with its members and offsets, unless they could not be read.
+type ReadGroup = (GroupListing, Option<(GroupDescription, Commits)>);
 
 #[derive(Serialize, ToSchema)]
 pub struct GroupList {
@@ -55,6 +61,8 @@ pub struct GroupDetails {
     assignor: String,
     lag: Option<i64>,
     members: Vec<GroupMember>,
+    /// Those in which it has committed offsets.
+    topics: Vec<String>,
     /// The number of partitions that it has committed or is assigned.
     total: usize,
     partitions: Vec<GroupPartition>,
@@ -83,8 +91,8 @@ struct GroupPartition {
     member: Option<String>,
 }
 
-/// Lists groups by name: 50 by default, 100 at most.
-#[utoipa::path(get, path = "/api/groups", operation_id = "groups", params(Filter, Paging),
+/// Lists groups by name: 50 by default, 100 at most. With `topic`, the lag is that in the topic.
+#[utoipa::path(get, path = "/api/groups", operation_id = "groups", params(OfTopic, Filter, Paging),
     responses(
         (status = 200, description = "A page of groups", body = GroupList),
         (status = "default", description = "Why it failed", body = Error),
@@ -92,22 +100,24 @@ struct GroupPartition {
 )]
 pub async fn list(
     console: State<Console>,
+    Parameters(OfTopic { topic }): Parameters<OfTopic>,
     Parameters(filter): Parameters<Filter>,
     Parameters(paging): Parameters<Paging>,
 ) -> Reply<GroupList> {
     let (scan, matches) = (ClusterScan::begin(&console).await?, filter.matcher());
     let all = listings(&scan).await.into_values().filter(|group| matches(&group.id));
-    let (total, page) = paging.page_within(LIMIT_DEFAULT, LIMIT_MAX, all)?;
-    let mut queries = Vec::new();
-    for GroupListing { id: group_id, .. } in &page {
-        let query = Box::pin(read_group(&scan.admin, group_id));
-        queries.push(scan.query(format!("group {group_id}"), query));
-    }
-    let found: Vec<_> = join_all(queries).await.into_iter().map(Option::flatten).collect();
-    let committed = found.iter().flatten().flat_map(|(_, commits)| commits.keys());
+    let (total, page) = if let Some(topic) = topic {
+        let readers = readers_of(&scan, all.collect(), &topic).await;
+        paging.page_within(LIMIT_DEFAULT, LIMIT_MAX, readers)?
+    } else {
+        let (total, page) = paging.page_within(LIMIT_DEFAULT, LIMIT_MAX, all)?;
+        (total, read_groups(&scan, &page).await)
+    };
+    let found = page.iter().flat_map(|(_, found)| found);
+    let committed = found.flat_map(|(_, commits)| commits.keys());
     let committed = Vec::from_iter(BTreeSet::from_iter(committed).into_iter().cloned());
     let ends = scan.offsets(&committed, END).await;
-    let groups = page.into_iter().zip(found).map(|(listing, found)| ListedGroup {
+    let groups = page.into_iter().map(|(listing, found)| ListedGroup {
         name: listing.id,
         r#type: listing.group_type,
         state: listing.state,
@@ -131,8 +141,7 @@ pub async fn describe(
     let unknown = || ErrorKind::NoMatch.because(format!("there is no group '{name}'"));
     // Looking up a coordinator would create this topic.
     scan.topic(raft::CONSUMER_OFFSETS).map_err(|_| unknown())?;
-    let found = scan.query("the group", Box::pin(read_group(&scan.admin, &name))).await;
-    let found = found.ok_or_else(|| ErrorKind::Failed.because(scan.problems().join(" ")))?;
+    let found = scan.require("the group", Box::pin(read_group(&scan.admin, &name))).await?;
     let (group, commits) = found.ok_or_else(unknown)?;
     let mut owners: BTreeMap<&TopicPartition, Option<&String>> =
         commits.keys().map(|at| (at, None)).collect();
@@ -165,10 +174,64 @@ pub async fn describe(
         assignor: group.assignor.clone(),
         lag: total_lag(&commits, &ends),
         members: members.collect(),
+        topics: topic_names(commits.keys()),
         total,
         partitions: partitions.collect(),
         problems: scan.problems(),
     }))
+}
+
+/// The groups that read each topic; `None` if there are too many groups to read them for a list.
+pub async fn by_topic(scan: &ClusterScan<'_>) -> Option<BTreeMap<String, Vec<String>>> {
+    let all = Vec::from_iter(listings(scan).await.into_values());
+    if all.len() > LIMIT_MAX {
+        return None;
+    }
+    let mut by_topic: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for (listing, found) in read_groups(scan, &all).await {
+        for topic in found.iter().flat_map(|(group, commits)| topics_of(group, commits)) {
+            by_topic.entry(topic.to_owned()).or_default().push(listing.id.clone());
+        }
+    }
+    Some(by_topic)
+}
+
+/// Those of the groups that read a topic, with only their offsets in that topic.
+async fn readers_of(
+    scan: &ClusterScan<'_>,
+    mut groups: Vec<GroupListing>,
+    topic: &str,
+) -> Vec<ReadGroup> {
+    if groups.len() > SEARCHED_MAX {
+        scan.report(format!("Only the first {SEARCHED_MAX} groups were read. Filter by name."));
+        groups.truncate(SEARCHED_MAX);
+    }
+    let mut readers = read_groups(scan, &groups).await;
+    readers.retain_mut(|(_, found)| {
+        let Some((group, commits)) = found else { return false };
+        commits.retain(|at, _| at.topic.as_str() == topic);
+        topics_of(group, commits).contains(topic)
+    });
+    readers
+}
+
+/// The topics that a group subscribes to, is assigned, or has offsets in.
+fn topics_of<'a>(group: &'a GroupDescription, commits: &'a Commits) -> BTreeSet<&'a str> {
+    let subscribed = group.members.iter().flat_map(|member| &member.topics).map(String::as_str);
+    let assigned = group.members.iter().flat_map(|member| &member.assignment);
+    assigned.chain(commits.keys()).map(|at| at.topic.as_str()).chain(subscribed).collect()
+}
+
+async fn read_groups(scan: &ClusterScan<'_>, groups: &[GroupListing]) -> Vec<ReadGroup> {
+    let mut found = Vec::new();
+    for chunk in groups.chunks(LIMIT_MAX) {
+        let mut queries = Vec::new();
+        for GroupListing { id, .. } in chunk {
+            queries.push(scan.query(format!("group {id}"), Box::pin(read_group(&scan.admin, id))));
+        }
+        found.extend(join_all(queries).await.into_iter().map(Option::flatten));
+    }
+    groups.iter().cloned().zip(found).collect()
 }
 
 /// The groups of those coordinators that respond, by name.
@@ -195,7 +258,7 @@ async fn listings_at(scan: &ClusterScan<'_>, broker: i32) -> client::Result<Vec<
     admin.groups_at(broker).await
 }
 
-async fn read_group(
+pub async fn read_group(
     admin: &Admin,
     id: &str,
 ) -> client::Result<Option<(GroupDescription, Commits)>> {

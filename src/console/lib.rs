@@ -3,6 +3,8 @@
 
 mod assets;
 mod cluster;
+mod decoder;
+mod edits;
 mod failback;
 mod failover;
 mod groups;
@@ -12,12 +14,15 @@ mod protection;
 mod query;
 mod records;
 mod scan;
+mod search;
 mod standby;
+mod subjects;
 mod switchover;
 mod throughput;
 mod topics;
 mod tree;
 
+use std::fmt::Display;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -28,6 +33,7 @@ use axum::routing::{get, post};
 use axum::{Json, Router};
 use chaos::{Error, ErrorKind};
 use parking_lot::Mutex;
+use registry::Registry;
 use serde::Serialize;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use utoipa::{OpenApi, ToSchema};
@@ -45,6 +51,9 @@ const CHANGES_MAX: usize = 4;
 /// How long a request waits for its turn.
 const TURN_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Limits the threads that decode and encode. They keep running after their request has timed out.
+static THREADS: Semaphore = Semaphore::const_new(2);
+
 #[derive(OpenApi)]
 #[openapi(paths(
     cluster::describe,
@@ -52,6 +61,10 @@ const TURN_TIMEOUT: Duration = Duration::from_secs(10);
     topics::list,
     topics::describe,
     records::list,
+    search::step,
+    subjects::list,
+    subjects::describe,
+    edits::apply,
     groups::list,
     groups::describe,
     mirrors::list,
@@ -88,6 +101,7 @@ struct Console {
 /// What all ports of a cluster share.
 struct Shared {
     siblings: Option<Siblings>,
+    registry: Arc<OnceLock<Registry>>,
     reads: Semaphore,
     changes: Semaphore,
     throughput: Mutex<ThroughputMeter>,
@@ -96,10 +110,31 @@ struct Shared {
 
 type Reply<T> = Result<Json<T>, ErrorResponse>;
 
+impl Console {
+    fn registry(&self) -> Option<&Registry> {
+        self.shared.registry.get()
+    }
+
+    /// Whether a topic holds the state of the brokers, or that of their schema registry.
+    fn is_internal(&self, topic: &str) -> bool {
+        raft::is_internal(topic) || (topic == registry::TOPIC && self.registry().is_some())
+    }
+}
+
 /// The console of one cluster. Nothing is built before the first request.
 pub fn new(siblings: Option<Siblings>) -> BuildConsole {
+    build(siblings, Arc::default())
+}
+
+/// The console of a development cluster, whose schema registry may start later.
+pub fn with_registry(registry: Arc<OnceLock<Registry>>) -> BuildConsole {
+    build(None, registry)
+}
+
+fn build(siblings: Option<Siblings>, registry: Arc<OnceLock<Registry>>) -> BuildConsole {
     let shared = Arc::new(Shared {
         siblings,
+        registry,
         reads: Semaphore::new(READS_MAX),
         changes: Semaphore::new(CHANGES_MAX),
         throughput: Mutex::default(),
@@ -109,6 +144,8 @@ pub fn new(siblings: Option<Siblings>) -> BuildConsole {
         let console = Console { chaos: chaos.clone(), shared: Arc::clone(&shared) };
         let api = Router::new()
             .route("/records", get(records::list))
+            .route("/search", get(search::step))
+            .route("/edit", post(edits::apply))
             .route("/mirror", post(mirrors::change))
             .route("/standby", post(standby::change))
             .with_state(console.clone());
@@ -119,6 +156,8 @@ pub fn new(siblings: Option<Siblings>) -> BuildConsole {
             .route("/topic", get(topics::describe))
             .route("/groups", get(groups::list))
             .route("/group", get(groups::describe))
+            .route("/schemas", get(subjects::list))
+            .route("/schema", get(subjects::describe))
             .route("/mirrors", get(mirrors::list))
             .route("/mirror", get(mirrors::describe))
             .route("/mirror/check", get(protection::latest_check))
@@ -141,6 +180,22 @@ async fn take_turn(turns: &Semaphore) -> Result<SemaphorePermit<'_>, Error> {
     let turn = tokio::time::timeout(TURN_TIMEOUT, turns.acquire()).await;
     let busy = || ErrorKind::TimedOut.because("the console has too many requests: try again");
     turn.ok().and_then(Result::ok).ok_or_else(busy)
+}
+
+/// Runs work that is too slow for an async thread.
+async fn run_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Error> {
+    let turn = take_turn(&THREADS).await?;
+    let thread = tokio::task::spawn_blocking(move || {
+        let _turn = turn;
+        work()
+    });
+    thread.await.map_err(failed)
+}
+
+fn failed(why: impl Display) -> Error {
+    ErrorKind::Failed.because(why.to_string())
 }
 
 fn now_ms() -> i64 {

@@ -39,6 +39,13 @@ pub struct Filter {
     filter: Option<String>,
 }
 
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct OfTopic {
+    /// Only those of this topic.
+    pub topic: Option<String>,
+}
+
 impl Filter {
     pub fn is_empty(&self) -> bool {
         self.filter.as_ref().is_none_or(String::is_empty)

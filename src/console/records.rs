@@ -3,13 +3,14 @@
 
 use std::collections::VecDeque;
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::anyhow;
 use axum::Json;
 use axum::extract::State;
 use chaos::{Error, ErrorKind};
-use client::admin::fetch::{FetchOptions, Isolation, Position};
+use client::admin::fetch::{FetchOptions, Fetched, Isolation, Position};
 use client::admin::offsets::OffsetSpec;
 use futures_util::stream::{self, StreamExt};
 use protocol::batch::RecordBatch;
@@ -17,15 +18,15 @@ use protocol::ids::TopicPartition;
 use protocol::record::Record;
 use raft::TopicImage;
 use serde::{Deserialize, Serialize};
-use tokio::sync::Semaphore;
 use utoipa::{IntoParams, ToSchema};
 
+use crate::decoder::{Decoded, Decoder, SchemaUse};
 use crate::query::{Parameters, checked_limit};
 use crate::scan::ClusterScan;
-use crate::{Console, Reply, topics};
+use crate::{Console, Reply, run_blocking, topics};
 
-const LIMIT_DEFAULT: usize = 20;
-const LIMIT_MAX: usize = 100;
+pub const LIMIT_DEFAULT: usize = 20;
+pub const LIMIT_MAX: usize = 100;
 /// Partitions that are read for a whole topic, and how many at a time.
 const PARTITIONS_MAX: usize = 32;
 const PARTITIONS_AT_ONCE: usize = 4;
@@ -35,14 +36,11 @@ const TAIL_OFFSETS: i64 = 4;
 /// Fetches with records for one partition, when it is read forward.
 const FETCHES_MAX: usize = 4;
 /// Limits a decompressed batch; a partition's further batches are not opened beyond it.
-const PLAIN_BYTES_MAX: usize = 16 << 20;
+pub const PLAIN_BYTES_MAX: usize = 16 << 20;
 /// What is returned of a key or a value, and of those of a header.
 const SHOWN_BYTES_MAX: usize = 4_096;
 const HEADER_BYTES_MAX: usize = 256;
 const HEADERS_MAX: usize = 20;
-
-/// Limits the threads that decode batches. They keep running after their request has timed out.
-static DECODERS: Semaphore = Semaphore::const_new(2);
 
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -92,7 +90,7 @@ pub struct RecordList {
 }
 
 #[derive(Serialize, ToSchema)]
-struct ListedRecord {
+pub struct ListedRecord {
     partition: i32,
     offset: i64,
     timestamp_ms: i64,
@@ -112,11 +110,13 @@ struct ListedHeader {
 #[derive(Serialize, ToSchema)]
 struct Excerpt {
     text: String,
-    /// `utf-8` or `hex`.
+    /// `utf-8`, `hex`, or `json` if it was decoded by its schema.
     encoding: &'static str,
-    /// The full length.
+    /// The full length, as it is stored.
     bytes: usize,
     truncated: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    schema: Option<SchemaUse>,
 }
 
 /// Reads records of a topic or partition: the latest, or those from an offset or a time.
@@ -144,7 +144,7 @@ pub async fn list(
     );
     // Every other offset may be a transaction's marker.
     let window = i64::try_from(2 * limit).unwrap_or(i64::MAX);
-    let mut reads = Vec::new();
+    let (decoder, mut reads) = (Arc::new(Decoder::new(&console)), Vec::new());
     for (leader, led) in scan.by_leader(&partitions) {
         for at in led {
             let Some((start, end)) = starts.get(at).zip(ends.get(at)) else { continue };
@@ -155,7 +155,7 @@ pub async fn list(
                 Order::OldestFirst => query.from_offset.unwrap_or(0).max(*start)..*end,
             };
             let position = Position { partition: at.clone(), topic_id: topic.id, offset: 0 };
-            let read = Box::pin(read(&scan, leader, position, offsets, order, limit));
+            let read = Box::pin(read(&scan, &decoder, leader, position, offsets, order, limit));
             reads.push(scan.query(format!("the records of {at}"), read));
         }
     }
@@ -172,6 +172,9 @@ pub async fn list(
             records.truncate(limit);
         }
     }
+    if let Some(outage) = decoder.outage() {
+        scan.report(format!("Cannot decode the records: {}", outage.message));
+    }
     let is_paged = order == Order::OldestFirst && partitions.len() == 1;
     let next_offset = records.last().map(|last| last.offset + 1);
     let next_offset = next_offset.filter(|next| is_paged && ends.values().any(|end| next < end));
@@ -179,7 +182,7 @@ pub async fn list(
     Ok(Json(RecordList { partitions, partitions_read, records, next_offset, problems }))
 }
 
-fn selected(topic: &TopicImage, index: Option<i32>) -> Result<Vec<TopicPartition>, Error> {
+pub fn selected(topic: &TopicImage, index: Option<i32>) -> Result<Vec<TopicPartition>, Error> {
     let mut all = topics::partitions(topic);
     let Some(index) = index else { return Ok(all.take(PARTITIONS_MAX).collect()) };
     let unknown = format!("there is no partition {}-{index}", topic.name);
@@ -188,26 +191,36 @@ fn selected(topic: &TopicImage, index: Option<i32>) -> Result<Vec<TopicPartition
     Ok(vec![found])
 }
 
-/// Up to `limit` records from one end of `offsets`.
-async fn read(
+/// The next batches of a partition.
+pub async fn fetch(
     scan: &ClusterScan<'_>,
     leader: i32,
-    mut position: Position,
-    offsets: Range<i64>,
-    order: Order,
-    limit: usize,
-) -> anyhow::Result<Vec<ListedRecord>> {
+    position: &Position,
+) -> client::Result<Fetched> {
     let options = FetchOptions {
         isolation: Isolation::Uncommitted,
         wait: Duration::ZERO,
         bytes_max: FETCH_BYTES_MAX,
         partition_bytes_max: FETCH_BYTES_MAX,
     };
+    let results = scan.admin.fetch(leader, std::slice::from_ref(position), options).await?;
+    client::only(&position.partition.topic, results)?.1
+}
+
+/// Up to `limit` records from one end of `offsets`.
+async fn read(
+    scan: &ClusterScan<'_>,
+    decoder: &Arc<Decoder>,
+    leader: i32,
+    mut position: Position,
+    offsets: Range<i64>,
+    order: Order,
+    limit: usize,
+) -> anyhow::Result<Vec<ListedRecord>> {
     let (mut batches, mut fetches) = (Vec::new(), 0);
     position.offset = offsets.start;
     while position.offset < offsets.end {
-        let results = scan.admin.fetch(leader, std::slice::from_ref(&position), options).await?;
-        let fetched = client::only(&position.partition.topic, results)?.1?;
+        let fetched = fetch(scan, leader, &position).await?;
         if fetched.next_offset == position.offset {
             break;
         }
@@ -232,12 +245,14 @@ async fn read(
         batches.reverse();
     }
     let partition = position.partition.partition.0;
-    let permit = DECODERS.acquire().await?;
+    let decoder = Arc::clone(decoder);
     let decode = move || {
-        let (_permit, mut listed) = (permit, Vec::new());
-        (add_records(&mut listed, partition, &batches, offsets.start, order, limit), listed)
+        let mut records = Vec::new();
+        let outcome = add_records(&mut records, &batches, offsets.start, order, limit);
+        let listed = records.iter().map(|record| ListedRecord::new(partition, record, &decoder));
+        (outcome, Vec::from_iter(listed))
     };
-    let (decoded, listed) = tokio::task::spawn_blocking(decode).await?;
+    let (decoded, listed) = run_blocking(decode).await?;
     if let Err(error) = decoded {
         scan.report(format!("Cannot read all records of {}: {error}", position.partition));
     }
@@ -246,8 +261,7 @@ async fn read(
 
 /// Adds the records of `batches`, which are in `order`, up to the first that cannot be decoded.
 fn add_records(
-    listed: &mut Vec<ListedRecord>,
-    partition: i32,
+    listed: &mut Vec<Record>,
     batches: &[RecordBatch],
     start: i64,
     order: Order,
@@ -275,7 +289,7 @@ fn add_records(
             }
             kept.truncate(wanted);
         }
-        listed.extend(kept.iter().map(|record| ListedRecord::new(partition, record)));
+        listed.extend(kept);
     }
     Ok(())
 }
@@ -288,8 +302,8 @@ fn size(record: &Record) -> usize {
 }
 
 impl ListedRecord {
-    fn new(partition: i32, record: &Record) -> ListedRecord {
-        let headers = record.headers.iter().map(|header| ListedHeader {
+    pub fn new(partition: i32, record: &Record, decoder: &Decoder) -> ListedRecord {
+        let headers = record.headers.iter().take(HEADERS_MAX).map(|header| ListedHeader {
             name: Excerpt::new(&header.key, HEADER_BYTES_MAX).text,
             value: header.value.as_ref().map(|value| Excerpt::new(value, HEADER_BYTES_MAX)),
         });
@@ -297,14 +311,30 @@ impl ListedRecord {
             partition,
             offset: record.offset.0,
             timestamp_ms: record.timestamp.0,
-            key: record.key.as_ref().map(|key| Excerpt::new(key, SHOWN_BYTES_MAX)),
-            value: record.value.as_ref().map(|value| Excerpt::new(value, SHOWN_BYTES_MAX)),
+            key: record.key.as_ref().map(|key| Excerpt::decoded(key, decoder)),
+            value: record.value.as_ref().map(|value| Excerpt::decoded(value, decoder)),
             headers: headers.collect(),
         }
     }
 }
 
 impl Excerpt {
+    fn decoded(bytes: &[u8], decoder: &Decoder) -> Excerpt {
+        match decoder.decode(bytes) {
+            Some(Decoded { schema, json: Some(json) }) => Excerpt {
+                text: json[..json.floor_char_boundary(SHOWN_BYTES_MAX)].to_owned(),
+                encoding: "json",
+                bytes: bytes.len(),
+                truncated: json.len() > SHOWN_BYTES_MAX,
+                schema: Some(schema),
+            },
+            undecoded => {
+                let schema = undecoded.map(|it| it.schema);
+                Excerpt { schema, ..Excerpt::new(bytes, SHOWN_BYTES_MAX) }
+            }
+        }
+    }
+
     fn new(bytes: &[u8], bytes_max: usize) -> Excerpt {
         let is_binary = |letter: char| letter.is_control() && !letter.is_ascii_whitespace();
         let text = str::from_utf8(bytes).ok();
@@ -315,6 +345,12 @@ impl Excerpt {
                 (bytes.iter().take(bytes_max).map(|byte| format!("{byte:02x}")).collect(), "hex")
             }
         };
-        Excerpt { text, encoding, bytes: bytes.len(), truncated: bytes.len() > bytes_max }
+        Excerpt {
+            text,
+            encoding,
+            bytes: bytes.len(),
+            truncated: bytes.len() > bytes_max,
+            schema: None,
+        }
     }
 }

@@ -96,8 +96,12 @@ impl ClusterScan<'_> {
         what: &str,
         query: impl Future<Output = Result<T, E>>,
     ) -> Result<T, Error> {
-        let result = self.query(what, query).await;
-        result.ok_or_else(|| ErrorKind::Failed.because(self.problems().join(" ")))
+        self.query(what, query).await.ok_or_else(|| self.failure())
+    }
+
+    /// The problems so far, as the error of a response that they have made impossible.
+    pub fn failure(&self) -> Error {
+        ErrorKind::Failed.because(self.problems().join(" "))
     }
 
     pub fn report(&self, problem: String) {

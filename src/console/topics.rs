@@ -1,11 +1,11 @@
 //! `/api/topics` and `/api/topic`: leaders and settings from the metadata, and offsets and sizes
-//! from the leaders of the partitions on the page.
+//! from the leaders of the partitions.
 
 use axum::Json;
 use axum::extract::State;
 use chaos::Error;
 use client::admin::fetch::Isolation;
-use client::admin::offsets::OffsetSpec;
+use client::admin::offsets::{OffsetSpec, Offsets};
 use client::admin::replicas::Sizes;
 use futures_util::future::join_all;
 use protocol::ids::{NodeId, PartitionIndex, TopicPartition};
@@ -15,7 +15,7 @@ use utoipa::{IntoParams, ToSchema};
 
 use crate::query::{Filter, Named, Paging, Parameters};
 use crate::scan::ClusterScan;
-use crate::{Console, Reply};
+use crate::{Console, Reply, groups};
 
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -41,6 +41,11 @@ struct ListedTopic {
     under_replicated: usize,
     /// Of the leaders' logs; null if any is unknown.
     size_bytes: Option<i64>,
+    /// The number of offsets in its logs, which includes transaction markers and the gaps that
+    /// compaction leaves; null if any is unknown.
+    records_at_most: Option<i64>,
+    /// The groups that read it; null if they are unknown, or the cluster has over 100 groups.
+    consumers: Option<Vec<String>>,
     /// The mirror that it belongs to.
     mirror: Option<String>,
 }
@@ -51,6 +56,11 @@ pub struct TopicDetails {
     id: String,
     internal: bool,
     mirror: Option<String>,
+    /// Whether only its mirror may change it.
+    read_only: bool,
+    /// The number of offsets in its logs, which includes transaction markers and the gaps that
+    /// compaction leaves; null if any is unknown.
+    records_at_most: Option<i64>,
     /// The number of its partitions.
     total: usize,
     partitions: Vec<PartitionDetails>,
@@ -98,27 +108,34 @@ pub async fn list(
 ) -> Reply<TopicList> {
     let (scan, matches) = (ClusterScan::begin(&console).await?, filter.matcher());
     let is_listed =
-        |name: &str| matches(name) && (internal == Some(true) || !raft::is_internal(name));
+        |name: &str| matches(name) && (internal == Some(true) || !console.is_internal(name));
     let (total, page) =
         paging.page(scan.image.topics.iter_by_name().filter(|topic| is_listed(&topic.name)))?;
     let all: Vec<TopicPartition> = page.iter().flat_map(|topic| partitions(topic)).collect();
-    let sizes = sizes(&scan, &all).await;
+    let ((starts, ends), sizes, consumers) =
+        tokio::join!(bounds(&scan, &all), sizes(&scan, &all), Box::pin(groups::by_topic(&scan)));
+    let problems = scan.problems();
     let topics = page.into_iter().map(|topic| {
         let count = |is: fn(&PartitionImage) -> bool| {
             topic.partitions.values().filter(|partition| is(partition)).count()
         };
         ListedTopic {
             name: topic.name.to_string(),
-            internal: raft::is_internal(&topic.name),
+            internal: console.is_internal(&topic.name),
             partitions: topic.partitions.len(),
             replication_factor: topic.replication_factor(),
             offline: count(|partition| partition.leader.is_none()),
             under_replicated: count(is_under_replicated),
             size_bytes: partitions(topic).map(|partition| sizes.get(&partition)).sum(),
+            records_at_most: records_at_most(topic, &starts, &ends),
+            consumers: consumers.as_ref().and_then(|by_topic| {
+                let found = by_topic.get(topic.name.as_str()).cloned();
+                found.or_else(|| problems.is_empty().then(Vec::new))
+            }),
             mirror: mirror(topic),
         }
     });
-    Ok(Json(TopicList { total, topics: topics.collect(), problems: scan.problems() }))
+    Ok(Json(TopicList { total, topics: topics.collect(), problems }))
 }
 
 /// Describes a topic: its settings, and a page of its partitions.
@@ -134,11 +151,8 @@ pub async fn describe(
     let scan = ClusterScan::begin(&console).await?;
     let topic = scan.topic(&name)?;
     let (total, page) = paging.page(partitions(topic))?;
-    let (starts, ends, sizes) = tokio::join!(
-        scan.offsets(&page, OffsetSpec::Earliest),
-        scan.offsets(&page, OffsetSpec::Latest(Isolation::Uncommitted)),
-        sizes(&scan, &page),
-    );
+    let all = Vec::from_iter(partitions(topic));
+    let ((starts, ends), sizes) = tokio::join!(bounds(&scan, &all), sizes(&scan, &page));
     let partitions = page.iter().map(|at| {
         let partition = &topic.partitions[&at.partition];
         PartitionDetails {
@@ -154,8 +168,10 @@ pub async fn describe(
     });
     Ok(Json(TopicDetails {
         id: topic.id.to_string(),
-        internal: raft::is_internal(&name),
+        internal: console.is_internal(&name),
         mirror: mirror(topic),
+        read_only: topic.is_read_only(),
+        records_at_most: records_at_most(topic, &starts, &ends),
         total,
         partitions: partitions.collect(),
         settings: settings(&scan, &name),
@@ -194,6 +210,18 @@ fn settings(scan: &ClusterScan<'_>, topic: &str) -> Vec<TopicSetting> {
             sensitive: setting.sensitive,
         })
         .collect()
+}
+
+/// The start and end offsets of those partitions whose leader responds.
+async fn bounds(scan: &ClusterScan<'_>, partitions: &[TopicPartition]) -> (Offsets, Offsets) {
+    tokio::join!(
+        scan.offsets(partitions, OffsetSpec::Earliest),
+        scan.offsets(partitions, OffsetSpec::Latest(Isolation::Uncommitted)),
+    )
+}
+
+fn records_at_most(topic: &TopicImage, starts: &Offsets, ends: &Offsets) -> Option<i64> {
+    partitions(topic).map(|at| Some((ends.get(&at)? - starts.get(&at)?).max(0))).sum()
 }
 
 /// The sizes of those partitions whose leader responds.

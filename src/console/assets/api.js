@@ -75,6 +75,11 @@ async function request(url, { body, signal, timeoutMs }) {
   return result;
 }
 
+/** Reads a route once. */
+export function get(path, parameters, signal) {
+  return request(withParameters(path, parameters), { signal, timeoutMs: READ_TIMEOUT_MS });
+}
+
 /** Sends a command, and then polls at once, so that its effect shows. */
 export async function post(path, body) {
   try {

@@ -10,6 +10,7 @@ import { groupsView } from "./groups.js";
 import { recordCluster } from "./history.js";
 import { mirrorsView } from "./mirrors.js";
 import { mirrorStates } from "./protection.js";
+import { schemasView } from "./schemas.js";
 import { topicsView } from "./topics.js";
 import { address, badge, button, empty, icon, loading, notice, status } from "./widgets.js";
 
@@ -21,6 +22,7 @@ const VIEWS = new Map([
   ["actors", actorsView],
   ["topics", topicsView],
   ["groups", groupsView],
+  ["schemas", schemasView],
 ]);
 
 const THEMES = ["system", "light", "dark"];
@@ -100,9 +102,10 @@ function sidebar({ data, error }) {
   const tool = (symbol, label, onclick) =>
     button([icon(symbol), h("span", label)], onclick, { kind: "plain", "aria-label": label });
   const connection = data ? status("Live", "good") : status("Connecting");
+  const views = [...VIEWS.keys()].filter((view) => view !== "schemas" || data?.development);
   return h("aside.sidebar",
     brand(),
-    h("nav", { "aria-label": "Views" }, [...VIEWS.keys()].map(item)),
+    h("nav", { "aria-label": "Views" }, views.map(item)),
     otherClusters(data),
     h("div.tools",
       data?.read_only && badge("Read-only"),

@@ -2,6 +2,8 @@
 
 export const UNKNOWN = "–";
 
+const INDENT_MAX = 16;
+
 const WHOLE = new Intl.NumberFormat("en-US", { maximumFractionDigits: 0 });
 const SHORT = new Intl.NumberFormat("en-US", { notation: "compact", maximumSignificantDigits: 3 });
 const THREE_DIGITS = new Intl.NumberFormat("en-US", { maximumSignificantDigits: 3 });
@@ -71,6 +73,24 @@ export function words(name) {
 export function sentence(text) {
   const capitalized = text.replace(/^[a-z](?=[a-z']* [^\d(])/, (letter) => letter.toUpperCase());
   return capitalized + (/[.?!]$/.test(text) ? "" : ".");
+}
+
+/** Indents JSON. It works on the text, because parsing would round large numbers. */
+export function indented(text) {
+  try {
+    JSON.parse(text);
+  } catch {
+    return text;
+  }
+  let depth = 0;
+  const newline = () => `\n${"  ".repeat(Math.min(depth, INDENT_MAX))}`;
+  return text.replace(/"(?:[^"\\]|\\.)*"|\{\s*\}|\[\s*\]|[{}[\],:]|\s+/g, (token) => {
+    if (token === "{" || token === "[") depth += 1;
+    if (token === "}" || token === "]") depth -= 1;
+    if (token === "{" || token === "[" || token === ",") return token + newline();
+    if (token === "}" || token === "]") return newline() + token;
+    return token === ":" ? ": " : token.trim();
+  });
 }
 
 /** Orders names so that orders-2 comes before orders-10. */

@@ -2,11 +2,13 @@
 
 import { watch } from "./api.js";
 import { h } from "./dom.js";
+import { resetOffsets } from "./edits.js";
+import { canEdit } from "./form.js";
 import { UNKNOWN, count, plural, words } from "./format.js";
 import { Paging, loaded, table } from "./table.js";
 import { rebalances } from "./timeline.js";
 import { bootstrap } from "./topics.js";
-import { card, empty, figures, heading, link, name, status } from "./widgets.js";
+import { button, card, empty, figures, heading, link, name, status } from "./widgets.js";
 
 const TONES = { Stable: "good", Empty: null, Dead: null };
 
@@ -35,6 +37,18 @@ function groupList() {
   };
 }
 
+/** Returns a function that draws the groups that read a topic. */
+export function consumersCard(topic) {
+  const paging = new Paging();
+  return () => {
+    const query = watch("groups", { subject: { topic }, page: paging.page });
+    const note = "The groups that read this topic or have offsets in it, with their lag in it";
+    const nothing = empty("No groups found", "Consumers without a group are not listed.");
+    return card("Consumers", { note, actions: paging.search("Filter groups") },
+      loaded(query, ({ total, groups }) => paging.list(total, groupTable(groups), nothing)));
+  };
+}
+
 function groupTable(groups) {
   return table(groups, (group) => group.name,
     ["Group", (group) => link("groups", group.name)],
@@ -49,8 +63,10 @@ function groupDetails(group) {
   const drawRebalances = rebalances(group);
   return (cluster) => {
     const query = watch("group", { subject: { name: group }, page: offsets.page });
+    const actions = canEdit(cluster) && query.data &&
+      button("Reset offsets…", () => resetOffsets(query));
     return [
-      heading(group, { parent: "Groups", detail: query.data && groupState(query.data) }),
+      heading(group, { parent: "Groups", detail: query.data && groupState(query.data), actions }),
       loaded(query, (data) => [
         summary(data),
         card("Members", {}, members.list(data.members.length, memberTable(data, members.page),

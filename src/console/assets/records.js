@@ -3,46 +3,77 @@
 import { watch } from "./api.js";
 import { openDialog } from "./dialog.js";
 import { h } from "./dom.js";
-import { bytes, count, dateTime } from "./format.js";
+import { bytes, count, dateTime, indented, sentence } from "./format.js";
 import { now } from "./history.js";
+import { FORMATS } from "./schemas.js";
+import { Search, searchForm } from "./search.js";
 import { loaded, table } from "./table.js";
-import { badge, button, card, checkbox, empty, facts, name } from "./widgets.js";
+import { badge, button, card, checkbox, empty, facts, name, notice, options } from "./widgets.js";
 
 const RECORDS_SHOWN = 25;
 const PREVIEW_CHARACTERS = 200;
-const INDENT_MAX = 16;
 const LOOK_BACK_MS = 3_600_000;
 const STARTS = { latest: "Latest", offset: "From an offset", time: "From a time" };
 
-/** Returns a function that draws the card from the response of `api/topic`. */
+/** `draw` takes the response of `api/topic`, and `showLatest` returns to the newest records. */
 export function recordsCard(topic) {
   const choice = { start: "latest", partition: null, follow: true, offset: 0, time: null };
-  return ({ total }) => {
-    const { start, offset, time } = choice;
-    const partition = choice.partition ?? (start === "offset" ? 0 : null);
-    const from = { offset: { from_offset: offset }, time: { from_ms: time } }[start];
-    const query = watch("records", {
-      subject: { topic, partition }, page: { limit: RECORDS_SHOWN, ...from },
-      follow: !from && choice.follow,
-    });
-    const read = query.data?.partitions_read;
-    const note = partition === null && read < total
-      ? `From ${count(read)} of ${count(total)} partitions. Enter a partition to see any other.`
-      : `${from ? "Oldest" : "Newest"} first, including records of aborted and open transactions`;
-    // New records would push away the one that the user is about to open or select.
-    const hold = () => (choice.follow = false);
-    const hint = from ? `Try an earlier ${start}.` : "New ones appear here.";
-    return card("Records", { actions: controls(choice, total), note }, loaded(query, (data) => [
-      data.records.length
-        ? h("div.records", { onfocusin: hold, onmousedown: hold }, recordTable(data.records))
-        : empty(data.problems.length ? "No readable records" : "No records", hint),
-      from && data.records.length > 0 && pager(choice, data, partition === null && total > 1),
-    ]));
+  const input = { text: "", part: null };
+  let search = null;
+  const begin = (terms) => {
+    search?.stop();
+    search = terms.text ? new Search({ ...terms, topic, partition: choice.partition }) : null;
+  };
+  const draw = ({ total }) => {
+    if (search && search.terms.partition !== choice.partition) begin(search.terms);
+    const { note, content } = search ? matches(search) : listing(topic, choice, total);
+    return card("Records", { actions: controls(choice, total, search), note },
+      searchForm(input, search !== null, () => begin(input)), content);
+  };
+  const showLatest = () => {
+    Object.assign(choice, { start: "latest", follow: true });
+    input.text = "";
+    begin(input);
+  };
+  return { draw, showLatest };
+}
+
+function matches(search) {
+  const { records, state } = search;
+  return {
+    note: "Oldest first in each partition, including records of aborted and open transactions",
+    content: [search.progress(), records.length
+      ? h("div.records", recordTable(records))
+      : state === "done" && empty("Nothing matches", "Try a shorter text.")],
   };
 }
 
-function controls(choice, partitions) {
-  const { start } = choice;
+function listing(topic, choice, total) {
+  const { start, offset, time } = choice;
+  const partition = choice.partition ?? (start === "offset" ? 0 : null);
+  const from = { offset: { from_offset: offset }, time: { from_ms: time } }[start];
+  const query = watch("records", {
+    subject: { topic, partition }, page: { limit: RECORDS_SHOWN, ...from },
+    follow: !from && choice.follow,
+  });
+  const read = query.data?.partitions_read;
+  const note = partition === null && read < total
+    ? `From ${count(read)} of ${count(total)} partitions. Enter a partition to see any other.`
+    : `${from ? "Oldest" : "Newest"} first, including records of aborted and open transactions`;
+  // New records would push away the one that the user is about to open or select.
+  const hold = () => (choice.follow = false);
+  const hint = from ? `Try an earlier ${start}.` : "New ones appear here.";
+  const content = loaded(query, (data) => [
+    data.records.length
+      ? h("div.records", { onfocusin: hold, onmousedown: hold }, recordTable(data.records))
+      : empty(data.problems.length ? "No readable records" : "No records", hint),
+    from && data.records.length > 0 && pager(choice, data, partition === null && total > 1),
+  ]);
+  return { note, content };
+}
+
+function controls(choice, partitions, search) {
+  const start = search ? null : choice.start;
   const onchange = ({ target }) => {
     choice.start = target.value;
     choice.time ??= Math.floor((now() - LOOK_BACK_MS) / 1000) * 1000;
@@ -51,8 +82,7 @@ function controls(choice, partitions) {
     if (target.validity.valid) choice[field] = parse(target.value);
   };
   return [
-    h("select", { "aria-label": "Start", value: start, onchange },
-      Object.entries(STARTS).map(([value, label]) => h("option", { value }, label))),
+    start && h("select", { "aria-label": "Start", value: start, onchange }, options(STARTS)),
     start === "offset" && h("input.offset", {
       type: "number", min: 0, required: true, "aria-label": "Offset",
       value: String(choice.offset), oninput: set("offset", Number),
@@ -102,8 +132,13 @@ function preview(field) {
   if (field.bytes === 0) return h("span.muted", "empty");
   const rest = field.text.length > PREVIEW_CHARACTERS ? "…" : "";
   return h("span.inline",
-    field.encoding === "hex" && badge("hex"),
+    encodingBadge(field),
     h("span.mono", name(field.text.slice(0, PREVIEW_CHARACTERS) + rest)));
+}
+
+function encodingBadge({ encoding, schema }) {
+  if (!schema?.failure) return encoding === "hex" && badge("hex");
+  return h("span.badge.warn", { title: sentence(schema.failure) }, "Not decoded");
 }
 
 function recordDialog(record) {
@@ -120,9 +155,11 @@ function recordDialog(record) {
 }
 
 function field(label, content) {
+  const schema = content?.schema;
   const notes = content === null ? ["null"] : [
     bytes(content.bytes),
-    content.encoding === "hex" && "not UTF-8, shown as hex",
+    content.encoding === "json" && `${FORMATS[schema.format]}, schema id ${schema.id}`,
+    content.encoding === "hex" && "not text, shown as hex",
     content.truncated && "only the start is shown",
   ];
   const text = content?.encoding === "hex"
@@ -130,23 +167,7 @@ function field(label, content) {
     : indented(content?.text ?? "");
   return h("section.field",
     h("h3.inline", name(label), h("span.note", notes.filter(Boolean).join(", "))),
+    schema?.failure && notice("warn", `Cannot decode it with schema id ${schema.id}.`,
+      sentence(schema.failure)),
     text && h("pre", { tabindex: 0 }, text));
-}
-
-/** Indents JSON. It works on the text, because parsing would round large numbers. */
-function indented(text) {
-  try {
-    JSON.parse(text);
-  } catch {
-    return text;
-  }
-  let depth = 0;
-  const newline = () => `\n${"  ".repeat(Math.min(depth, INDENT_MAX))}`;
-  return text.replace(/"(?:[^"\\]|\\.)*"|\{\s*\}|\[\s*\]|[{}[\],:]|\s+/g, (token) => {
-    if (token === "{" || token === "[") depth += 1;
-    if (token === "}" || token === "]") depth -= 1;
-    if (token === "{" || token === "[" || token === ",") return token + newline();
-    if (token === "}" || token === "]") return newline() + token;
-    return token === ":" ? ": " : token.trim();
-  });
 }

@@ -1,14 +1,20 @@
-// The Topics view: all topics, and the partitions, records and settings of one.
+// The Topics view: all topics, and the partitions, records, consumers and settings of one.
 
 import { watch } from "./api.js";
 import { partitionState, replicaList } from "./cluster.js";
 import { h } from "./dom.js";
+import { createTopic, emptyTopic, writeRecord } from "./edits.js";
+import { canEdit } from "./form.js";
 import { UNKNOWN, bytes, count, plural } from "./format.js";
+import { consumersCard } from "./groups.js";
 import { recordsCard } from "./records.js";
 import { Paging, loaded, table } from "./table.js";
 import {
-  address, badge, card, checkbox, empty, heading, link, name, search, status, tabs,
+  address, badge, button, card, checkbox, empty, heading, link, name, search, status, tabs,
 } from "./widgets.js";
+
+const AT_MOST = "Records are counted by their offsets. A topic that is compacted or written in " +
+  "transactions can have fewer.";
 
 export function topicsView(topic) {
   return topic === undefined ? topicList() : topicDetails(topic);
@@ -29,11 +35,13 @@ function topicList() {
     const actions = [
       checkbox("Internal topics", internal, (checked) => (internal = checked)),
       paging.search("Filter topics"),
+      canEdit(cluster) && button("Create topic…", createTopic, { kind: "primary" }),
     ];
     return [
       heading("Topics", { detail: query.data && plural(query.data.total, "topic"), actions }),
       loaded(query, ({ total, topics }) =>
         h("div.card", paging.list(total, topicTable(topics), nothing))),
+      query.data?.total > 0 && h("p.note", AT_MOST),
     ];
   };
 }
@@ -44,23 +52,35 @@ function topicState(topic) {
   return status(`${count(topic.under_replicated)} under-replicated`, "warn");
 }
 
+function consumers({ name: topic, consumers: groups }) {
+  if (groups === null) return UNKNOWN;
+  if (groups.length === 0) return h("span.muted", "No groups");
+  return h("a", { href: address("topics", topic, "consumers"), title: groups.join(", ") },
+    plural(groups.length, "group"));
+}
+
 function topicTable(topics) {
+  const mirror = (topic) => (topic.mirror === null ? UNKNOWN : link("mirrors", topic.mirror));
   return table(topics, (topic) => topic.name,
     ["Topic", (topic) =>
       h("span.inline", link("topics", topic.name), topic.internal && badge("Internal"))],
     ["State", topicState],
-    ["Mirror", (topic) => (topic.mirror === null ? UNKNOWN : link("mirrors", topic.mirror))],
+    ...(topics.some((topic) => topic.mirror !== null) ? [["Mirror", mirror]] : []),
+    ["Consumers", consumers],
     ["Partitions", (topic) => count(topic.partitions), "number"],
     ["Replicas", (topic) => count(topic.replication_factor), "number"],
+    ["Records, at most", (topic) => count(topic.records_at_most), "number"],
     ["Size", (topic) => bytes(topic.size_bytes), "number"]);
 }
 
 function topicDetails(topic) {
   const paging = new Paging();
+  const records = recordsCard(topic);
   const sections = new Map([
     ["Partitions", (data) => card("Partitions", {},
       paging.list(data.total, partitionTable(data.partitions)))],
-    ["Records", recordsCard(topic)],
+    ["Records", records.draw],
+    ["Consumers", consumersCard(topic)],
     ["Settings", settingsCard()],
   ]);
   return (cluster, section) => {
@@ -68,17 +88,28 @@ function topicDetails(topic) {
     const links = labels.map((label) => [label, address("topics", topic, label.toLowerCase())]);
     const query = watch("topic", { subject: { name: topic }, page: paging.page });
     const current = labels.find((label) => label.toLowerCase() === section) ?? labels[0];
+    const actions = query.data && topicActions(query.data, cluster, records.showLatest);
     return [
-      heading(topic, { parent: "Topics", detail: query.data && topicFacts(query.data) }),
+      heading(topic, { parent: "Topics", detail: query.data && topicFacts(query.data), actions }),
       loaded(query, (data) => [tabs(current, ...links), sections.get(current)(data, cluster)]),
     ];
   };
 }
 
+function topicActions(topic, cluster, changed) {
+  return canEdit(cluster) && !topic.internal && !topic.read_only && [
+    button("Empty…", () => emptyTopic(topic.name, changed), { kind: "danger" }),
+    button("Write a record…", () => writeRecord(topic, cluster, changed), { kind: "primary" }),
+  ];
+}
+
 function topicFacts(topic) {
+  const records = topic.records_at_most;
   return [
     topic.internal && badge("Internal"),
     h("span", plural(topic.total, "partition")),
+    records !== null &&
+      h("span", { title: AT_MOST }, records > 0 && "At most ", plural(records, "record")),
     topic.mirror !== null && h("span.inline", "Mirror", link("mirrors", topic.mirror)),
     h("span.mono", { title: "Topic id" }, topic.id),
   ];

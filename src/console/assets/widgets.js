@@ -9,6 +9,7 @@ const ICONS = {
   topics: "M12 3l9 5-9 5-9-5zM3 12l9 5 9-5M3 16l9 5 9-5",
   groups: "M9 4a3.5 3.5 0 100 7 3.5 3.5 0 000-7zM2 20c0-7 14-7 14 0M16 4.5c3 1 3 5 0 6" +
     "M19 15c2 1 3 3 3 5",
+  schemas: "M9 4C4 4 9 12 3 12c6 0 1 8 6 8M15 4c5 0 0 8 6 8-6 0-1 8-6 8",
   theme: "M12 3a9 9 0 100 18 9 9 0 000-18zM12 3v18M12 9l5-4M12 14l8-6M12 19l9-7",
   chevron: "M9 6l6 6-6 6",
   alert: "M12 4l9 16H3zM12 10v4M12 17h.01",
@@ -38,7 +39,7 @@ export function name(text) {
   return h("bdi.name", { title: text }, text);
 }
 
-/** A link to a topic, group or mirror. */
+/** A link to a topic, group, mirror or subject. */
 export function link(view, text) {
   return h("a", { href: address(view, text) }, name(text));
 }
@@ -104,6 +105,11 @@ export function search(label, value, change) {
   const oninput = (event) => change(event.target.value);
   const text = { placeholder: label, "aria-label": label, spellcheck: "false" };
   return h("input.search", { type: "search", ...text, value, oninput });
+}
+
+/** The options of a select, from an object with the label of each value. */
+export function options(labels) {
+  return Object.entries(labels).map(([value, label]) => h("option", { value }, label));
 }
 
 export function checkbox(label, checked, change) {

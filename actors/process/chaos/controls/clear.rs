@@ -12,17 +12,44 @@ use client::admin::fetch::Isolation;
 use client::admin::group::GroupListing;
 use client::admin::group::commits::{Commit, Commits, Committer};
 use client::admin::offsets::{OffsetSpec, Offsets};
-use futures_util::future::try_join_all;
+use futures_util::future::{BoxFuture, try_join_all};
 use protocol::batch::RecordBatch;
 use protocol::ids::{Offset, TopicIdPartition, TopicPartition};
 use raft::MetadataImage;
 
 use super::expiry::paths;
 use super::{Controls, idle, retry};
+use crate::process::chaos::Chaos;
 use crate::process::chaos::test_client::{Deadline, TestClient, not_yet};
 
 /// How long a leader waits for its followers to delete the records too, before the next attempt.
 const FOLLOWERS_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl Chaos {
+    /// Empties a topic for the console. Unlike `clear`, it does not wait for running groups, which
+    /// may be stuck on the very records that the user wants to delete.
+    ///
+    /// # Errors
+    /// This is a server, or the topic is unknown, internal, read-only or offline.
+    pub fn empty_topic(&self, topic: String) -> BoxFuture<'_, Result<Report, Error>> {
+        Box::pin(async move {
+            let (controls, client) = (self.controls()?, &TestClient::new(&self.cluster));
+            let _lock = controls.command_lock.lock().await;
+            select(&*controls.image()?, std::slice::from_ref(&topic))?;
+            let partitions = client.partitions_of(&topic)?;
+            let latest = |isolation| client.offsets(&partitions, OffsetSpec::Latest(isolation));
+            let ends = latest(Isolation::Uncommitted).await?;
+            let starts = latest(Isolation::Committed).await?;
+            if let Some(at) = partitions.iter().find(|at| starts[*at] < ends[*at]) {
+                let why = format!("nothing was deleted, because {at} has an open transaction");
+                return Err(ErrorKind::Failed.because(format!("{why}: stop its producer first")));
+            }
+            let mut stopped = Box::pin(client.admin.groups()).await.map_err(not_yet)?;
+            stopped.retain(|group| group.has_offsets() && !group.has_members());
+            Box::pin(controls.raise_starts(client, &starts, &stopped)).await
+        })
+    }
+}
 
 impl Controls {
     /// Empties the `named` topics, or without any the ordinary ones, and returns them.
@@ -31,14 +58,24 @@ impl Controls {
         let client = &TestClient::new(&self.cluster);
         select(&*self.image()?, named)?;
         let (starts, stopped, warnings) = deadline.wait(|| new_starts(client, named)).await?;
+        Ok(Report { warnings, ..Box::pin(self.raise_starts(client, &starts, &stopped)).await? })
+    }
+
+    /// Deletes the records below `starts`, and moves the `stopped` groups past them.
+    async fn raise_starts(
+        &self,
+        client: &TestClient,
+        starts: &Offsets,
+        stopped: &[GroupListing],
+    ) -> Result<Report, Error> {
         // Before the deletion, so that no group ever has an offset that is out of range.
         for group in stopped.iter().filter(|group| group.group_type != "share") {
-            retry(|| move_group(client, &group.id, &starts)).await?;
+            retry(|| move_group(client, &group.id, starts)).await?;
         }
         let delete = |(at, start)| retry(move || self.delete_below(at, start));
         try_join_all(starts.iter().map(|(at, start)| (at, *start)).map(delete)).await?;
         let topics = BTreeSet::from_iter(starts.keys().map(|at| &at.topic));
-        Ok(Report { warnings, ..paths("topic", topics.into_iter()).into() })
+        Ok(paths("topic", topics.into_iter()).into())
     }
 
     async fn delete_below(&self, at: &TopicPartition, start: i64) -> Result<(), Error> {

@@ -1,0 +1,238 @@
+//! `/api/edit`: all that the console changes in topics and groups. Only a development cluster
+//! accepts it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use actors::process::internal_client::{self, Routing};
+use axum::Json;
+use axum::extract::State;
+use axum::extract::rejection::JsonRejection;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use chaos::{Command, Error, ErrorKind, NewRecord, Report};
+use client::admin::Admin;
+use client::admin::fetch::Isolation;
+use client::admin::group::commits::{Commit, Commits, Committer};
+use client::admin::offsets::{OffsetSpec, topic_names};
+use client::text::plural;
+use futures_util::future::BoxFuture;
+use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use schemas::Schema;
+use serde::Deserialize;
+use utoipa::ToSchema;
+
+use crate::scan::best_broker;
+use crate::{
+    CLIENT_ID, Console, Reply, failed, groups, run_blocking, subjects, take_turn, topics,
+};
+
+/// Time limit for one request with its retries.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+
+#[derive(Deserialize, ToSchema)]
+#[serde(tag = "action", rename_all = "kebab-case", deny_unknown_fields)]
+pub enum Edit {
+    /// Keys and values are text. If the subject `TOPIC-key` or `TOPIC-value` exists, the text is
+    /// JSON, and is encoded with the latest version.
+    Write {
+        topic: String,
+        // The audit log omits the content of a field with this name.
+        records: Vec<NewRecord>,
+        /// Writes the text as it is, even if the topic has schemas.
+        #[serde(default)]
+        raw: bool,
+        /// The message of a Protobuf schema, by default its first.
+        key_message: Option<String>,
+        value_message: Option<String>,
+    },
+    /// The brokers' defaults apply to what is absent.
+    CreateTopic {
+        topic: String,
+        partitions: Option<i32>,
+        replicas: Option<i16>,
+        #[serde(default)]
+        settings: BTreeMap<String, String>,
+    },
+    /// Deletes the records of a topic, whether or not they have been consumed.
+    EmptyTopic { topic: String },
+    /// Moves a group that has no members.
+    ResetOffsets {
+        group: String,
+        /// By default every topic in which the group has offsets.
+        topic: Option<String>,
+        to: ResetTarget,
+    },
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ResetTarget {
+    Earliest,
+    Latest,
+    /// The first record at or after this time, or else the end.
+    TimeMs(i64),
+}
+
+/// Encodes either the keys or the values of a topic.
+struct Encoder {
+    /// `key` or `value`.
+    part: &'static str,
+    schema: Option<(i32, Arc<Schema>)>,
+    message: Option<String>,
+}
+
+/// Writes records, creates or empties a topic, or resets a group's offsets. A server refuses it.
+#[utoipa::path(post, path = "/api/edit", operation_id = "edit", request_body = Edit, responses(
+    (status = 200, description = "What was changed", body = Report),
+    (status = "default", description = "Why it failed", body = Error),
+))]
+pub async fn apply(
+    State(console): State<Console>,
+    edit: Result<Json<Edit>, JsonRejection>,
+) -> Reply<Report> {
+    if !console.chaos.has_controls() {
+        let why = "only the console of 'heliograph dev' changes topics and groups";
+        return Err(ErrorKind::Forbidden.because(why).into());
+    }
+    // The extractor demands a JSON content type, which no HTML form can send.
+    let Json(edit) = edit.map_err(|error| ErrorKind::Invalid.because(error.body_text()))?;
+    if let Edit::Write { topic, .. } | Edit::EmptyTopic { topic } = &edit
+        && console.is_internal(topic)
+    {
+        let why = format!("'{topic}' is an internal topic, which the console does not change");
+        return Err(ErrorKind::Invalid.because(why).into());
+    }
+    let _turn = take_turn(&console.shared.changes).await?;
+    Ok(Json(carry_out(&console, edit).await?))
+}
+
+fn carry_out(console: &Console, edit: Edit) -> BoxFuture<'_, Result<Report, Error>> {
+    match edit {
+        Edit::Write { topic, records, raw, key_message, value_message } => Box::pin(async move {
+            let registry = console.registry().filter(|_| !raw);
+            let keys = Encoder::new(registry, &topic, "key", key_message).await?;
+            let values = Encoder::new(registry, &topic, "value", value_message).await?;
+            let records = run_blocking(move || encode(records, &keys, &values)).await??;
+            console.chaos.execute(Command::Produce { topic, records, base64: true }).await
+        }),
+        Edit::CreateTopic { topic, partitions, replicas, settings } => Box::pin(async move {
+            let setting = |(name, value)| CreatableTopicConfig { name, value: Some(value) };
+            let creatable = CreatableTopic {
+                name: topic.clone(),
+                num_partitions: partitions.unwrap_or(-1),
+                replication_factor: replicas.unwrap_or(-1),
+                configs: settings.into_iter().map(setting).collect(),
+                ..CreatableTopic::default()
+            };
+            let created = Box::pin(admin(console).create_topic(creatable)).await;
+            if let Err(client::Error::Refused { message: Some(message), .. }) = created {
+                return Err(failed(message));
+            }
+            created.map_err(failed)?;
+            Ok(vec![format!("topic/{topic}")].into())
+        }),
+        Edit::EmptyTopic { topic } => console.chaos.empty_topic(topic),
+        Edit::ResetOffsets { group, topic, to } => Box::pin(reset(console, group, topic, to)),
+    }
+}
+
+fn admin(console: &Console) -> Admin {
+    let client = internal_client::client(console.chaos.cluster(), CLIENT_ID, Routing::AsAddressed);
+    Admin::new(client, REQUEST_TIMEOUT)
+}
+
+/// Returns the records in base64.
+fn encode(
+    mut records: Vec<NewRecord>,
+    keys: &Encoder,
+    values: &Encoder,
+) -> Result<Vec<NewRecord>, Error> {
+    for record in &mut records {
+        record.key = record.key.as_ref().map(|text| keys.encode(text)).transpose()?;
+        record.value = record.value.as_ref().map(|text| values.encode(text)).transpose()?;
+        record.headers.values_mut().for_each(|text| *text = STANDARD.encode(&text));
+    }
+    Ok(records)
+}
+
+impl Encoder {
+    async fn new(
+        registry: Option<&registry::Registry>,
+        topic: &str,
+        part: &'static str,
+        message: Option<String>,
+    ) -> Result<Encoder, Error> {
+        let subject = format!("{topic}-{part}");
+        let latest = move |state: &registry::State| {
+            let id = state.versions(&subject).last()?.id;
+            Some(state.schema(id).map(|schema| (id, schema)).map_err(|it| failed(it.message)))
+        };
+        let schema = match registry {
+            Some(registry) => subjects::read(registry, latest).await?.transpose()?,
+            None => None,
+        };
+        if schema.is_none() && message.is_some() {
+            let why = format!("the {part} is written without a schema: omit '{part}_message'");
+            return Err(ErrorKind::Invalid.because(why));
+        }
+        Ok(Encoder { part, schema, message })
+    }
+
+    fn encode(&self, text: &str) -> Result<String, Error> {
+        let Some((id, schema)) = &self.schema else { return Ok(STANDARD.encode(text)) };
+        let invalid = |why| ErrorKind::Invalid.because(format!("the {} {why}", self.part));
+        let value = serde_json::from_str(text).map_err(|error| {
+            invalid(format!("must be JSON, with strings in double quotes: {error}"))
+        })?;
+        let bytes = schema.encode(*id, self.message.as_deref(), &value);
+        Ok(STANDARD
+            .encode(bytes.map_err(|error| invalid(format!("does not fit its schema: {error}")))?))
+    }
+}
+
+/// Returns the new offsets, such as `orders-0@42`.
+async fn reset(
+    console: &Console,
+    id: String,
+    topic: Option<String>,
+    to: ResetTarget,
+) -> Result<Report, Error> {
+    let end = OffsetSpec::Latest(Isolation::Uncommitted);
+    let target = match to {
+        ResetTarget::Earliest => OffsetSpec::Earliest,
+        ResetTarget::Latest => end,
+        // Negative times have special meanings in the protocol.
+        ResetTarget::TimeMs(time) => OffsetSpec::Timestamp(time.max(0)),
+    };
+    let (admin, image) = (admin(console), best_broker(console)?.host.image());
+    let unknown = |what| ErrorKind::NoMatch.because(format!("there is no {what}"));
+    let found = Box::pin(groups::read_group(&admin, &id)).await.map_err(failed)?;
+    let (group, committed) = found.ok_or_else(|| unknown(format!("group '{id}'")))?;
+    if !group.members.is_empty() {
+        let members = plural(group.members.len(), "member");
+        return Err(failed(format!("the group has {members}: stop its consumers first")));
+    }
+    let mut partitions = Vec::new();
+    for name in topic.map_or_else(|| topic_names(committed.keys()), |topic| vec![topic]) {
+        let topic = image.topics.by_name(&name);
+        let topic = topic.ok_or_else(|| unknown(format!("topic '{name}'")))?;
+        partitions.extend(topics::partitions(topic));
+    }
+    if partitions.is_empty() {
+        return Err(failed("the group has committed no offsets, so there is nothing to reset"));
+    }
+    let ends = Box::pin(admin.offsets(&partitions, end)).await.map_err(failed)?;
+    let targets = Box::pin(admin.offsets(&partitions, target)).await.map_err(failed)?;
+    let mut commits = Commits::new();
+    for at in partitions {
+        let offline = || failed(format!("no offset was changed, because {at} has no leader"));
+        let (&offset, &end) = targets.get(&at).zip(ends.get(&at)).ok_or_else(offline)?;
+        let offset = if offset < 0 { end } else { offset };
+        commits.insert(at, Commit { offset, leader_epoch: -1 });
+    }
+    let handle = admin.group(&id).of_type(group.group_type);
+    Box::pin(handle.commit(&Committer::OUTSIDER, &commits)).await.map_err(failed)?;
+    Ok(Vec::from_iter(commits.iter().map(|(at, it)| format!("{at}@{}", it.offset))).into())
+}
