@@ -79,6 +79,7 @@ async fn start_with(
         overrides: overrides
             .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()))
             .collect(),
+        node_overrides: Default::default(),
         links,
         world: World::Machine { data_threads: 1, temporary: false },
     };

@@ -50,6 +50,7 @@ async fn start(name: &str, nodes: usize, links: LinkMode, dir: &std::path::Path)
         clients: Default::default(),
         dir: dir.to_owned(),
         overrides: overrides.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
+        node_overrides: Default::default(),
         links,
         world: World::Machine { data_threads: 1, temporary: false },
     };

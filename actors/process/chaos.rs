@@ -26,6 +26,7 @@ use crate::host::faults::holds::HoldEnd;
 use crate::journal;
 use crate::process::cluster::ClusterHandle;
 use controls::Controls;
+pub use controls::InitialState;
 use groups::TestedGroup;
 use links::LinkAction;
 use nodes::{NodeAction, Nodes};

@@ -65,6 +65,8 @@ pub struct DevSpec {
     pub dir: PathBuf,
     /// Kafka settings that override the defaults.
     pub overrides: Properties,
+    /// Settings for single nodes, which override those for all.
+    pub node_overrides: BTreeMap<NodeId, Properties>,
     /// How the nodes talk.
     pub links: LinkMode,
     /// The real machine or a simulation.
@@ -79,6 +81,9 @@ pub struct ClientAccess {
     pub listen: Option<String>,
     /// The host that clients are given; by default the bound one, or the machine's name.
     pub advertise: Option<String>,
+    /// The port that clients are given for the first node, if a proxy or a tunnel leads from it to
+    /// the bound one. The ports of the other nodes follow.
+    pub advertised_port: Option<u16>,
     /// The first node's advertised address on a second listener; the ports of the others follow.
     /// It binds every interface unless `listen` is set.
     pub containers: Option<HostPort>,
@@ -103,13 +108,26 @@ pub struct DevSecurity {
 }
 
 impl DevSpec {
-    /// Checks that the nodes' settings are consistent and fit the number of nodes. Starts nothing.
-    /// Returns the warning about ignored settings, if there are any.
+    /// The ids of the nodes that the cluster starts with.
+    pub fn node_ids(&self) -> impl Iterator<Item = NodeId> + use<> {
+        let nodes = i32::try_from(self.nodes).unwrap_or(i32::MAX);
+        let first = self.first_id.0;
+        (first..first.saturating_add(nodes)).map(NodeId)
+    }
+
+    /// Checks that the settings of one node, or those for all, are consistent and fit the number
+    /// of nodes. Starts nothing. Returns the warning about ignored settings, if there are any.
     ///
     /// # Errors
     /// Invalid settings and unknown names; if `strict`, also those that would be ignored.
-    pub fn check(&self, strict: bool) -> Result<Option<String>, config::Error> {
-        let config = node_config(self, self.first_id, &self.dir)?;
+    pub fn check(
+        &self,
+        node: Option<NodeId>,
+        strict: bool,
+    ) -> Result<Option<String>, config::Error> {
+        let mut spec = self.clone();
+        spec.node_overrides.retain(|id, _| Some(*id) == node);
+        let config = node_config(&spec, node.unwrap_or(self.first_id), &self.dir)?;
         let mut faults = replication_faults(&config, self.nodes);
         if let Err(ignored) = config.check_strict() {
             let is_refused = |fault: &&Fault| strict || matches!(fault, Fault::UnknownKey { .. });
@@ -211,7 +229,7 @@ impl DevCluster {
         console: Option<BuildConsole>,
     ) -> Result<DevCluster, Error> {
         let mut cluster = DevCluster::describe(process, spec).await?;
-        let ids: Vec<NodeId> = node_ids(spec).collect();
+        let ids: Vec<NodeId> = spec.node_ids().collect();
         cluster.brokers = cluster.cluster.start_nodes(&ids).await?;
         let http = HttpPorts::open(&cluster.chaos, console).await;
         if http.is_err() {
@@ -235,7 +253,7 @@ impl DevCluster {
             cluster.neighbours().kafka_release.get_or_init(|| release);
         }
         let nodes: Result<Vec<_>, _> =
-            node_ids(spec).map(|id| node_args(spec, id, &cluster)).collect();
+            spec.node_ids().map(|id| node_args(spec, id, &cluster)).collect();
         cluster.describe(nodes?).await?;
         let chaos = Chaos::new(cluster.clone()).with_controls(spec);
         Ok(DevCluster { cluster, brokers: BTreeMap::new(), chaos, _http: HttpPorts::default() })
@@ -319,12 +337,6 @@ impl DevCluster {
         self.brokers.clear();
         self.cluster.stop_nodes(&self.cluster.node_ids(), StopScope::Cluster).await;
     }
-}
-
-fn node_ids(spec: &DevSpec) -> impl Iterator<Item = NodeId> + use<> {
-    let nodes = i32::try_from(spec.nodes).unwrap_or(i32::MAX);
-    let first = spec.first_id.0;
-    (first..first.saturating_add(nodes)).map(NodeId)
 }
 
 pub(super) fn node_args(
@@ -432,6 +444,7 @@ fn node_config(
     }
     settings.extend(secured.clone());
     settings.extend(spec.overrides.clone());
+    settings.extend(spec.node_overrides.get(&id).cloned().unwrap_or_default());
     // A map from the user does not know our listeners: it extends ours.
     let protocols: Vec<_> = names().map(|name| format!("{name}:{}", protocol.name())).collect();
     let protocols = protocols.join(",");
@@ -473,6 +486,9 @@ fn node_listeners<'a>(
         advertised,
         spec.port,
     )];
+    if let Some(first) = spec.clients.advertised_port {
+        listeners[0].advertised.port = port_of(spec, first, id);
+    }
     if let Some(HostPort { host, port }) = &spec.clients.containers {
         listeners.push(listener(CONTAINER_LISTENER, listen.unwrap_or(""), host, *port));
     }
@@ -499,7 +515,7 @@ fn port_of(spec: &DevSpec, first: u16, id: NodeId) -> u16 {
 /// Two voters would tolerate no more failures than one.
 fn voters(spec: &DevSpec) -> Vec<NodeId> {
     let count = if spec.nodes < VOTERS_MAX { 1 } else { VOTERS_MAX };
-    node_ids(spec).take(count).collect()
+    spec.node_ids().take(count).collect()
 }
 
 #[cfg(test)]
@@ -519,13 +535,14 @@ mod tests {
             clients: ClientAccess::default(),
             dir: PathBuf::from("/nowhere"),
             overrides: settings.collect(),
+            node_overrides: Default::default(),
             links: LinkMode::Local,
             world: World::Machine { data_threads: 1, temporary: false },
         }
     }
 
     fn faults(nodes: usize, overrides: &[(&str, &str)]) -> Vec<String> {
-        match spec(nodes, overrides).check(false) {
+        match spec(nodes, overrides).check(None, false) {
             Ok(_) => Vec::new(),
             Err(error) => error.faults().iter().map(ToString::to_string).collect(),
         }

@@ -4,8 +4,10 @@
 pub mod banner;
 mod mirror;
 mod overrides;
+mod ports;
 mod slow_disk;
 
+use std::collections::BTreeMap;
 use std::net::Ipv6Addr;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -14,13 +16,13 @@ use actors::host::kafka_release::KafkaRelease;
 use actors::host::peers::LinkMode;
 use actors::process::dev::{ClientAccess, DevCluster, DevSpec, World};
 use actors::runtime::crash_point::crash_point;
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow};
 use client::text::plural;
-use config::{Credentials, HostPort, Secret};
-use embedded::builder::NODES_DEFAULT;
+use config::{Credentials, HostPort, Properties, Secret};
 use embedded::cluster::Cluster;
-use embedded::directory::{self, DataDirectory};
-use embedded::security::{Security, SecurityOptions};
+use embedded::directory;
+use embedded::file::ClusterFile;
+use embedded::security::SecurityOptions;
 use embedded::topics::NewTopic;
 use protocol::ids::NodeId;
 use tools::interrupt::Interrupt;
@@ -33,10 +35,14 @@ use crate::{logging, running};
 const EXAMPLES: &str = "\
 Examples:
   heliograph dev
+  heliograph dev --file kafka.yaml
+  heliograph dev --schema-registry --topic users:1:cleanup.policy=compact
   heliograph dev --nodes 1 --port 0 --ready-file ready.json \\
       --topic orders:6 --until-stdin-closes
   heliograph dev --dir ./cluster --override num.partitions=6 \\
       --override log.segment.bytes=1048576
+  heliograph dev --nodes 2 --override 1:broker.rack=a --override 2:broker.rack=b
+  heliograph dev --advertise 127.0.0.1:19092
   heliograph dev --kafka-version 3.9
   heliograph dev --admin-port 9592
   heliograph dev --tls --user admin:secret --user alice:secret --acls
@@ -60,30 +66,44 @@ const QUIET_START: Duration = Duration::from_secs(1);
 #[derive(clap::Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct Arguments {
+    /// Take nodes, settings, users, topics, schemas and records from this file; 'heliograph guide
+    /// kafka.yaml' prints a sample. Other options win over the file
+    #[arg(long, value_name = "FILE")]
+    file: Option<PathBuf>,
+    /// Leave out the topics and the registry. The libraries start a pair's destination with this
+    #[arg(long, hide = true)]
+    without_contents: bool,
+    /// Run a schema registry for Avro, Protobuf and JSON Schema, with Confluent's REST API
+    #[arg(long)]
+    schema_registry: bool,
+    /// Run the schema registry on this port [default: 8081, or a free port with --port 0]
+    #[arg(long, value_name = "PORT")]
+    schema_registry_port: Option<u16>,
     /// Number of nodes. By default, topics get one replica per node, up to 3 [default: 3, or the
     /// number of nodes stored in --dir]
     #[arg(long, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=100))]
     nodes: Option<u16>,
     /// Port of the first node; the others count up from it. 0 picks free ports
-    #[arg(long, value_name = "PORT", default_value_t = 9092)]
+    #[arg(long, value_name = "PORT", default_value_t = ports::KAFKA_DEFAULT)]
     port: u16,
     /// Address on which to accept clients, instead of 127.0.0.1 and ::1. 0.0.0.0 is every
     /// interface. Without --user, anyone can connect
     #[arg(long, value_name = "HOST", value_parser = parse_host)]
     listen: Option<String>,
-    /// Name or address by which clients reach this machine [default: the --listen address, or the
-    /// host name if that is 0.0.0.0]
-    #[arg(long, value_name = "NAME", value_parser = parse_host)]
-    advertise: Option<String>,
+    /// Name or address by which clients reach this machine. Add the first node's port if they
+    /// come through a proxy or a tunnel; the others count up from it [default: the --listen
+    /// address, or the host name if that is 0.0.0.0]
+    #[arg(long, value_name = "NAME[:PORT]", value_parser = parse_advertised)]
+    advertise: Option<Advertised>,
     /// Add a listener for containers, which know this machine as NAME. Ports count up from PORT,
     /// on every interface unless --listen is given
     #[arg(long, value_name = "NAME:PORT", value_parser = parse_container_listener)]
     container_listener: Option<HostPort>,
     /// Port of the first node for the console, the chaos API, /metrics, /healthz and /readyz; the
-    /// others count up from it. By default, each node takes a free port
-    #[arg(long, value_name = "PORT", default_value_t = 0, hide_default_value = true)]
-    http_port: u16,
+    /// others count up from it [default: 9280 with the default --port, otherwise free ports]
+    #[arg(long, value_name = "PORT")]
+    http_port: Option<u16>,
     /// Open a port on 127.0.0.1 for kafka-mirrors, and refuse changes of mirrors on the clients'
     /// ports. The other nodes use the following ports; 0 picks free ports
     #[arg(long, value_name = "PORT")]
@@ -96,7 +116,7 @@ pub struct Arguments {
     #[arg(long = "user", value_name = "NAME:PASSWORD")]
     users: Vec<String>,
     /// Enforce ACLs. The first --user is a super user
-    #[arg(long, requires = "users")]
+    #[arg(long)]
     acls: bool,
     /// Id of the first node; the others count up from it
     #[arg(long, value_name = "ID", default_value_t = 1)]
@@ -105,14 +125,14 @@ pub struct Arguments {
     /// metadata is not synced to disk
     #[arg(long, value_name = "DIRECTORY")]
     dir: Option<PathBuf>,
-    /// Kafka broker setting for every node; can be repeated
-    #[arg(long = "override", value_name = "KEY=VALUE")]
+    /// Kafka broker setting for every node, or for the one with the id NODE; can be repeated
+    #[arg(long = "override", value_name = "[NODE:]KEY=VALUE")]
     overrides: Vec<String>,
     /// Refuse settings that have no effect in Heliograph, instead of ignoring them with a warning
     #[arg(long)]
     strict: bool,
-    /// Create this topic before the cluster is ready, unless it exists; can be repeated
-    #[arg(long = "topic", value_name = "NAME[:PARTITIONS]")]
+    /// Create this topic before the cluster is ready, and after each reset; can be repeated
+    #[arg(long = "topic", value_name = "NAME[:PARTITIONS[:KEY=VALUE,...]]")]
     new_topics: Vec<NewTopic>,
     /// Offer clients only the API versions and features of this Kafka release, 3.6 to 4.4
     #[arg(long, value_name = "RELEASE")]
@@ -124,7 +144,8 @@ pub struct Arguments {
     /// Write bootstrap, cluster_id, http, console, nodes and ready_ms to this JSON file once the
     /// cluster serves every kind of request. With --tls or --user, also client_config and users
     /// (files for Java and librdkafka), ca_certificate and http_token. If mirrors have bootstrap
-    /// ports, also mirror_bootstrap. With --admin-port, also admin
+    /// ports, also mirror_bootstrap. With --admin-port, also admin. With a registry, also
+    /// schema_registry. If something has no effect, also warnings
     #[arg(long, value_name = "FILE")]
     ready_file: Option<PathBuf>,
     /// Mirror --topics from the cluster at these bootstrap servers. If --dir holds such a mirror
@@ -160,6 +181,33 @@ enum Links {
     Tcp,
 }
 
+/// The address that clients are given for the first node.
+#[derive(Clone, Debug)]
+struct Advertised {
+    host: String,
+    port: Option<u16>,
+}
+
+/// What remains to be done once the nodes run.
+struct Setup {
+    file: ClusterFile,
+    registry: Option<registry::Options>,
+    mirror: Option<MirrorSpec>,
+    /// About settings without effect.
+    warnings: Vec<String>,
+}
+
+fn parse_advertised(text: &str) -> Result<Advertised, &'static str> {
+    if let Ok(host) = parse_host(text) {
+        return Ok(Advertised { host, port: None });
+    }
+    let address = text.parse::<HostPort>().ok();
+    let address = address.filter(|address| address.port != 0 && !address.is_wildcard());
+    let HostPort { host, port } =
+        address.ok_or("write NAME or NAME:PORT, as in localhost:19092")?;
+    Ok(Advertised { host: parse_host(&host)?, port: Some(port) })
+}
+
 fn parse_host(text: &str) -> Result<String, &'static str> {
     let host = text.trim_start_matches('[').trim_end_matches(']');
     let is_name = host.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
@@ -187,16 +235,28 @@ fn parse_container_listener(text: &str) -> Result<HostPort, String> {
 pub fn run(arguments: &Arguments, started: Instant) -> Result<()> {
     logging::start("warn", logging::LogFormat::Text);
     ready_file::remove(arguments.ready_file.as_deref())?;
-    let directory = DataDirectory::open(arguments.dir.as_deref(), "dev")?;
+    let file = declaration(arguments)?;
     let mirror = arguments.mirror_from.as_ref().zip(arguments.topics.as_ref());
-    let mirror =
-        mirror.map(|(source, topics)| MirrorSpec::new(source, topics, arguments)).transpose()?;
-    let first_id = usize::from(arguments.first_node_id);
-    let nodes =
-        arguments.nodes.map(usize::from).or(directory.nodes(first_id)?).unwrap_or(NODES_DEFAULT);
-    directory.check_nodes(first_id, nodes)?;
-    check_ports(arguments, nodes)?;
-    let (spec, security) = spec(arguments, &directory, nodes)?;
+    let mirror = mirror.map(|(source, topics)| MirrorSpec::new(source, topics, arguments, &file));
+    let mirror = mirror.transpose()?;
+    let dir = arguments.dir.as_deref();
+    let nodes = file.node_count(dir, arguments.first_node_id.into())?;
+    ports::check(arguments, nodes)?;
+    let mut spec = spec(arguments, nodes);
+    let (directory, security, warnings) =
+        file.prepare(&mut spec, (dir, "dev"), arguments.strict)?;
+    warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+    if let Some(dir) = dir {
+        slow_disk::adapt(dir, &mut spec.overrides);
+    }
+    let registry = match file.schema_registry {
+        true => Some(registry::Options {
+            is_mirrored: mirror.is_some(),
+            ..security.registry_options(&spec.clients, ports::registry(arguments))?
+        }),
+        false => None,
+    };
+    let setup = Setup { file, registry, mirror, warnings };
     let temporary = directory.temporary();
     let remove_data = move || {
         logging::silence();
@@ -209,7 +269,7 @@ pub fn run(arguments: &Arguments, started: Instant) -> Result<()> {
     let (nodes, root) = (cluster.nodes.handle(), &cluster.process);
     let outcome = cluster.block_on(async || {
         tokio::select! {
-            outcome = serve(&cluster, arguments, mirror.as_ref(), started) => outcome,
+            outcome = Box::pin(serve(&cluster, arguments, setup, started)) => outcome,
             why = nodes.last_ended() => Err(anyhow!("all nodes have stopped: {why}")),
             () = root.ended() => Err(anyhow!("the cluster stopped; the log lines above say why")),
             () = interrupt.received() => Ok(()),
@@ -234,16 +294,20 @@ async fn stdin_closed() -> Result<()> {
     Ok(())
 }
 
-/// Waits until the cluster is ready, starts the mirror and announces both. Stays pending until
-/// dropped.
+/// Waits until the cluster is ready, starts the mirror, adds the declared contents, and announces
+/// the cluster. Stays pending until dropped.
 async fn serve(
     cluster: &Cluster,
     arguments: &Arguments,
-    mirror: Option<&MirrorSpec>,
+    Setup { file, registry, mirror, warnings }: Setup,
     started: Instant,
 ) -> Result<()> {
-    wait_until_ready(cluster, &arguments.new_topics).await?;
+    let mirror = mirror.as_ref();
+    let starting = format!("starting {}", plural(cluster.nodes.brokers().len(), "node"));
+    with_notice(&starting, cluster.wait_until_ready(registry)).await?;
     let mut ready = Ready {
+        schema_registry: cluster.schema_registry().map(str::to_owned),
+        warnings,
         access: ReadyAccess::of(cluster),
         http_token: cluster.http_token().map(str::to_owned),
         console: Some(console::address(cluster.http_url(), cluster.http_token())),
@@ -253,7 +317,7 @@ async fn serve(
     let is_moved = arguments.advertise.is_some() || arguments.listen.is_some();
     let internal = inter_broker_address(&cluster.nodes).filter(|_| is_moved);
     let admin = ready.admin.clone().filter(|_| arguments.admin_port.is_some());
-    let bootstrap = admin.clone().or(internal).unwrap_or_else(|| ready.bootstrap.clone());
+    let bootstrap = admin.or(internal).unwrap_or_else(|| ready.bootstrap.clone());
     if let Some(mirror) = mirror {
         // Before the ready file: if the mirror is refused, the cluster must never have looked
         // ready.
@@ -265,6 +329,17 @@ async fn serve(
         Some(mirror) => Box::pin(mirror::start_topics(cluster, &bootstrap, mirror)).await?,
         None => String::new(),
     };
+    for warning in cluster.overridden_warnings() {
+        tracing::warn!("{warning}");
+        ready.warnings.push(warning);
+    }
+    let differences = with_notice("creating topics and records", cluster.fill(file)).await?;
+    differences.iter().for_each(|difference| tracing::warn!("{difference}"));
+    if !differences.is_empty() && mirror.is_none() {
+        tracing::warn!("to delete all data and start as declared, run 'heliograph chaos reset'");
+    }
+    ready.warnings.extend(differences);
+    ready.ready_ms = started.elapsed().as_millis();
     let dev = running::Dev {
         bootstrap: ready.bootstrap.clone(),
         url: cluster.http_url().to_owned(),
@@ -276,7 +351,15 @@ async fn serve(
     });
     let file = arguments.ready_file.as_ref();
     let _lock = file.map(|file| ready_file::write(file, &ready)).transpose()?;
-    if arguments.advertise.is_some() && arguments.listen.is_none() {
+    announce(cluster, arguments, ready);
+    say(&mirrored);
+    std::future::pending().await
+}
+
+fn announce(cluster: &Cluster, arguments: &Arguments, ready: Ready) {
+    let admin = ready.admin.clone().filter(|_| arguments.admin_port.is_some());
+    if let (Some(Advertised { port: None, .. }), None) = (&arguments.advertise, &arguments.listen)
+    {
         tracing::warn!("only this machine can connect: add --listen 0.0.0.0 to serve others");
     }
     let ports = ready.mirror_bootstrap.clone();
@@ -290,8 +373,10 @@ async fn serve(
     if let Some(servers) = admin {
         say(&format!("kafka-mirrors connects to {servers}.\n"));
     }
-    say(&mirrored);
-    std::future::pending().await
+    if let Some(Advertised { port: Some(advertised), .. }) = arguments.advertise {
+        let bound = arguments.port;
+        say(&format!("Forward port {advertised} to {bound}, and so on for each further node.\n"));
+    }
 }
 
 fn inter_broker_address(cluster: &DevCluster) -> Option<String> {
@@ -301,93 +386,58 @@ fn inter_broker_address(cluster: &DevCluster) -> Option<String> {
     Some(HostPort::new(&listener.host, listener.port).to_string())
 }
 
-async fn wait_until_ready(cluster: &Cluster, topics: &[NewTopic]) -> Result<()> {
-    let ready = cluster.wait_until_ready(topics);
-    tokio::pin!(ready);
-    if let Ok(outcome) = tokio::time::timeout(QUIET_START, &mut ready).await {
-        return Ok(outcome?);
+/// Runs a step of the start, and names its `activity` if it is slow.
+async fn with_notice<T>(activity: &str, step: impl Future<Output = T>) -> T {
+    let mut step = Box::pin(step);
+    if let Ok(outcome) = tokio::time::timeout(QUIET_START, &mut step).await {
+        return outcome;
     }
-    eprintln!(
-        "heliograph dev: starting {} is taking longer than usual; RUST_LOG=info shows why",
-        plural(cluster.nodes.brokers().len(), "node")
-    );
-    Ok(ready.await?)
+    eprintln!("heliograph dev: {activity} is taking longer than usual; RUST_LOG=info shows why");
+    step.await
 }
 
-fn check_ports(arguments: &Arguments, nodes: usize) -> Result<()> {
-    let containers = arguments.container_listener.as_ref().map_or(0, |address| address.port);
-    let mut ranges = vec![
-        ("--port", arguments.port),
-        ("--http-port", arguments.http_port),
-        ("--admin-port", arguments.admin_port.unwrap_or(0)),
-        ("--container-listener", containers),
-        ("--bootstrap-port", arguments.bootstrap_port.unwrap_or(0)),
-    ];
-    ranges.retain(|(_, first)| *first != 0);
-    for (index, (option, first)) in ranges.iter().enumerate() {
-        let last = usize::from(*first) + nodes - 1;
-        if last > usize::from(u16::MAX) {
-            bail!(
-                "{option} {first} leaves no room for {nodes} nodes: the last port would be \
-                 {last}, above 65535"
-            );
-        }
-        let overlaps = |(_, port): &&(&str, u16)| usize::from(first.abs_diff(*port)) < nodes;
-        if let Some((other, port)) = ranges[..index].iter().find(overlaps) {
-            bail!(
-                "{other} {port} and {option} {first} overlap: each needs {}, one for each node",
-                plural(nodes, "port")
-            );
-        }
+/// The file, with the options added to it.
+fn declaration(arguments: &Arguments) -> Result<ClusterFile> {
+    let file = arguments.file.as_deref().map(ClusterFile::read).transpose()?;
+    let mut file = file.unwrap_or_default();
+    file.nodes = arguments.nodes.map(usize::from).or(file.nodes);
+    file.schema_registry |= arguments.schema_registry || arguments.schema_registry_port.is_some();
+    for argument in &arguments.overrides {
+        overrides::apply(argument, &mut file)?;
     }
-    Ok(())
+    arguments.new_topics.iter().for_each(|topic| file.add_topic(topic.clone()));
+    let users = arguments.users.iter().map(|text| parse_user(text)).collect::<Result<_>>()?;
+    file.add_security(SecurityOptions { tls: arguments.tls, users, acls: arguments.acls });
+    Ok(if arguments.without_contents { file.without_contents() } else { file })
 }
 
-fn spec(
-    arguments: &Arguments,
-    directory: &DataDirectory,
-    nodes: usize,
-) -> Result<(DevSpec, Security)> {
-    let overrides = overrides::parse(&arguments.overrides);
-    let mut spec = DevSpec {
+/// What [`ClusterFile::prepare`] does not fill in.
+fn spec(arguments: &Arguments, nodes: usize) -> DevSpec {
+    DevSpec {
         name: "dev".to_owned(),
         nodes,
         first_id: NodeId(i32::from(arguments.first_node_id)),
         port: arguments.port,
-        http_port: arguments.http_port,
+        http_port: ports::http(arguments, nodes),
         clients: ClientAccess {
             listen: arguments.listen.clone(),
-            advertise: arguments.advertise.clone(),
+            advertise: arguments.advertise.as_ref().map(|address| address.host.clone()),
+            advertised_port: arguments.advertise.as_ref().and_then(|address| address.port),
             containers: arguments.container_listener.clone(),
             admin_port: arguments.admin_port,
             kafka_release: arguments.kafka_version,
             ..ClientAccess::default()
         },
-        dir: directory.path().to_owned(),
-        overrides: overrides.settings,
+        dir: PathBuf::new(),
+        overrides: Properties::new(),
+        node_overrides: BTreeMap::new(),
         links: match arguments.links {
             Links::Local => LinkMode::Local,
             Links::Tcp => LinkMode::Tcp,
         },
         world: World::Machine {
             data_threads: crate::data_threads(nodes),
-            temporary: directory.temporary().is_some(),
+            temporary: arguments.dir.is_none(),
         },
-    };
-    if directory.temporary().is_none() {
-        slow_disk::adapt(directory.path(), &mut spec.overrides);
-    }
-    let users = arguments.users.iter().map(|text| parse_user(text)).collect::<Result<_>>()?;
-    let security =
-        SecurityOptions { tls: arguments.tls, users, acls: arguments.acls }.apply(&mut spec)?;
-    let mut faults = overrides.faults;
-    match spec.check(arguments.strict) {
-        Ok(Some(warning)) => tracing::warn!("{warning}"),
-        Ok(None) => {}
-        Err(error) => faults.extend(error.faults().iter().map(ToString::to_string)),
-    }
-    match faults.as_slice() {
-        [] => Ok((spec, security)),
-        faults => bail!("{}", faults.join("\n")),
     }
 }

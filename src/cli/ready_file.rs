@@ -34,6 +34,12 @@ pub struct Ready {
     pub http_token: Option<String>,
     /// The address of the console, if it is on. It holds no token but `http_token`.
     pub console: Option<String>,
+    /// Only for `dev`: the URL of its schema registry, if it has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub schema_registry: Option<String>,
+    /// Only for `dev`: what was requested for the cluster, and has no effect.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
     /// The nodes of this process.
     pub nodes: Vec<ReadyNode>,
     /// From the start of the process until the nodes were ready, in milliseconds.
@@ -102,6 +108,8 @@ impl Ready {
             nodes: hosts().filter_map(describe).collect(),
             ready_ms: elapsed.as_millis(),
             mirror_bootstrap: BTreeMap::new(),
+            schema_registry: None,
+            warnings: Vec::new(),
             access: None,
             http_token: None,
         }
@@ -172,6 +180,8 @@ mod tests {
             nodes: vec![node(1, 9092), node(2, 9093)],
             ready_ms: 87,
             mirror_bootstrap: BTreeMap::new(),
+            schema_registry: None,
+            warnings: Vec::new(),
             access: None,
             http_token: None,
         }

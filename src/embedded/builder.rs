@@ -1,24 +1,25 @@
 //! The options of a [`Cluster`].
 
-use std::path::PathBuf;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 
 use actors::host::peers::LinkMode;
-use actors::process::dev::{ClientAccess, DevSpec, NODES_MAX, World};
+use actors::process::dev::{ClientAccess, DevSpec, World};
 use config::{Credentials, Properties, Secret};
 use protocol::ids::NodeId;
 
 use crate::cluster::{self, Cluster};
-use crate::directory::DataDirectory;
 use crate::error::{Error, Result};
+use crate::file::{self, ClusterFile};
 use crate::pair::MirroredPair;
-use crate::security::{Security, SecurityOptions};
+use crate::security::SecurityOptions;
 use crate::topics::NewTopic;
 
 pub const NODES_DEFAULT: usize = 3;
 
 /// Settings that must differ between the nodes of a process: one value for all of them would break
 /// the cluster.
-pub const PER_NODE: [&str; 11] = [
+pub(crate) const PER_NODE: [&str; 11] = [
     "node.id",
     "broker.id",
     "process.roles",
@@ -40,7 +41,10 @@ pub struct ClusterBuilder {
     nodes: Option<usize>,
     port: u16,
     dir: Option<PathBuf>,
-    settings: Properties,
+    file: Option<Result<ClusterFile, file::Error>>,
+    schema_registry: bool,
+    /// For one node, or for all.
+    settings: BTreeMap<(Option<NodeId>, String), String>,
     topics: Vec<NewTopic>,
     links: LinkMode,
     kafka_version: Option<String>,
@@ -48,6 +52,23 @@ pub struct ClusterBuilder {
 }
 
 impl ClusterBuilder {
+    /// Takes nodes, settings, users, topics, schemas and records from a file, as `heliograph guide
+    /// kafka.yaml` shows one. The other options win over it. [`Cluster::reset`] returns to it.
+    pub fn file(self, path: impl AsRef<Path>) -> Self {
+        ClusterBuilder { file: Some(ClusterFile::read(path.as_ref())), ..self }
+    }
+
+    #[doc(hidden)]
+    pub fn parsed_file(self, file: ClusterFile) -> Self {
+        ClusterBuilder { file: Some(Ok(file)), ..self }
+    }
+
+    /// Whether to run a schema registry on a free port, even if the [`file`](Self::file) needs
+    /// none; see [`Cluster::schema_registry`].
+    pub fn schema_registry(self, enabled: bool) -> Self {
+        ClusterBuilder { schema_registry: enabled, ..self }
+    }
+
     /// The number of nodes, 1 to 100: by default as many as [`dir`](Self::dir) holds, or 3. Ids
     /// count from 1. Topics get up to three replicas.
     pub fn nodes(self, nodes: usize) -> Self {
@@ -55,14 +76,36 @@ impl ClusterBuilder {
     }
 
     /// Creates a topic during the start, unless it exists, and again at each [`Cluster::reset`].
-    pub fn topic(mut self, name: impl Into<String>, partitions: u32) -> Self {
-        self.topics.push(NewTopic { name: name.into(), partitions: Some(partitions) });
+    pub fn topic(self, name: impl Into<String>, partitions: u32) -> Self {
+        self.topic_with(name, partitions, &[])
+    }
+
+    /// The same with topic settings, such as `&[("cleanup.policy", "compact")]`.
+    pub fn topic_with(
+        mut self,
+        name: impl Into<String>,
+        partitions: u32,
+        settings: &[(&str, &str)],
+    ) -> Self {
+        let settings = settings.iter().map(|&(key, value)| (key.into(), value.into())).collect();
+        self.topics.push(NewTopic { settings, ..NewTopic::new(name, partitions) });
         self
     }
 
     /// Sets a Kafka broker setting on every node, such as `("min.insync.replicas", 2)`.
     pub fn setting(mut self, key: impl Into<String>, value: impl ToString) -> Self {
-        self.settings.insert(key.into(), value.to_string());
+        self.settings.insert((None, key.into()), value.to_string());
+        self
+    }
+
+    /// Sets a Kafka broker setting on one node, such as `(2, "broker.rack", "b")`.
+    pub fn node_setting(
+        mut self,
+        node: i32,
+        key: impl Into<String>,
+        value: impl ToString,
+    ) -> Self {
+        self.settings.insert((Some(NodeId(node)), key.into()), value.to_string());
         self
     }
 
@@ -122,55 +165,75 @@ impl ClusterBuilder {
     /// [`Error::Start`], or [`Error::Refused`] for an invalid topic. Nothing is left running.
     pub fn start(self) -> Result<Cluster> {
         cluster::outside_runtime(|| {
-            let directory =
-                DataDirectory::open(self.dir.as_deref(), "test").map_err(Error::start)?;
-            let (spec, security) = self.spec(&directory).map_err(Error::start)?;
+            let file = self.declaration()?;
+            let mut spec = self.spec(&file).map_err(Error::start)?;
+            // A setting without effect is an error, unless it may be in a file that dev accepts.
+            let strict = self.file.is_none();
+            let prepared = file.prepare(&mut spec, (self.dir.as_deref(), "test"), strict);
+            let (directory, security, mut warnings) = prepared.map_err(Error::start)?;
+            let registry =
+                file.schema_registry.then(|| security.registry_options(&spec.clients, 0));
+            let registry = registry.transpose().map_err(Error::start)?;
             let runtime = cluster::main_runtime().map_err(Error::start)?;
             let cluster = Cluster::launch(runtime, directory, &spec, security)?;
-            cluster.block_on(async || cluster.wait_until_ready(&self.topics).await)?;
+            cluster.block_on(async || cluster.wait_until_ready(registry).await)?;
+            warnings.extend(cluster.block_on(async || cluster.fill(file).await)?);
+            warnings.extend(cluster.overridden_warnings());
+            warnings.iter().for_each(|warning| cluster::warn(warning));
             Ok(cluster)
         })
     }
 
-    /// Starts two clusters, one of which mirrors the other. The topics, the directory and the port
-    /// are the source's; the other options apply to both.
+    /// Starts two clusters, one of which mirrors the other. The topics, the schema registry, the
+    /// directory and the port are the source's; the other options apply to both.
     ///
     /// # Errors
     /// Those of [`start`](Self::start) and of [`MirroredPair::catch_up`].
     pub fn start_pair(self) -> Result<MirroredPair> {
-        let empty = ClusterBuilder { topics: Vec::new(), dir: None, port: 0, ..self.clone() };
+        let empty = ClusterBuilder {
+            file: self.file.clone().map(|file| file.map(ClusterFile::without_contents)),
+            schema_registry: false,
+            topics: Vec::new(),
+            dir: None,
+            port: 0,
+            ..self.clone()
+        };
         MirroredPair::connect(self.start()?, empty.start()?)
     }
 
-    fn spec(&self, directory: &DataDirectory) -> anyhow::Result<(DevSpec, Security)> {
-        let nodes = self.nodes.or(directory.nodes(1)?).unwrap_or(NODES_DEFAULT);
-        if !(1..=NODES_MAX).contains(&nodes) {
-            anyhow::bail!("a cluster has 1 to {NODES_MAX} nodes, not {nodes}");
+    /// The file, with the other options added to it.
+    fn declaration(&self) -> Result<ClusterFile> {
+        let mut file = self.file.clone().transpose().map_err(Error::start)?.unwrap_or_default();
+        file.nodes = self.nodes.or(file.nodes);
+        file.schema_registry |= self.schema_registry;
+        for ((node, key), value) in self.settings.clone() {
+            file.set(node, key, value);
         }
+        self.topics.iter().for_each(|topic| file.add_topic(topic.clone()));
+        file.add_security(self.security.clone());
+        Ok(file)
+    }
+
+    /// What [`ClusterFile::prepare`] does not fill in.
+    fn spec(&self, file: &ClusterFile) -> anyhow::Result<DevSpec> {
+        let nodes = file.node_count(self.dir.as_deref(), 1)?;
         if usize::from(u16::MAX - self.port) < nodes - 1 {
             anyhow::bail!("port {} leaves no room for {nodes} nodes", self.port);
         }
-        if let Some(key) = PER_NODE.iter().find(|key| self.settings.contains_key(**key)) {
-            anyhow::bail!("'{key}' cannot be set: each node gets its own");
-        }
-        directory.check_nodes(1, nodes)?;
         let kafka_release = self.kafka_version.as_deref().map(str::parse).transpose()?;
-        let mut spec = DevSpec {
+        Ok(DevSpec {
             name: self.name.clone().unwrap_or_else(|| "test".to_owned()),
             nodes,
             first_id: NodeId(1),
             port: self.port,
             http_port: 0,
             clients: ClientAccess { kafka_release, ..ClientAccess::default() },
-            dir: directory.path().to_owned(),
-            overrides: self.settings.clone(),
+            dir: PathBuf::new(),
+            overrides: Properties::new(),
+            node_overrides: BTreeMap::new(),
             links: self.links,
             // A test suite runs a cluster on each processor already.
-            world: World::Machine { data_threads: 1, temporary: directory.temporary().is_some() },
-        };
-        let security = self.security.apply(&mut spec)?;
-        // Few tests show warnings, so a setting without effect is an error.
-        spec.check(true)?;
-        Ok((spec, security))
+            world: World::Machine { data_threads: 1, temporary: self.dir.is_none() },
+        })
     }
 }

@@ -2,6 +2,7 @@
 
 use std::io::Write;
 use std::path::Path;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use actors::process::ProcessHandle;
@@ -9,6 +10,7 @@ use actors::process::dev::{DevCluster, DevSpec};
 use anyhow::Context;
 use chaos::NodeState;
 use protocol::ids::NodeId;
+use registry::Registry;
 use tokio::runtime::{Handle, Runtime};
 
 use crate::builder::ClusterBuilder;
@@ -41,6 +43,8 @@ pub struct Cluster {
     runtime: Option<Runtime>,
     bootstrap: String,
     http_url: String,
+    /// Shared with the console, which starts before it.
+    registry: Arc<OnceLock<Registry>>,
     #[doc(hidden)]
     pub security: Security,
     #[doc(hidden)]
@@ -62,6 +66,16 @@ impl Cluster {
     /// and the first node's `/metrics`.
     pub fn http_url(&self) -> &str {
         &self.http_url
+    }
+
+    /// The URL of the schema registry, for `schema.registry.url`; `None` if there is none.
+    pub fn schema_registry(&self) -> Option<&str> {
+        self.registry().map(Registry::url)
+    }
+
+    #[doc(hidden)]
+    pub fn registry(&self) -> Option<&Registry> {
+        self.registry.get()
     }
 
     /// The bearer token for the HTTP API of a cluster with users.
@@ -98,7 +112,7 @@ impl Cluster {
         let mut running = nodes.iter().filter(|node| node.state == NodeState::Running);
         let broker = running.find_map(|node| brokers.get(&NodeId(node.id)));
         let broker = broker.ok_or_else(|| Error::Unavailable("no node is running".to_owned()))?;
-        let topic = NewTopic { name: name.to_owned(), partitions: Some(partitions) };
+        let topic = NewTopic::new(name, partitions);
         self.block_on(async || topics::create(&broker.host, &[topic]).await)
     }
 
@@ -111,11 +125,14 @@ impl Cluster {
         security: Security,
     ) -> Result<Cluster> {
         let process = runtime.block_on(ProcessHandle::start()).map_err(Error::start)?;
-        let nodes = DevCluster::start_with(&process, spec, Some(console::new(None)));
+        let registry = Arc::default();
+        let console = console::with_registry(Arc::clone(&registry));
+        let nodes = DevCluster::start_with(&process, spec, Some(console));
         let nodes = runtime.block_on(nodes).map_err(Error::start)?;
         let mut cluster = Cluster {
             bootstrap: nodes.bootstrap(),
             http_url: nodes.http_url().expect("only simulated nodes have no HTTP port"),
+            registry,
             nodes,
             process,
             handle: runtime.handle().clone(),
@@ -127,17 +144,18 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Waits until the nodes have joined, `topics` exist, and all partitions serve.
+    /// Waits until the nodes have joined and all partitions serve, and starts the `registry`.
     #[doc(hidden)]
-    pub async fn wait_until_ready(&self, topics: &[NewTopic]) -> Result<()> {
+    pub async fn wait_until_ready(&self, registry: Option<registry::Options>) -> Result<()> {
         self.nodes.wait_until_ready(READY_TIMEOUT).await.map_err(Error::start)?;
         self.security.create_credentials(&self.nodes).await.map_err(Error::start)?;
         let brokers: Vec<_> = self.nodes.brokers().values().cloned().collect();
-        if let Some(broker) = brokers.first() {
-            topics::create_missing(&broker.host, topics).await?;
-        }
-        self.nodes.chaos().set_initial_topics(topics.iter().map(NewTopic::creatable).collect());
         actors::node::readiness::wait_for_partitions(&brokers).await;
+        if let Some(options) = registry {
+            let started = Box::pin(Registry::start(&self.nodes.chaos(), options)).await;
+            let started = started.map_err(|error| Error::Start(error.message))?;
+            self.registry.get_or_init(|| started);
+        }
         Ok(())
     }
 
@@ -151,10 +169,8 @@ impl Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         let Some(runtime) = self.runtime.take() else { return };
-        // The libraries for other languages look for these lines in the output of `dev`.
-        for warning in self.nodes.chaos().rules_without_hits() {
-            writeln!(std::io::stderr(), "heliograph: warning: {warning}").ok();
-        }
+        self.nodes.chaos().rules_without_hits().iter().for_each(|warning| warn(warning));
+        self.registry().into_iter().for_each(Registry::stop);
         outside_runtime(|| {
             let stop = async { tokio::time::timeout(STOP_TIMEOUT, self.nodes.stop()).await };
             if runtime.block_on(stop).is_err() {
@@ -163,6 +179,12 @@ impl Drop for Cluster {
             runtime.shutdown_timeout(THREADS_TIMEOUT);
         });
     }
+}
+
+/// Prints a warning that also a passing test shows, because only `eprintln!` is captured. The
+/// libraries for other languages look for such lines in the output of `dev`.
+pub(super) fn warn(warning: &str) {
+    writeln!(std::io::stderr(), "heliograph: warning: {warning}").ok();
 }
 
 /// The runtime for what is outside the nodes. Each node works on runtimes of its own.

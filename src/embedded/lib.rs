@@ -7,9 +7,11 @@
 pub mod builder;
 pub mod client_files;
 pub mod cluster;
+mod contents;
 mod controls;
 pub mod directory;
 pub mod error;
+pub mod file;
 pub mod mirrors;
 pub mod pair;
 pub mod security;

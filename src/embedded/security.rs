@@ -102,7 +102,7 @@ impl SecurityOptions {
         Some(token)
     }
 
-    fn check(&self) -> Result<()> {
+    pub(crate) fn check(&self) -> Result<()> {
         ensure!(!self.acls || !self.users.is_empty(), "ACLs need a user to be the super user");
         let mut names = BTreeSet::from([NODE_USER]);
         for Credentials { username: name, password } in &self.users {
@@ -174,6 +174,27 @@ impl Security {
         Ok(())
     }
 
+    /// The options of a schema registry that is reached and secured like the nodes.
+    ///
+    /// # Errors
+    /// The machine's name is needed, and unknown.
+    pub fn registry_options(
+        &self,
+        clients: &ClientAccess,
+        port: u16,
+    ) -> Result<registry::Options> {
+        let by_default = if clients.containers.is_some() { "" } else { "localhost" };
+        Ok(registry::Options {
+            listen: clients.listen.as_deref().unwrap_or(by_default).to_owned(),
+            advertise: clients.advertise.clone().map_or_else(|| bound_host(clients), Ok)?,
+            port,
+            tls: self.protocol.has_tls(),
+            users: self.users.clone(),
+            other_hosts: hosts(clients)?,
+            is_mirrored: false,
+        })
+    }
+
     /// How this process connects as a client: as the first user.
     pub fn of_own_client(&self) -> SourceSecurity {
         let store = |path: &PathBuf| Store::File {
@@ -237,11 +258,17 @@ fn hosts(clients: &ClientAccess) -> Result<Vec<String>> {
     let mut hosts = BTreeSet::from(["localhost", "127.0.0.1", "::1"].map(str::to_owned));
     hosts.extend(clients.advertise.clone());
     hosts.extend(clients.containers.clone().map(|address| address.host));
-    if let Some(host) = &clients.listen {
-        let is_wildcard = HostPort::new(host, 0).is_wildcard();
-        hosts.insert(if is_wildcard { net::host_name_blocking()? } else { host.clone() });
-    }
+    hosts.insert(bound_host(clients)?);
     Ok(hosts.into_iter().collect())
+}
+
+/// A name of the address that the listeners for clients bind.
+fn bound_host(clients: &ClientAccess) -> Result<String> {
+    match &clients.listen {
+        Some(host) if HostPort::new(host, 0).is_wildcard() => Ok(net::host_name_blocking()?),
+        Some(host) => Ok(host.clone()),
+        None => Ok("127.0.0.1".to_owned()),
+    }
 }
 
 fn upsertion(user: &Credentials, mechanism: ScramMechanism) -> ScramCredentialUpsertion {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use actors::host::Host;
 use actors::host::peers::Plane;
 use client::admin::topics::new_topic;
-use client::text::plural;
+use config::Properties;
 use protocol::error_code::ErrorCode;
 use protocol::messages::create_topics_request::CreatableTopic;
 use protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
@@ -15,52 +15,58 @@ use crate::error::{Error, Result};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A topic to create, with the cluster's default replication factor.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// A topic to create.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NewTopic {
     pub name: String,
     /// `num.partitions` if absent.
     pub partitions: Option<u32>,
+    /// `default.replication.factor` if absent.
+    pub replicas: Option<usize>,
+    pub settings: Properties,
 }
 
 impl NewTopic {
+    pub(crate) fn new(name: impl Into<String>, partitions: u32) -> NewTopic {
+        NewTopic { name: name.into(), partitions: Some(partitions), ..NewTopic::default() }
+    }
+
     pub(crate) fn creatable(&self) -> CreatableTopic {
         let partitions = self.partitions.map_or(-1, |count| count.try_into().unwrap_or(i32::MAX));
-        new_topic(&self.name, partitions, -1, &[])
+        let replicas = self.replicas.map_or(-1, |count| count.try_into().unwrap_or(i16::MAX));
+        let settings = self.settings.iter().map(|(key, value)| (key.as_str(), value.as_str()));
+        new_topic(&self.name, partitions, replicas, &Vec::from_iter(settings))
     }
 }
 
+/// Parses `NAME[:PARTITIONS[:KEY=VALUE,...]]`.
 impl FromStr for NewTopic {
-    type Err = &'static str;
+    type Err = String;
 
     fn from_str(text: &str) -> Result<NewTopic, Self::Err> {
-        let Some((name, count)) = text.split_once(':') else {
-            return Ok(NewTopic { name: text.to_owned(), partitions: None });
-        };
-        let count = count.parse().map_err(|_| "write NAME or NAME:PARTITIONS, as in orders:6")?;
-        Ok(NewTopic { name: name.to_owned(), partitions: Some(count) })
-    }
-}
-
-/// Creates those of the topics that no earlier run has created.
-///
-/// # Errors
-/// The same as for [`create`].
-pub async fn create_missing(host: &Host, topics: &[NewTopic]) -> Result<()> {
-    let (image, mut missing) = (host.image(), Vec::new());
-    for topic in topics {
-        let existing = image.topics.by_name(&topic.name).map(|found| found.partition_count());
-        match (existing, topic.partitions) {
-            (None, _) => missing.push(topic.clone()),
-            (Some(has), Some(wanted)) if has.unsigned_abs() != wanted => tracing::warn!(
-                "topic {} already exists, and keeps {} instead of {wanted}",
-                topic.name,
-                plural(has, "partition")
-            ),
-            (Some(_), _) => {}
+        const USAGE: &str = "write NAME, NAME:PARTITIONS or NAME:PARTITIONS:KEY=VALUE,..., as in \
+                             users:1:cleanup.policy=compact";
+        let mut parts = text.splitn(3, ':');
+        let name = parts.next().unwrap_or_default().to_owned();
+        let partitions = parts.next().map(str::parse).transpose().map_err(|_| USAGE)?;
+        let mut settings: Vec<(String, String)> = Vec::new();
+        for item in parts.flat_map(|list| list.split(',')) {
+            match item.split_once('=') {
+                Some((key, value)) => settings.push((key.trim().into(), value.trim().into())),
+                // The value is itself a list, as in cleanup.policy=compact,delete.
+                None => settings.last_mut().ok_or(USAGE)?.1.extend([",", item.trim()]),
+            }
         }
+        for (key, value) in &settings {
+            config::check_topic_setting(key, value).map_err(|fault| fault.to_string())?;
+        }
+        Ok(NewTopic {
+            name,
+            partitions,
+            replicas: None,
+            settings: Properties::from_iter(settings),
+        })
     }
-    if missing.is_empty() { Ok(()) } else { create(host, &missing).await }
 }
 
 /// Creates topics in one request.

@@ -114,6 +114,7 @@ pub fn spec(name: &str, nodes: usize, links: LinkMode, dir: &Path) -> DevSpec {
         clients: Default::default(),
         dir: dir.to_path_buf(),
         overrides: [(ELECTION_TIMEOUT.0.to_owned(), ELECTION_TIMEOUT.1.to_owned())].into(),
+        node_overrides: Default::default(),
         links,
         world: World::Machine { data_threads: 1, temporary: false },
     }

@@ -44,12 +44,24 @@ use crate::request::broker::Broker;
 /// Time limit for each step of a command.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
+/// What a development cluster starts with, and returns to at a reset.
+pub trait InitialState: std::fmt::Debug + Send + Sync {
+    /// The topics to create again.
+    fn topics(&self) -> Vec<CreatableTopic>;
+
+    /// The schema registry's topic, which is not deleted because it knows the ids in use.
+    fn kept_topic(&self) -> Option<&'static str>;
+
+    /// Restores the schemas and the records, once the new topics serve.
+    fn refill<'a>(&'a self, chaos: &'a Chaos) -> BoxFuture<'a, Result<(), Error>>;
+}
+
 /// The controls of one development cluster.
 #[derive(Debug)]
 pub(super) struct Controls {
     cluster: ClusterHandle,
     spec: DevSpec,
-    initial_topics: Mutex<Vec<CreatableTopic>>,
+    initial_state: Mutex<Option<Arc<dyn InitialState>>>,
     /// Keeps the HTTP ports of added nodes open.
     http_ports: Mutex<Vec<DropGuard>>,
     /// The id of a removed node is not used again, because its directory is still there.
@@ -65,7 +77,7 @@ impl Chaos {
         let controls = Controls {
             cluster: self.cluster.clone(),
             spec: spec.clone(),
-            initial_topics: Mutex::default(),
+            initial_state: Mutex::default(),
             http_ports: Mutex::default(),
             highest_removed_id: AtomicI32::new(-1),
             command_lock: tokio::sync::Mutex::default(),
@@ -73,10 +85,10 @@ impl Chaos {
         Chaos { controls: Some(Arc::new(controls)), ..self }
     }
 
-    /// Sets the topics that a reset creates again.
-    pub fn set_initial_topics(&self, topics: Vec<CreatableTopic>) {
+    /// Sets what a reset returns to.
+    pub fn set_initial_state(&self, state: Arc<dyn InitialState>) {
         if let Some(controls) = &self.controls {
-            *controls.initial_topics.lock() = topics;
+            *controls.initial_state.lock() = Some(state);
         }
     }
 
@@ -135,6 +147,12 @@ impl Controls {
     /// Closes the HTTP ports of added nodes.
     pub(super) fn close(&self) {
         self.http_ports.lock().clear();
+        // It may hold a handle to these controls.
+        self.initial_state.lock().take();
+    }
+
+    fn initial_state(&self) -> Option<Arc<dyn InitialState>> {
+        self.initial_state.lock().clone()
     }
 
     fn image(&self) -> Result<Arc<MetadataImage>, Error> {

@@ -5,13 +5,15 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use chaos::{Error, ErrorKind};
 use client::admin::Admin;
 use client::admin::fetch::{self, Isolation, Position};
 use client::admin::offsets::{OffsetSpec, Offsets};
 use client::topic::{PartitionReader, Topic};
-use protocol::batch::RecordBatch;
-use protocol::ids::{TopicId, TopicPartition};
+use protocol::batch::{BatchBuilder, RecordBatch};
+use protocol::error_code::ErrorCode;
+use protocol::ids::{ProducerEpoch, ProducerId, Sequence, TopicId, TopicPartition};
 use protocol::record::Record;
 use raft::MetadataImage;
 use tokio::time::Instant;
@@ -19,6 +21,7 @@ use tokio::time::Instant;
 use super::resolve;
 use crate::process::cluster::ClusterHandle;
 use crate::process::internal_client::{self, Routing};
+use crate::runtime::crash_point::crash_point;
 
 /// What the journal shows as the sender of a test's own writes and commits.
 pub const CLIENT_ID: &str = "heliograph-test";
@@ -33,6 +36,9 @@ const LAST_CHECK: Duration = Duration::from_secs(5);
 
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const FETCH_BYTES: i32 = 256 * 1024;
+
+/// A batch ends once it has this many bytes, which is the default of Kafka's `batch.size`.
+const BATCH_BYTES: usize = 16 << 10;
 
 /// The time limit of a command.
 #[derive(Debug, Clone, Copy)]
@@ -106,6 +112,60 @@ impl TestClient {
         let missing = || not_yet(format!("there is no topic '{topic}'"));
         let found = image.topics.by_name(topic).ok_or_else(missing)?;
         Ok(found.partitions.keys().map(|index| TopicPartition::new(topic, index.0)).collect())
+    }
+
+    /// The identity of a new idempotent producer.
+    pub async fn new_producer(&self) -> Result<(ProducerId, ProducerEpoch), Error> {
+        let attempt = || async { Box::pin(self.admin.producer_id()).await.map_err(not_yet) };
+        Deadline::after(None).wait(attempt).await
+    }
+
+    /// Writes a producer's first records to a partition with `acks=all`. Returns their offsets.
+    pub async fn append(
+        &self,
+        at: &TopicPartition,
+        (id, epoch): (ProducerId, ProducerEpoch),
+        records: &[Record],
+    ) -> Result<Vec<i64>, Error> {
+        let (mut offsets, mut sequence, mut count_max) = (Vec::new(), 0, i32::MAX);
+        while offsets.len() < records.len() {
+            let mut batch = BatchBuilder::new().producer(id, epoch, Sequence(sequence));
+            for Record { timestamp, key, value, headers, .. } in &records[offsets.len()..] {
+                batch.append(*timestamp, key.as_deref(), value.as_deref(), headers);
+                if batch.records_len() >= BATCH_BYTES || batch.count() == count_max {
+                    break;
+                }
+            }
+            let (bytes, count) = (batch.build(), batch.count());
+            match Deadline::after(None).wait(|| self.write(at, bytes.clone())).await? {
+                Ok(base_offset) => {
+                    offsets.extend(base_offset..base_offset + i64::from(count));
+                    sequence += count;
+                    crash_point("test-batch-written");
+                }
+                Err(error) if error.code() == Some(ErrorCode::MessageTooLarge) && count > 1 => {
+                    count_max = count / 2;
+                }
+                Err(error) => return Err(ErrorKind::Failed.because(error.to_string())),
+            }
+        }
+        Ok(offsets)
+    }
+
+    /// Returns the leader's final response. Any other outcome is a temporary error.
+    async fn write(
+        &self,
+        at: &TopicPartition,
+        batch: Bytes,
+    ) -> Result<client::Result<i64>, Error> {
+        let topic =
+            Box::pin(Topic::open(self.admin.client(), &at.topic)).await.map_err(not_yet)?;
+        match Box::pin(topic.write(at.partition.0, batch)).await {
+            Err(error) if error.code().is_none_or(|code| code.is_retriable()) => {
+                Err(not_yet(error))
+            }
+            outcome => Ok(outcome),
+        }
     }
 
     /// An offset for every one of the partitions.

@@ -174,6 +174,7 @@ async fn start(
         clients: Default::default(),
         dir: directory.join(name),
         overrides: Properties::new(),
+        node_overrides: Default::default(),
         links: LinkMode::Local,
         world: World::Machine { data_threads: crate::data_threads(2 * NODES), temporary: true },
     };

@@ -55,8 +55,10 @@ pub fn text(facts: &Facts) -> String {
     // One broker is enough to find the others, and its address fits a narrow terminal.
     let broker = facts.ready.bootstrap.split(',').next().unwrap_or_default();
     let login = command_config(facts.client_files.as_ref());
+    let registry = facts.ready.schema_registry.as_ref();
+    let registry = registry.map(|url| format!("Schema registry: {url}\n")).unwrap_or_default();
     format!(
-        "{}\n\nConsole: {}\n\nTry:\n  \
+        "{}\n\nConsole: {}\n{registry}\nTry:\n  \
          {program} kafka-topics --bootstrap-server {broker} --list{login}\n  \
          echo hello | {program} kafka-console-producer \\\n    \
          --bootstrap-server {broker} --topic greetings{login}\n  \
@@ -131,6 +133,8 @@ mod tests {
                 console: None,
                 nodes: vec![node(1, 9092), node(2, 9093)],
                 ready_ms: 87,
+                schema_registry: None,
+                warnings: Vec::new(),
                 access: None,
                 http_token: None,
             },

@@ -1,6 +1,8 @@
 //! `dev --mirror-from`: creates and starts a mirror of a running cluster, using the same requests
 //! as a user's tool.
 
+mod schemas;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
@@ -11,6 +13,7 @@ use client::settings::ClientSettings;
 use client::text::plural;
 use config::Properties;
 use embedded::cluster::Cluster;
+use embedded::file::ClusterFile;
 use mirror::MirroringState;
 use mirror::patterns::PatternSet;
 use operations::admin::{MirrorAdmin, NOT_COMPARABLE_NOW, TopicOutcome};
@@ -45,14 +48,21 @@ impl MirrorSpec {
     /// # Errors
     /// Names the first pattern that is not a valid regular expression, or says why the login
     /// would not be safe here.
-    pub fn new(source: &str, topics: &str, arguments: &Arguments) -> Result<MirrorSpec> {
+    pub fn new(
+        source: &str,
+        topics: &str,
+        arguments: &Arguments,
+        file: &ClusterFile,
+    ) -> Result<MirrorSpec> {
         let topics = TopicSelector::parse(topics);
         PatternSet::new(&topics.patterns).context("--topics")?;
-        let file = arguments.mirror_config.as_deref().map(read_properties);
-        let mut settings = file.transpose()?.unwrap_or_default();
+        let given = arguments.mirror_config.as_deref().map(read_properties);
+        let mut settings = given.transpose()?.unwrap_or_default();
         settings.insert("bootstrap.servers".to_owned(), source.to_owned());
-        check_access(&settings, arguments)?;
-        if !arguments.overrides.iter().any(|it| it.starts_with("default.replication.factor")) {
+        if file.security.users.is_empty() {
+            check_access(&settings, arguments)?;
+        }
+        if !file.settings.contains_key("default.replication.factor") {
             // All replicas would be on this machine's disk.
             settings.entry("mirror.replication.factor".to_owned()).or_insert("1".to_owned());
         }
@@ -64,7 +74,7 @@ impl MirrorSpec {
 /// when the mirror is created.
 fn check_access(settings: &BTreeMap<String, String>, arguments: &Arguments) -> Result<()> {
     let has_login = config::client_security(settings).is_ok_and(|it| it.has_login());
-    if !has_login || !arguments.users.is_empty() {
+    if !has_login {
         return Ok(());
     }
     let is_local = match &arguments.listen {
@@ -88,19 +98,35 @@ pub async fn start_topics(
     spec: &MirrorSpec,
 ) -> Result<String> {
     let admin = cluster.mirror_admin(bootstrap, CLIENT_ID);
-    let watch = watch(cluster, bootstrap);
+    let mut footer = watch(cluster, bootstrap);
+    if let Some(registry) = cluster.registry() {
+        // Before the other topics: a pattern could otherwise start it at the position of --from.
+        let sentence = Box::pin(schemas::copy(cluster, &admin, &spec.source)).await?;
+        registry.admit_clients().await?;
+        footer = format!("{sentence}\n{footer}");
+    }
+    start_requested(cluster, &admin, spec, &footer).await
+}
+
+/// Starts the topics of `--topics`. The text that announces them ends with `footer`.
+async fn start_requested(
+    cluster: &Cluster,
+    admin: &MirrorAdmin,
+    spec: &MirrorSpec,
+    footer: &str,
+) -> Result<String> {
     let source = &spec.source;
     let known = admin.describe(Some(MIRROR)).await.context("cannot describe the mirror")?;
     let mut topics = not_started(&spec.topics, &known);
     if topics == TopicSelector::default() {
-        return Ok(continued_text(&watch, source, &known));
+        return Ok(continued_text(footer, source, &known));
     }
     let (mut names, mut last_problem) = (Vec::new(), String::new());
     let mut from = spec.from;
     loop {
         let request = TopicRequest { from, ..TopicRequest::new(MIRROR, &topics) };
         let policy = LocalRecordsPolicy::Keep;
-        let verdict = start::if_allowed(&admin, &request, policy).await;
+        let verdict = start::if_allowed(admin, &request, policy).await;
         let problem = match verdict {
             Ok(Verdict::Blocked(previews)) => {
                 let passing =
@@ -118,7 +144,7 @@ pub async fn start_topics(
                 names.extend(started);
                 if absent.is_empty() {
                     wait_for_topics(cluster, &names).await;
-                    return Ok(started_text(&watch, source, &names));
+                    return Ok(started_text(footer, source, &names));
                 }
                 let names = absent.join(", ");
                 topics = TopicSelector::names(absent);
@@ -164,28 +190,29 @@ fn started_and_absent(
     Ok((started, absent))
 }
 
-fn started_text(watch: &str, source: &str, names: &[String]) -> String {
+fn started_text(footer: &str, source: &str, names: &[String]) -> String {
     let none = "No topic matches yet; those that appear later are mirrored, too.\n";
     format!(
         "\nMirroring {} from {source}: [{}].\n{}{}",
         plural(names.len(), "topic"),
         names.join(", "),
         if names.is_empty() { none } else { "" },
-        watch
+        footer
     )
 }
 
 /// The topics that this mirror does not have yet. Patterns would also match stopped topics, so
-/// they are used only while the mirror has no topics.
+/// they are used only while the mirror has no topics besides the schemas.
 fn not_started(requested: &TopicSelector, known: &[PartitionRow]) -> TopicSelector {
     let is_known = |name: &String| known.iter().any(|row| row.topic == *name);
+    let is_new = known.iter().all(|row| row.topic == registry::TOPIC && row.is_running());
     TopicSelector {
         literals: requested.literals.iter().filter(|name| !is_known(name)).cloned().collect(),
-        patterns: if known.is_empty() { requested.patterns.clone() } else { Vec::new() },
+        patterns: if is_new { requested.patterns.clone() } else { Vec::new() },
     }
 }
 
-fn continued_text(watch: &str, source: &str, known: &[PartitionRow]) -> String {
+fn continued_text(footer: &str, source: &str, known: &[PartitionRow]) -> String {
     let topics: BTreeSet<&str> = known.iter().map(|row| row.topic.as_str()).collect();
     let stopped: BTreeSet<&str> = known
         .iter()
@@ -201,7 +228,7 @@ fn continued_text(watch: &str, source: &str, known: &[PartitionRow]) -> String {
              again,\nunless records were written here since: it then says how to go on.\n"
         ));
     }
-    text + watch
+    text + footer
 }
 
 fn watch(cluster: &Cluster, bootstrap: &str) -> String {

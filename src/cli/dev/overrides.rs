@@ -1,64 +1,41 @@
-//! Parses `--override KEY=VALUE`. Refuses the settings that `dev` gives each node itself; `config`
-//! checks all the others.
+//! Parses `--override [NODE:]KEY=VALUE`.
 
-use std::collections::BTreeMap;
+use anyhow::{Context, Result};
+use embedded::file::ClusterFile;
+use protocol::ids::NodeId;
 
-use config::Properties;
-use embedded::builder::PER_NODE;
-
-/// The parsed settings, and a sentence for each invalid argument.
-#[derive(Debug, Default, PartialEq)]
-pub struct Overrides {
-    /// The settings, for `config` to check.
-    pub settings: Properties,
-    /// What is wrong with the other arguments.
-    pub faults: Vec<String>,
-}
-
-/// Parses the arguments. The last value of a key wins.
-pub fn parse(arguments: &[String]) -> Overrides {
-    let mut settings = BTreeMap::new();
-    let mut faults = Vec::new();
-    for argument in arguments {
-        let Some((key, value)) = argument.split_once('=') else {
-            faults.push(format!("--override {argument} is not KEY=VALUE"));
-            continue;
-        };
-        let (key, value) = (key.trim(), value.trim());
-        if PER_NODE.contains(&key) {
-            faults.push(format!(
-                "'{key}' cannot be overridden: dev gives each node its own (see --nodes, --port, \
-                 --listen, --advertise, --http-port and --dir)"
-            ));
-        } else {
-            settings.insert(key.to_owned(), value.to_owned());
-        }
-    }
-    Overrides { settings, faults }
+/// Adds the setting to those of the file. It replaces an earlier value.
+pub fn apply(argument: &str, file: &mut ClusterFile) -> Result<()> {
+    let usage = |text| format!("--override {text} is not KEY=VALUE or NODE:KEY=VALUE");
+    let (target, value) = argument.split_once('=').with_context(|| usage(argument))?;
+    let (node, key) = match target.split_once(':') {
+        Some((node, key)) => (Some(node.trim().parse().ok().with_context(|| usage(target))?), key),
+        None => (None, target),
+    };
+    file.set(node.map(NodeId), key.trim().to_owned(), value.trim().to_owned());
+    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn parsed(arguments: &[&str]) -> Overrides {
-        parse(&arguments.iter().map(ToString::to_string).collect::<Vec<_>>())
+    #[test]
+    fn last_duplicate_wins_and_values_may_contain_separators() {
+        let mut file = ClusterFile::default();
+        for argument in ["a=1", "b = x:z=y", "a=2", "2:a=3"] {
+            apply(argument, &mut file).unwrap();
+        }
+        assert_eq!(file.settings["a"], "2");
+        assert_eq!(file.settings["b"], "x:z=y");
+        assert_eq!(file.node_settings[&NodeId(2)]["a"], "3");
     }
 
     #[test]
-    fn last_duplicate_wins_and_values_may_contain_equals_signs() {
-        let overrides = parsed(&["a=1", "b = x=y", "a=2"]);
-        assert_eq!(overrides.settings["a"], "2");
-        assert_eq!(overrides.settings["b"], "x=y");
-        assert!(overrides.faults.is_empty());
-    }
-
-    #[test]
-    fn every_invalid_override_is_reported() {
-        let overrides = parsed(&["nonsense", "listeners=PLAINTEXT://:1", "num.partitions=2"]);
-        assert_eq!(overrides.faults.len(), 2);
-        assert!(overrides.faults[0].contains("nonsense"));
-        assert!(overrides.faults[1].contains("'listeners'"));
-        assert_eq!(overrides.settings.len(), 1);
+    fn malformed_override_is_named() {
+        for (argument, named) in [("nonsense", "nonsense"), ("two:a=1", "two:a")] {
+            let error = apply(argument, &mut ClusterFile::default()).unwrap_err();
+            assert!(error.to_string().contains(named), "{error}");
+        }
     }
 }

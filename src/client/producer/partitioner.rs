@@ -30,7 +30,7 @@ impl Partitioner {
     ) -> usize {
         let count = partitions.len();
         if let Some(key) = record.key.as_ref().filter(|_| !self.ignore_keys) {
-            return (murmur2(key) & 0x7fff_ffff) as usize % count;
+            return partition_of_key(key, count);
         }
         if self.sticky_bytes >= self.sticky_bytes_max {
             (self.sticky_bytes, self.sticky_index) = (0, self.sticky_index + 1);
@@ -42,6 +42,11 @@ impl Partitioner {
             candidates.find(|at| partitions[*at].leader.is_some()).unwrap_or(first);
         self.sticky_index
     }
+}
+
+/// The partition of a key among `count` partitions, which must be at least one.
+pub fn partition_of_key(key: &[u8], count: usize) -> usize {
+    (murmur2(key) & 0x7fff_ffff) as usize % count
 }
 
 /// MurmurHash2 with Kafka's seed.

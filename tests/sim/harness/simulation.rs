@@ -184,6 +184,7 @@ impl Simulation {
             .chain(settings)
             .map(|&(key, value)| (key.to_owned(), value.to_owned()))
             .collect(),
+            node_overrides: Default::default(),
             links: LinkMode::Local,
             world: World::Simulation {
                 seed,

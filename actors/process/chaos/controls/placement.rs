@@ -29,7 +29,7 @@ impl Controls {
         let _lock = self.command_lock.lock().await;
         let id = self.next_id()?;
         let mut started = self.start_node(chaos, &self.spec, id).await;
-        if started.is_err() && self.spec.port != 0 {
+        if started.is_err() && self.spec.port != 0 && self.spec.clients.advertised_port.is_none() {
             // The next port may be in use. Any free one will do: clients find it in the metadata.
             started = self.start_node(chaos, &DevSpec { port: 0, ..self.spec.clone() }, id).await;
         }

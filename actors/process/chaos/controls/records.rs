@@ -8,11 +8,9 @@ use bytes::Bytes;
 use chaos::{Error, ErrorKind, Header, NewRecord, Report, StoredRecord};
 use client::admin::fetch::Isolation;
 use client::admin::offsets::OffsetSpec;
-use client::producer::partitioner::murmur2;
+use client::producer::partitioner::partition_of_key;
 use client::text::plural;
-use client::topic::Topic;
-use protocol::batch::BatchBuilder;
-use protocol::ids::{Sequence, TopicPartition};
+use protocol::ids::TopicPartition;
 use protocol::record::{Record, RecordHeader};
 
 use crate::process::chaos::test_client::{Deadline, TestClient, not_yet};
@@ -23,9 +21,6 @@ const RECORDS_MAX: usize = 10_000;
 
 /// The most bytes of keys, values and headers that one command reads.
 const READ_BYTES_MAX: usize = 32 << 20;
-
-/// A batch ends once it has this many bytes, which is the default of Kafka's `batch.size`.
-const BATCH_BYTES: usize = 16 << 10;
 
 /// Writes records with an idempotent producer and `acks=all`, and returns their places.
 pub async fn produce(
@@ -45,7 +40,7 @@ pub async fn produce(
     let mut by_partition: BTreeMap<&TopicPartition, Vec<(usize, Record)>> = BTreeMap::new();
     for (number, given) in records.iter().enumerate() {
         let record = decode(given, is_base64)?;
-        let by_key = |key: &Bytes| (murmur2(key) & 0x7fff_ffff) as usize % partitions.len();
+        let by_key = |key: &Bytes| partition_of_key(key, partitions.len());
         let at = match given.partition {
             None => &partitions[record.key.as_ref().map_or(0, by_key)],
             Some(index) => {
@@ -56,38 +51,16 @@ pub async fn produce(
         };
         by_partition.entry(at).or_default().push((number, record));
     }
-    let deadline = Deadline::after(None);
-    let new_id = || async { Box::pin(client.admin.producer_id()).await.map_err(not_yet) };
-    let (id, epoch) = deadline.wait(new_id).await?;
+    let producer = client.new_producer().await?;
     let mut places = vec![String::new(); records.len()];
     for (at, records) in by_partition {
-        let (mut rest, mut sequence) = (records.as_slice(), 0);
-        while !rest.is_empty() {
-            let mut batch = BatchBuilder::new().producer(id, epoch, Sequence(sequence));
-            let mut numbers = Vec::new();
-            while batch.records_len() < BATCH_BYTES
-                && let Some((number, it)) = rest.split_off_first()
-            {
-                batch.append(it.timestamp, it.key.as_deref(), it.value.as_deref(), &it.headers);
-                numbers.push(*number);
-            }
-            let bytes = batch.build();
-            let base_offset = deadline.wait(|| write(client, at, bytes.clone())).await?;
-            for (number, offset) in numbers.into_iter().zip(base_offset..) {
-                places[number] = format!("{at}@{offset}");
-            }
-            sequence += batch.count();
+        let (numbers, records): (Vec<_>, Vec<_>) = records.into_iter().unzip();
+        let offsets = client.append(at, producer, &records).await?;
+        for (number, offset) in numbers.into_iter().zip(offsets) {
+            places[number] = format!("{at}@{offset}");
         }
     }
     Ok(places.into())
-}
-
-async fn write(client: &TestClient, at: &TopicPartition, batch: Bytes) -> Result<i64, Error> {
-    let topic = Box::pin(Topic::open(client.admin.client(), &at.topic)).await.map_err(not_yet)?;
-    Box::pin(topic.write(at.partition.0, batch)).await.map_err(|error| match error.code() {
-        Some(code) if !code.is_retriable() => ErrorKind::Failed.because(error.to_string()),
-        Some(_) | None => not_yet(error),
-    })
 }
 
 fn as_no_match(error: Error) -> Error {

@@ -12,10 +12,11 @@ use protocol::messages::delete_topics_request::DeleteTopicState;
 use protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
+use protocol::messages::stop_mirror_topics_request::StopMirrorTopic;
 use protocol::messages::{
     CreateTopicsRequest, CreateTopicsResponse, DeleteMirrorRequest, DeleteMirrorResponse,
     DeleteTopicsRequest, DeleteTopicsResponse, IncrementalAlterConfigsRequest,
-    IncrementalAlterConfigsResponse,
+    IncrementalAlterConfigsResponse, StopMirroringRequest, StopMirroringResponse,
 };
 use raft::{MetadataImage, ResourceKind};
 
@@ -43,12 +44,16 @@ impl Controls {
         let (transactions, groups) =
             tokio::try_join!(self.expire_transactions(None), self.list_groups())?;
         let image = self.image()?;
-        let topics = user_topics(&image).into_iter().filter_map(|id| image.topics.name_of(id));
+        let topics =
+            self.user_topics(&image).into_iter().filter_map(|id| image.topics.name_of(id));
         let topics = paths("topic", topics);
         let mirrors = paths("mirror", image.mirror_names());
         retry(|| self.replace_topics()).await?;
         self.remove_from_groups(&GroupCommand::DeleteAll).await?;
         chaos.journal().into_iter().for_each(|journal| journal.clear());
+        if let Some(state) = self.initial_state() {
+            state.refill(chaos).await?;
+        }
         Ok([topics, groups, transactions, mirrors].concat())
     }
 
@@ -56,9 +61,10 @@ impl Controls {
     /// error if a mirror or a client creates a conflicting topic in between.
     async fn replace_topics(&self) -> Result<(), Error> {
         let image = self.image()?;
-        self.delete_topics(&user_topics(&image)).await?;
+        self.delete_topics(&self.user_topics(&image)).await?;
         let mirrors: Vec<String> = image.mirror_names().map(|name| name.to_string()).collect();
         for mirror in &mirrors {
+            self.stop_kept_topic(mirror).await?;
             self.delete_mirror(mirror).await?;
         }
         self.create_initial_topics().await
@@ -77,6 +83,18 @@ impl Controls {
         }
         self.await_images(|image| ids.iter().all(|id| image.topics.by_id(*id).is_none())).await;
         Ok(())
+    }
+
+    /// A mirror can be deleted only once the topic that a reset keeps has stopped.
+    async fn stop_kept_topic(&self, mirror: &str) -> Result<(), Error> {
+        let (image, kept) = (self.image()?, self.initial_state().and_then(|it| it.kept_topic()));
+        let mut running = image.mirror_topics(mirror).filter(|topic| topic.is_read_only());
+        let Some(topic) = running.find(|topic| Some(&*topic.name) == kept) else { return Ok(()) };
+        let topic = StopMirrorTopic { topic_name: topic.name.to_string(), ..Default::default() };
+        let (mirror_name, topics) = (mirror.to_owned(), vec![topic]);
+        let request = StopMirroringRequest { mirror_name, topics, ..Default::default() };
+        let response: StopMirroringResponse = self.submit(request).await?;
+        check_code(response.error_code, response.error_message.as_deref()).map_err(not_yet)
     }
 
     async fn delete_mirror(&self, name: &str) -> Result<(), Error> {
@@ -101,7 +119,7 @@ impl Controls {
     }
 
     async fn create_initial_topics(&self) -> Result<(), Error> {
-        let mut topics = self.initial_topics.lock().clone();
+        let mut topics = self.initial_state().map(|state| state.topics()).unwrap_or_default();
         topics.retain(|topic| !raft::is_internal(&topic.name));
         let request = CreateTopicsRequest { topics, ..Default::default() };
         let topics = self.submit::<CreateTopicsResponse>(request).await?.topics;
@@ -121,13 +139,10 @@ impl Controls {
         })
         .await
     }
-}
 
-fn user_topics(image: &MetadataImage) -> Vec<TopicId> {
-    image
-        .topics
-        .iter()
-        .filter(|topic| !raft::is_internal(&topic.name))
-        .map(|topic| topic.id)
-        .collect()
+    fn user_topics(&self, image: &MetadataImage) -> Vec<TopicId> {
+        let kept = self.initial_state().and_then(|state| state.kept_topic());
+        let is_deleted = |name: &str| !raft::is_internal(name) && Some(name) != kept;
+        image.topics.iter().filter(|topic| is_deleted(&topic.name)).map(|topic| topic.id).collect()
+    }
 }

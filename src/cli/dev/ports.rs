@@ -1,0 +1,71 @@
+//! Chooses the ports that the options leave open, and checks that all ports fit together.
+
+use std::net::{Ipv4Addr, TcpListener};
+
+use anyhow::{Result, bail, ensure};
+use client::text::plural;
+
+use super::Arguments;
+
+/// Kafka's usual port. With it, the console has a fixed port too.
+pub const KAFKA_DEFAULT: u16 = 9092;
+
+/// Not 8080, which the user's own service is likely to want.
+const HTTP_DEFAULT: u16 = 9280;
+
+/// The usual port of Confluent's registry.
+const REGISTRY_DEFAULT: u16 = 8081;
+
+/// The first node's HTTP port; 0 picks free ports.
+pub fn http(arguments: &Arguments, nodes: usize) -> u16 {
+    if arguments.http_port.is_some() || arguments.port != KAFKA_DEFAULT {
+        return arguments.http_port.unwrap_or(0);
+    }
+    let is_taken = |port: &u16| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_err();
+    let Some(taken) = (HTTP_DEFAULT..).take(nodes).find(is_taken) else { return HTTP_DEFAULT };
+    tracing::warn!("port {taken} is in use, so the console gets a free port: see --http-port");
+    0
+}
+
+/// The schema registry's port; 0 picks a free one.
+pub fn registry(arguments: &Arguments) -> u16 {
+    let by_default = if arguments.port == 0 { 0 } else { REGISTRY_DEFAULT };
+    arguments.schema_registry_port.unwrap_or(by_default)
+}
+
+pub fn check(arguments: &Arguments, nodes: usize) -> Result<()> {
+    if let Some(first) = arguments.advertise.as_ref().and_then(|address| address.port) {
+        ensure!(arguments.port != 0, "--advertise with a port needs a fixed --port to forward to");
+        check_room("--advertise", first, nodes)?;
+    }
+    let containers = arguments.container_listener.as_ref().map_or(0, |address| address.port);
+    let mut ranges = vec![
+        ("--port", arguments.port),
+        ("--http-port", arguments.http_port.unwrap_or(0)),
+        ("--admin-port", arguments.admin_port.unwrap_or(0)),
+        ("--container-listener", containers),
+        ("--bootstrap-port", arguments.bootstrap_port.unwrap_or(0)),
+    ];
+    ranges.retain(|(_, first)| *first != 0);
+    for (index, (option, first)) in ranges.iter().enumerate() {
+        check_room(option, *first, nodes)?;
+        let overlaps = |(_, port): &&(&str, u16)| usize::from(first.abs_diff(*port)) < nodes;
+        if let Some((other, port)) = ranges[..index].iter().find(overlaps) {
+            bail!(
+                "{other} {port} and {option} {first} overlap: each needs {}, one for each node",
+                plural(nodes, "port")
+            );
+        }
+    }
+    Ok(())
+}
+
+fn check_room(option: &str, first: u16, nodes: usize) -> Result<()> {
+    let last = usize::from(first) + nodes - 1;
+    ensure!(
+        last <= usize::from(u16::MAX),
+        "{option} {first} leaves no room for {nodes} nodes: the last port would be {last}, above \
+         65535"
+    );
+    Ok(())
+}

@@ -1,0 +1,144 @@
+//! Writes the declared records that the [`Ledger`] does not have yet.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use actors::process::chaos::test_client::TestClient;
+use actors::runtime::clock::Clock;
+use actors::runtime::crash_point::crash_point;
+use anyhow::{Context, Result};
+use bytes::Bytes;
+use client::producer::partitioner::partition_of_key;
+use client::text::plural;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use protocol::ids::{Offset, TopicPartition};
+use protocol::record::Record;
+use registry::Version;
+
+use super::ledger::{Ledger, PendingWrite};
+use crate::file::{DeclaredTopic, SeedRecord, TopicSchema};
+
+/// Partitions that are written at a time.
+const WRITES_MAX: usize = 16;
+
+/// The new records of each partition, and their fingerprints.
+type Writes = BTreeMap<TopicPartition, (Vec<Record>, Vec<u64>)>;
+
+/// Seeds the topics of a file. Returns a sentence for each difference that remains.
+pub async fn seed(
+    client: &TestClient,
+    topics: &[DeclaredTopic],
+    registered: &BTreeMap<String, Version>,
+    ledger_path: Option<&Path>,
+) -> Result<Vec<String>> {
+    if topics.iter().all(|declared| declared.place.is_none()) {
+        return Ok(Vec::new());
+    }
+    let mut ledger = Ledger::load(ledger_path).await?;
+    ledger.recover(client).await?;
+    let (writes, warnings) = plan(&*client.image()?, topics, registered, &mut ledger)?;
+    if !writes.is_empty() {
+        let producer = client.new_producer().await?;
+        for (at, (_, fingerprints)) in &writes {
+            ledger.topics.entry(at.topic.to_string()).or_default().pending.push(PendingWrite {
+                partition: at.partition.0,
+                producer_id: producer.0.0,
+                fingerprints: fingerprints.clone(),
+            });
+        }
+        ledger.save(ledger_path).await?;
+        crash_point("seeding-planned");
+        let appends = Vec::from_iter(writes.into_iter().map(|(at, (records, _))| async move {
+            let appended = client.append(&at, producer, &records).await;
+            appended.map(drop).with_context(|| format!("cannot seed {at}"))
+        }));
+        stream::iter(appends).buffer_unordered(WRITES_MAX).try_collect::<()>().await?;
+        crash_point("seeding-written");
+        ledger.complete_pending();
+    }
+    ledger.save(ledger_path).await?;
+    Ok(warnings)
+}
+
+/// Enters the file's topics into the ledger, and returns their new records and the warnings.
+fn plan(
+    image: &raft::MetadataImage,
+    topics: &[DeclaredTopic],
+    registered: &BTreeMap<String, Version>,
+    ledger: &mut Ledger,
+) -> Result<(Writes, Vec<String>)> {
+    let (mut writes, mut warnings) = (Writes::new(), Vec::new());
+    for name in ledger.topics.keys() {
+        if topics.iter().all(|declared| declared.topic.name != *name) {
+            warnings.push(format!("topic {name} is no longer in the file, and was not deleted"));
+        }
+    }
+    for declared in topics.iter().filter(|declared| declared.place.is_some()) {
+        let name = &declared.topic.name;
+        let topic = image.topics.by_name(name).with_context(|| format!("{name} was deleted"))?;
+        if topic.is_read_only() {
+            continue;
+        }
+        let entry = ledger.topics.entry(name.clone()).or_default();
+        entry.topic_id = topic.id.to_string();
+        let (new, removed) = compare(&declared.records, &entry.seeded);
+        if removed > 0 {
+            let records = plural(removed, "record");
+            warnings.push(format!("topic {name} was seeded with {records} that the file lacks"));
+        }
+        let mut schemas = declared.key_schema.iter().chain(&declared.value_schema);
+        if !new.is_empty() && schemas.any(|schema| !registered.contains_key(&schema.subject)) {
+            let (records, why) = (plural(new.len(), "record"), "its schema was not registered");
+            warnings.push(format!("topic {name} lacks {records} of the file, because {why}"));
+            continue;
+        }
+        for (seed, fingerprint) in new {
+            let record = record(seed, declared, registered);
+            let by_key = |key| partition_of_key(key, topic.partitions.len());
+            let index = seed.partition.map(usize::from).or(record.key.as_deref().map(by_key));
+            let partition = TopicPartition::new(name, index.unwrap_or(0).try_into()?);
+            let (records, fingerprints) = writes.entry(partition).or_default();
+            records.push(record);
+            fingerprints.push(fingerprint);
+        }
+    }
+    Ok((writes, warnings))
+}
+
+/// The records that were not seeded yet, and the number of seeded ones that are not declared.
+fn compare<'a>(declared: &'a [SeedRecord], seeded: &[u64]) -> (Vec<(&'a SeedRecord, u64)>, usize) {
+    let mut unmatched: BTreeMap<u64, usize> = BTreeMap::new();
+    for fingerprint in seeded {
+        *unmatched.entry(*fingerprint).or_default() += 1;
+    }
+    let mut new = Vec::new();
+    for record in declared {
+        let fingerprint = record.fingerprint();
+        match unmatched.get_mut(&fingerprint) {
+            Some(count) if *count > 0 => *count -= 1,
+            Some(_) | None => new.push((record, fingerprint)),
+        }
+    }
+    (new, unmatched.values().sum())
+}
+
+fn record(
+    seed: &SeedRecord,
+    topic: &DeclaredTopic,
+    registered: &BTreeMap<String, Version>,
+) -> Record {
+    // The id takes the four bytes that follow the magic byte.
+    let with_id = |bytes: &Bytes, schema: Option<&TopicSchema>| match schema {
+        Some(TopicSchema { subject, .. }) => {
+            [&bytes[..1], &registered[subject].id.to_be_bytes(), &bytes[5..]].concat().into()
+        }
+        None => bytes.clone(),
+    };
+    Record {
+        offset: Offset::NONE,
+        timestamp: Clock::System.wall_time(),
+        key: seed.key_bytes.as_ref().map(|bytes| with_id(bytes, topic.key_schema.as_ref())),
+        value: seed.value_bytes.as_ref().map(|bytes| with_id(bytes, topic.value_schema.as_ref())),
+        headers: seed.headers.clone(),
+    }
+}

@@ -1,0 +1,63 @@
+//! Where in a file something was declared, and the errors that point there.
+
+use std::fmt;
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// Declared files stay in memory, because each reset needs them again.
+const FILE_BYTES_MAX: u64 = 64 << 20;
+
+/// A mistake in a file, as `FILE:LINE: what was expected`.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct Error(pub(super) String);
+
+/// A line of a file, counted from 1.
+#[derive(Debug, Clone)]
+pub struct Place {
+    file: Arc<Path>,
+    line: usize,
+}
+
+impl Place {
+    pub(super) fn start_of(file: &Path) -> Place {
+        Place { file: file.into(), line: 1 }
+    }
+
+    pub(super) fn at_line(&self, line: usize) -> Place {
+        Place { file: Arc::clone(&self.file), line }
+    }
+
+    pub(crate) fn error(&self, problem: impl fmt::Display) -> Error {
+        Error(format!("{self}: {problem}"))
+    }
+
+    /// Reads a file that is named here, relative to this file. Returns its start and its text.
+    pub(super) fn read(&self, name: &str) -> Result<(Place, String), Error> {
+        let path = self.file.parent().map_or_else(|| PathBuf::from(name), |dir| dir.join(name));
+        let text = read_text(&path).map_err(|error| self.error(error))?;
+        Ok((Place::start_of(&path), text))
+    }
+}
+
+impl fmt::Display for Place {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", self.file.display(), self.line)
+    }
+}
+
+/// Reads a file without the byte order mark that some editors add.
+pub(super) fn read_text(path: &Path) -> Result<String, Error> {
+    let read = || {
+        let mut text = String::new();
+        let mut file = File::open(path)?.take(FILE_BYTES_MAX + 1);
+        file.read_to_string(&mut text)?;
+        if file.limit() == 0 {
+            return Err(io::Error::other(format!("it has over {} MiB", FILE_BYTES_MAX >> 20)));
+        }
+        Ok(text.strip_prefix('\u{feff}').map(str::to_owned).unwrap_or(text))
+    };
+    read().map_err(|error| Error(format!("cannot read {}: {error}", path.display())))
+}

@@ -1,0 +1,166 @@
+//! Prepares the start of a declared cluster: checks what depends on both the file and the options,
+//! and only then opens the directory and generates the certificates.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use actors::process::dev::{DevSpec, NODES_MAX};
+use anyhow::{Result, bail, ensure};
+use client::text::plural;
+use config::Fault;
+use protocol::ids::NodeId;
+
+use super::{ClusterFile, DeclaredTopic, Error};
+use crate::builder::{NODES_DEFAULT, PER_NODE};
+use crate::directory::DataDirectory;
+use crate::security::Security;
+
+/// The ends of the names of settings from which the cluster's links, certificates and token are
+/// derived. One node cannot differ in them.
+const FOR_ALL_NODES: [&str; 5] =
+    ["inter.broker.listener.name", "ssl.client.auth", "super.users", ".token", "protocol.map"];
+
+/// The most that a batch of one record adds to its key, value and headers, roughly.
+const BATCH_OVERHEAD_BYTES: usize = 80;
+
+impl ClusterFile {
+    /// The number of nodes: as declared, or as many as `dir` holds, or the default.
+    ///
+    /// # Errors
+    /// The number is out of range, or `dir` was made by other nodes.
+    pub fn node_count(&self, dir: Option<&Path>, first_id: usize) -> Result<usize> {
+        let kept = dir.filter(|dir| dir.is_dir()).map(|dir| DataDirectory::Kept(dir.to_owned()));
+        let held = kept.as_ref().map(|kept| kept.nodes(first_id)).transpose()?.flatten();
+        let nodes = self.nodes.or(held).unwrap_or(NODES_DEFAULT);
+        let is_in_range = (1..=NODES_MAX).contains(&nodes);
+        ensure!(is_in_range, "a cluster has 1 to {NODES_MAX} nodes, not {nodes}");
+        kept.map_or(Ok(()), |kept| kept.check_nodes(first_id, nodes))?;
+        Ok(nodes)
+    }
+
+    /// Completes `spec` with the settings, the security, and the directory `dir` or a temporary
+    /// one for `command`. Also returns the warnings about settings without effect.
+    ///
+    /// # Errors
+    /// One line for each invalid setting, or if `strict` for each without effect. Otherwise the
+    /// first topic or record that the cluster would refuse.
+    pub fn prepare(
+        &self,
+        spec: &mut DevSpec,
+        (dir, command): (Option<&Path>, &str),
+        strict: bool,
+    ) -> Result<(DataDirectory, Security, Vec<String>)> {
+        spec.overrides.clone_from(&self.settings);
+        spec.node_overrides.clone_from(&self.node_settings);
+        // Settings can only be checked together with the generated ones. A trial in a temporary
+        // directory leaves the user's untouched by a mistake.
+        let is_secured = self.security.tls || !self.security.users.is_empty();
+        let scratch = is_secured.then(|| DataDirectory::open(None, command)).transpose()?;
+        let scratch_path = scratch.as_ref().map_or(Path::new("data"), DataDirectory::path);
+        let mut trial = DevSpec { dir: scratch_path.to_owned(), ..spec.clone() };
+        self.security.apply(&mut trial)?;
+        let warnings = self.check_settings(&trial, strict)?;
+        self.check_topics(spec.nodes)?;
+        let directory = DataDirectory::open(dir, command)?;
+        directory.path().clone_into(&mut spec.dir);
+        let security = self.security.apply(spec)?;
+        Ok((directory, security, warnings))
+    }
+
+    fn check_settings(&self, spec: &DevSpec, strict: bool) -> Result<Vec<String>> {
+        let single = self.node_settings.iter().map(|(id, settings)| (Some(*id), settings));
+        let mut warnings = Vec::new();
+        for (node, settings) in [(None, &self.settings)].into_iter().chain(single) {
+            let mut faults =
+                Vec::from_iter(settings.keys().filter_map(|key| misplaced(spec, node, key)));
+            if faults.is_empty() {
+                match spec.check(node, strict) {
+                    Ok(warning) => warnings.extend(warning.filter(|new| !warnings.contains(new))),
+                    Err(error) => faults.extend(error.faults().iter().map(Fault::to_string)),
+                }
+            }
+            let faults = Vec::from_iter(faults.into_iter().map(|fault| self.locate(node, fault)));
+            ensure!(faults.is_empty(), "{}", faults.join("\n"));
+        }
+        Ok(warnings)
+    }
+
+    /// Adds the line of the first setting that a fault quotes, if the file has that setting.
+    fn locate(&self, node: Option<NodeId>, fault: String) -> String {
+        let mut quoted = fault.split('\'');
+        match quoted.find_map(|key| self.setting_places.get(&(node, key.to_owned()))) {
+            Some(place) => place.error(&fault).to_string(),
+            None => fault,
+        }
+    }
+
+    fn check_topics(&self, nodes: usize) -> Result<()> {
+        let mut metric_names = BTreeMap::new();
+        for declared @ DeclaredTopic { topic, place, replicas_place, .. } in &self.topics {
+            let name = &topic.name;
+            let is_registry_topic = self.schema_registry && name == registry::TOPIC;
+            let Some(place) = place else {
+                ensure!(!is_registry_topic, "the schema registry creates topic '{name}' itself");
+                continue;
+            };
+            if let Some(fault) = mirror::names::name_fault(name) {
+                bail!(place.error(format!("the topic name {fault}")));
+            }
+            if is_registry_topic || raft::is_internal(name) {
+                bail!(place.error(format!("remove '{name}': the cluster creates it itself")));
+            }
+            if let Some(other) = metric_names.insert(name.replace('.', "_"), name) {
+                let expected = format!("a name that differs from '{other}' in more than . and _");
+                bail!(place.error(format!("expected {expected}")));
+            }
+            if let Some(place) = replicas_place.as_ref().filter(|_| topic.replicas > Some(nodes)) {
+                let most = plural(nodes, "replica");
+                bail!(place.error(format!("expected at most {most}, one for each node")));
+            }
+            self.check_records(declared)?;
+        }
+        Ok(())
+    }
+
+    fn check_records(&self, declared: &DeclaredTopic) -> Result<(), Error> {
+        let setting = |name: &str| {
+            let key = config::topic_keys().iter().find(|key| key.name == name)?;
+            let of_broker = key.synonyms.iter().find_map(|name| self.settings.get(*name));
+            declared.topic.settings.get(name).or(of_broker).map(String::as_str).or(key.default)
+        };
+        let needs_keys = setting("cleanup.policy").is_some_and(|list| list.contains("compact"));
+        let bytes_max = setting("max.message.bytes").and_then(|bytes| bytes.parse().ok());
+        let bytes_max = bytes_max.unwrap_or(usize::MAX);
+        let by_default = || self.settings.get("num.partitions")?.parse().ok();
+        let partitions = declared.topic.partitions.or_else(by_default).unwrap_or(1);
+        for record in &declared.records {
+            let expected = if needs_keys && record.key_bytes.is_none() {
+                "a 'key', because the topic is compacted".to_owned()
+            } else if record.partition.is_some_and(|index| u32::from(index) >= partitions) {
+                format!("a 'partition' below {partitions}")
+            } else if record.payload_bytes() + BATCH_OVERHEAD_BYTES > bytes_max {
+                format!("a smaller record, because max.message.bytes is {bytes_max}")
+            } else {
+                continue;
+            };
+            return Err(record.place.error(format!("expected {expected}")));
+        }
+        Ok(())
+    }
+}
+
+/// Why a setting cannot be given for `node`, or for all nodes.
+fn misplaced(spec: &DevSpec, node: Option<NodeId>, key: &str) -> Option<String> {
+    if PER_NODE.contains(&key) {
+        return Some(format!(
+            "'{key}' cannot be set: each node gets its own (see dev's --nodes, --port, --listen, \
+             --advertise, --http-port and --dir)"
+        ));
+    }
+    let (node, first, last) = (node?, spec.first_id, spec.node_ids().last()?);
+    if !(first..=last).contains(&node) {
+        return Some(format!("'{key}' is for node {node}, but the nodes are {first} to {last}"));
+    }
+    let is_shared = FOR_ALL_NODES.iter().any(|end| key.ends_with(end));
+    is_shared.then(|| format!("'{key}' can only be set for all nodes"))
+}

@@ -1,0 +1,146 @@
+//! The schemas of a file. They are registered in a registry that exists only in memory, so that a
+//! mistake shows before anything starts.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+
+use registry::{Decision, NewSchema, Reference, State, Version};
+use schemas::{Format, Schema};
+
+use super::place::{Error, Place};
+use super::yaml::Node;
+
+const KEYS: [&str; 6] = ["file", "text", "type", "references", "message", "compatibility"];
+
+/// A schema under the name that the registry knows it by.
+#[derive(Debug, Clone)]
+pub(crate) struct Subject {
+    pub name: String,
+    pub place: Place,
+    pub compatibility: Option<String>,
+    format: Format,
+    text: String,
+    /// The start of the schema's own file, if it has one.
+    source: Option<Place>,
+    /// The subject for each name that the schema refers to.
+    references: Vec<(String, String)>,
+    message: Option<String>,
+}
+
+/// The schema of a topic's keys or values.
+#[derive(Debug, Clone)]
+pub struct TopicSchema {
+    pub subject: String,
+    /// The Protobuf message of the records; by default the schema's first.
+    pub message: Option<String>,
+    pub schema: Arc<Schema>,
+}
+
+impl Subject {
+    /// Reads a file name, or a map with the [`KEYS`].
+    pub(super) fn read(name: String, node: &Node) -> Result<Subject, Error> {
+        if !node.is_scalar() {
+            node.check_keys(&KEYS)?;
+        }
+        let file = if node.is_scalar() { Some(node) } else { node.get("file") };
+        let (source, text, implied_format) = match (file, node.get("text")) {
+            (Some(file), None) => {
+                let path = file.text("a file name")?;
+                if path.contains(['{', '\n']) {
+                    return Err(file.unexpected("a file name, or the schema under 'text'"));
+                }
+                let (source, text) = file.place.read(path)?;
+                (Some(source), text, format_of(path))
+            }
+            (None, Some(text)) if text.is_scalar() => (None, text.text("a schema")?.into(), None),
+            (None, Some(structure)) => (None, structure.json(), None),
+            _ => return Err(node.place.error("expected either 'file' or 'text' for a schema")),
+        };
+        let format = node.parsed("type", "avro, protobuf or json")?.or(implied_format);
+        let format = format.ok_or_else(|| {
+            node.place.error("expected the schema's 'type', which is avro, protobuf or json")
+        })?;
+        let message = node.parsed("message", "the name of a message")?;
+        if message.is_some() && format != Format::Protobuf {
+            return Err(node.place.error("expected 'message' only for a Protobuf schema"));
+        }
+        let mut references = Vec::new();
+        for entry in node.entries_of("references", "a map of NAME: SUBJECT")? {
+            references.push((entry.key.clone(), entry.value.text("a subject")?.to_owned()));
+        }
+        let compatibility = node.parsed("compatibility", "a level such as BACKWARD")?;
+        let place = node.place.clone();
+        Ok(Subject { name, place, compatibility, format, text, source, references, message })
+    }
+
+    /// What to register. Fails with the first referenced subject that is not `registered`.
+    pub fn new_schema(&self, registered: &BTreeMap<String, Version>) -> Result<NewSchema, &str> {
+        let mut references = Vec::new();
+        for (name, subject) in &self.references {
+            let version = registered.get(subject).ok_or(subject.as_str())?.version;
+            references.push(Reference { name: name.clone(), subject: subject.clone(), version });
+        }
+        Ok(NewSchema { format: self.format, text: self.text.clone(), references })
+    }
+
+    fn register(&self, state: &mut State, schema: &NewSchema) -> Result<Version, registry::Error> {
+        if let Some(level) = &self.compatibility {
+            state.decide_compatibility(Some(&self.name), level)?;
+        }
+        let Decision { records, response } = state.decide_register(&self.name, schema)?;
+        for record in records {
+            state.replay(&record.key, record.value.as_deref())?;
+        }
+        Ok(response)
+    }
+
+    /// Points into the schema's own file if the parser knows the line.
+    fn explain(&self, refusal: &registry::Error) -> Error {
+        if let Some(source) = &self.source
+            && let Err(schemas::Error::InvalidSchema { message, line: Some(line) }) =
+                Schema::parse(self.format, &self.text, &[])
+            && refusal.message.contains(&message)
+        {
+            return source.at_line(line).error(message);
+        }
+        self.place.error(format!("cannot register '{}': {}", self.name, refusal.message))
+    }
+}
+
+fn format_of(path: &str) -> Option<Format> {
+    match Path::new(path).extension()?.to_str()? {
+        "avsc" => Some(Format::Avro),
+        "proto" => Some(Format::Protobuf),
+        "json" => Some(Format::Json),
+        _ => None,
+    }
+}
+
+/// Parses the schemas, and moves each subject behind those that it refers to.
+pub(super) fn check(subjects: &mut [Subject]) -> Result<BTreeMap<String, TopicSchema>, Error> {
+    let (mut state, mut registered) = (State::default(), BTreeMap::new());
+    let mut parsed = BTreeMap::new();
+    for done in 0..subjects.len() {
+        let rest = &mut subjects[done..];
+        let next = rest.iter().position(|subject| subject.new_schema(&registered).is_ok());
+        rest[..=next.unwrap_or(0)].rotate_right(1);
+        let subject @ Subject { name, place, message, .. } = &rest[0];
+        let schema = subject.new_schema(&registered).map_err(|missing| {
+            place.error(format!(
+                "expected the referenced subject '{missing}' under 'schemas', with references \
+                 that are all declared and form no cycle"
+            ))
+        })?;
+        if registered.contains_key(name) {
+            return Err(place.error(format!("expected only one schema for subject '{name}'")));
+        }
+        let explain = |refusal| subject.explain(&refusal);
+        let version = subject.register(&mut state, &schema).map_err(explain)?;
+        let schema = state.schema(version.id).map_err(explain)?;
+        let schema = TopicSchema { subject: name.clone(), message: message.clone(), schema };
+        parsed.insert(name.clone(), schema);
+        registered.insert(name.clone(), version);
+    }
+    Ok(parsed)
+}

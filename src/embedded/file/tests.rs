@@ -1,0 +1,100 @@
+//! Reads files with and without mistakes.
+
+use super::*;
+use crate::cluster::Cluster;
+
+const ORDER: &str = r#"{"type":"record","name":"Order","fields":[{"name":"id","type":"long"}]}"#;
+
+fn directory_with(text: &str) -> tempfile::TempDir {
+    let directory = tempfile::tempdir().unwrap();
+    for (name, text) in [
+        ("kafka.yaml", text),
+        ("order.avsc", ORDER),
+        ("bad.proto", "syntax = \"proto3\";\n\nmessage {}"),
+        ("lines.jsonl", "{\"value\": {\"id\": 1}}\n\n{\"value\": {\"id\": \"two\"}}\n"),
+        ("array.json", "[\n{\"value\": \"\\ud83d\\ude00\"},\n{\"value\": null}]"),
+    ] {
+        std::fs::write(directory.path().join(name), text).unwrap();
+    }
+    directory
+}
+
+fn read(text: &str) -> Result<ClusterFile, Error> {
+    ClusterFile::read(&directory_with(text).path().join("kafka.yaml"))
+}
+
+#[test]
+fn mistake_names_its_line_before_the_directory_is_created() {
+    let topic = |lines: &str| format!("topics:\n  t:\n    {}", lines.replace('\n', "\n    "));
+    for (text, expected) in [
+        ("nodes: 1\ntopcs:".into(), "yaml:2: unknown key 'topcs': expected one of nodes,"),
+        ("nodes: many".into(), "yaml:1: expected a number from 1 to 100 for 'nodes'"),
+        ("nodes:\n\ntls: true".into(), "yaml:1: expected a number"),
+        ("nodes: 1\nnodes: 2".into(), "yaml:2: expected 'nodes' only once"),
+        ("nodes: 1\n---\ntls: true".into(), "yaml:3: expected one document"),
+        ("nodes: 1\ntls: a: b".into(), "yaml:2: this is not valid YAML"),
+        ("tls: true\nsettings:\n  num.partition: 2".into(), "yaml:3: Unknown setting"),
+        ("settings:\n  listeners: x".into(), "yaml:2: 'listeners' cannot be set"),
+        ("settings:\n  default.replication.factor: 4".into(), "yaml:2: 'default.replication"),
+        ("node_settings:\n  4: {broker.rack: a}".into(), "yaml:2: 'broker.rack' is for node 4"),
+        ("node_settings:\n  2: {num.partitions: x}".into(), "yaml:2: Invalid value 'x'"),
+        ("node_settings:\n  2: {chaos.token: x}".into(), "yaml:2: 'chaos.token' can only be"),
+        ("users:\n  a b: x".into(), "yaml:2: a user's name"),
+        ("topics:\n  a/b:".into(), "yaml:2: the topic name"),
+        ("topics:\n  a.b:\n  a_b:".into(), "yaml:3: expected a name that differs"),
+        (topic("replicas: 4"), "yaml:3: expected at most 3 replicas"),
+        (topic("settings: {cleanup.policy: no}"), "yaml:3: Invalid value 'no'"),
+        (topic("value_schema: none.avsc"), "yaml:3: cannot read "),
+        (topic("value_schema: bad.proto"), "bad.proto:3: "),
+        (topic("value_schema: {file: order.avsc, references: {A: a}}"), "yaml:3: expected the"),
+        (topic("value_schema: order.avsc\nrecords: lines.jsonl"), "jsonl:3: cannot encode"),
+        (topic("records:\n- {id: 1}"), "yaml:4: expected a record such as"),
+        (topic("records:\n- {value: 1, partition: 1}"), "yaml:4: expected a 'partition' below 1"),
+        (topic("settings: {cleanup.policy: compact}\nrecords: array.json"), "json:2: expected a"),
+    ] {
+        let directory = directory_with(&text);
+        let (file, data) = (directory.path().join("kafka.yaml"), directory.path().join("data"));
+        let error = Cluster::builder().file(file).dir(&data).start().unwrap_err().to_string();
+        assert!(error.contains(expected), "{text}\n{error}");
+        assert!(!data.exists(), "{text}");
+    }
+}
+
+#[test]
+fn records_without_a_schema_keep_their_text() {
+    let records = "[{value: {z: 1.10, a: [007, '1', true]}}, {value: hello}, file: array.json]";
+    let file = read(&format!("topics: {{t: {{records: {records}}}}}")).unwrap();
+    let values = file.topics[0].records.iter().map(|record| record.value_bytes.as_deref());
+    let expected = [Some(r#"{"z":1.10,"a":["007","1",true]}"#), Some("hello"), Some("😀"), None];
+    assert_eq!(Vec::from_iter(values), expected.map(|text| text.map(str::as_bytes)));
+}
+
+#[test]
+fn merged_entries_yield_to_own_ones_and_to_options() {
+    let text = "x-big: &big {partitions: 9, replicas: 2}\ntopics: {t: {<<: *big, replicas: 1}}";
+    let mut file = read(text).unwrap();
+    assert_eq!(file.topics[0].topic, NewTopic { replicas: Some(1), ..NewTopic::new("t", 9) });
+    file.add_topic("t:4:cleanup.policy=compact,delete,retention.ms=5".parse().unwrap());
+    let [DeclaredTopic { topic, .. }] = &file.topics[..] else { panic!("{file:?}") };
+    assert_eq!((topic.partitions, topic.replicas), (Some(4), Some(1)));
+    assert_eq!(Vec::from_iter(topic.settings.values()), ["compact,delete", "5"]);
+}
+
+#[test]
+fn subject_is_registered_after_its_references() {
+    let list = "{type: avro, text: {type: array, items: Order}, references: {Order: order}}";
+    let file = read(&format!("schemas: {{list: {list}, order: order.avsc}}")).unwrap();
+    let names = file.subjects.iter().map(|subject| subject.name.as_str());
+    assert_eq!(Vec::from_iter(names), ["order", "list"]);
+}
+
+#[test]
+fn nesting_and_aliases_are_bounded() {
+    assert!(read(&"- ".repeat(100_000)).is_err());
+    for uses in [1, 9] {
+        let level = |n| format!("x-{n}: &a{n} [{}]\n", format!("*a{} ,", n - 1).repeat(uses));
+        let levels = String::from_iter((1..100).map(level));
+        let error = read(&format!("x-0: &a0 {}\n{levels}", "x".repeat(999))).unwrap_err();
+        assert!(error.to_string().contains("the aliases"), "{error}");
+    }
+}

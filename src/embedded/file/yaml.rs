@@ -1,0 +1,268 @@
+//! A YAML document as a tree whose nodes know their lines.
+//!
+//! Scalars stay text until their use is known, so that the password `007` keeps its zeros.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+use std::ops::RangeInclusive;
+use std::str::FromStr;
+
+use saphyr_parser::{Event, Parser, ScalarStyle, StrInput};
+use serde_json::Value;
+
+use super::place::{Error, Place};
+
+const DEPTH_MAX: usize = 64;
+
+/// What anchors and aliases may copy in all. A few nested ones could otherwise fill the memory.
+const COPIED_BYTES_MAX: usize = 64 << 20;
+
+/// The key that includes the entries of other maps.
+const MERGE_KEY: &str = "<<";
+
+/// A value of the document.
+#[derive(Debug, Clone)]
+pub struct Node {
+    pub place: Place,
+    content: Content,
+}
+
+#[derive(Debug, Clone)]
+enum Content {
+    Null,
+    Scalar { text: String, is_quoted: bool },
+    List(Vec<Node>),
+    Map(Vec<Entry>),
+}
+
+/// A key of a map with its value.
+#[derive(Debug, Clone)]
+pub struct Entry {
+    pub key: String,
+    /// The key's line.
+    pub place: Place,
+    pub value: Node,
+}
+
+impl Node {
+    /// Parses the only document of a file.
+    pub fn parse(text: &str, start: Place) -> Result<Node, Error> {
+        let mut loader = Loader {
+            parser: Parser::new_from_str(text),
+            place: start.clone(),
+            anchors: BTreeMap::new(),
+            copied_bytes: 0,
+        };
+        let Some(document) = loader.node(0)? else {
+            return Ok(Node { place: start, content: Content::Null });
+        };
+        match loader.node(0)? {
+            Some(second) => Err(second.place.error("expected one document, but found a second")),
+            None => Ok(document),
+        }
+    }
+
+    pub fn is_scalar(&self) -> bool {
+        matches!(self.content, Content::Scalar { .. })
+    }
+
+    /// The entries of a map, in their order. An empty value counts as an empty map.
+    pub fn entries(&self, expected: &str) -> Result<&[Entry], Error> {
+        match &self.content {
+            Content::Map(entries) => Ok(entries),
+            Content::Null => Ok(&[]),
+            Content::Scalar { .. } | Content::List(_) => Err(self.unexpected(expected)),
+        }
+    }
+
+    /// Checks that this is a map with only the `known` keys, or with keys that begin with `x-`.
+    /// As in a Compose file, those are a place for anchors.
+    pub fn check_keys(&self, known: &[&str]) -> Result<(), Error> {
+        let listed = known.join(", ");
+        for Entry { key, place, .. } in self.entries(&format!("a map with the keys {listed}"))? {
+            if !known.contains(&key.as_str()) && !key.starts_with("x-") {
+                return Err(place.error(format!("unknown key '{key}': expected one of {listed}")));
+            }
+        }
+        Ok(())
+    }
+
+    pub fn get(&self, key: &str) -> Option<&Node> {
+        let Content::Map(entries) = &self.content else { return None };
+        entries.iter().find(|entry| entry.key == key).map(|entry| &entry.value)
+    }
+
+    /// The entries of the map under `key`, which may be absent.
+    pub fn entries_of(&self, key: &str, expected: &str) -> Result<&[Entry], Error> {
+        self.get(key).map_or(Ok(&[]), |map| map.entries(expected))
+    }
+
+    /// The items of a list. Any other value counts as a list of one.
+    pub fn items(&self) -> &[Node] {
+        match &self.content {
+            Content::List(items) => items,
+            Content::Null => &[],
+            Content::Scalar { .. } | Content::Map(_) => std::slice::from_ref(self),
+        }
+    }
+
+    pub fn text(&self, expected: &str) -> Result<&str, Error> {
+        let Content::Scalar { text, .. } = &self.content else {
+            return Err(self.unexpected(expected));
+        };
+        Ok(text)
+    }
+
+    /// The scalar under `key`, if the key is there.
+    pub fn parsed<T: FromStr>(&self, key: &str, expected: &str) -> Result<Option<T>, Error> {
+        let Some(node) = self.get(key) else { return Ok(None) };
+        let expected = &format!("{expected} for '{key}'");
+        node.text(expected)?.parse().map(Some).map_err(|_| node.unexpected(expected))
+    }
+
+    /// The number under `key`, if the key is there.
+    pub fn number<T>(&self, key: &str, range: RangeInclusive<T>) -> Result<Option<T>, Error>
+    where
+        T: FromStr + PartialOrd + Display,
+    {
+        let Some(node) = self.get(key) else { return Ok(None) };
+        let expected = &format!("a number from {} to {} for '{key}'", range.start(), range.end());
+        let number = node.text(expected)?.parse().ok().filter(|number| range.contains(number));
+        number.map(Some).ok_or_else(|| node.unexpected(expected))
+    }
+
+    /// The value as JSON, with the keys in their order and the numbers as they were written.
+    pub fn json(&self) -> String {
+        let is_literal = |text: &str| {
+            matches!(serde_json::from_str(text), Ok(Value::Bool(_) | Value::Number(_)))
+        };
+        match &self.content {
+            Content::Null => "null".to_owned(),
+            Content::Scalar { text, is_quoted: false } if is_literal(text) => text.clone(),
+            Content::Scalar { text, .. } => Value::from(text.as_str()).to_string(),
+            Content::List(items) => {
+                format!("[{}]", Vec::from_iter(items.iter().map(Node::json)).join(","))
+            }
+            Content::Map(entries) => {
+                let member = |entry: &Entry| {
+                    format!("{}:{}", Value::from(entry.key.as_str()), entry.value.json())
+                };
+                format!("{{{}}}", Vec::from_iter(entries.iter().map(member)).join(","))
+            }
+        }
+    }
+
+    pub fn unexpected(&self, expected: &str) -> Error {
+        let found = match &self.content {
+            Content::Null => "nothing".to_owned(),
+            Content::Scalar { text, .. } => format!("'{:.40}'", text.escape_debug().to_string()),
+            Content::List(_) => "a list".to_owned(),
+            Content::Map(_) => "a map".to_owned(),
+        };
+        self.place.error(format!("expected {expected}, but found {found}"))
+    }
+
+    /// The memory that a copy at `depth` takes; `None` if it would be nested too deeply.
+    fn copy_bytes(&self, depth: usize) -> Option<usize> {
+        let content = match &self.content {
+            Content::Null => Some(0),
+            Content::Scalar { text, .. } => Some(text.len()),
+            Content::List(items) => items.iter().map(|item| item.copy_bytes(depth + 1)).sum(),
+            Content::Map(entries) => entries
+                .iter()
+                .map(|entry| Some(entry.key.len() + entry.value.copy_bytes(depth + 1)?))
+                .sum(),
+        };
+        content.filter(|_| depth <= DEPTH_MAX).map(|bytes| bytes + size_of::<Entry>())
+    }
+}
+
+/// Builds the tree from the parser's events.
+struct Loader<'a> {
+    parser: Parser<'a, StrInput<'a>>,
+    /// Where the latest event began.
+    place: Place,
+    anchors: BTreeMap<usize, Node>,
+    copied_bytes: usize,
+}
+
+impl Loader<'_> {
+    /// The next node, or `None` at the end of a list, a map or the file.
+    fn node(&mut self, depth: usize) -> Result<Option<Node>, Error> {
+        let Some(parsed) = self.parser.next_event() else { return Ok(None) };
+        let (event, span) = parsed.map_err(|error| {
+            let place = self.place.at_line(error.marker().line());
+            place.error(format!("this is not valid YAML: {}", error.info()))
+        })?;
+        self.place = self.place.at_line(span.start.line());
+        let place = self.place.clone();
+        if depth > DEPTH_MAX {
+            return Err(place.error(format!("expected at most {DEPTH_MAX} levels of nesting")));
+        }
+        let (anchor, content) = match event {
+            Event::Nothing | Event::StreamStart | Event::DocumentStart(_) | Event::DocumentEnd => {
+                return self.node(depth);
+            }
+            Event::SequenceEnd | Event::MappingEnd | Event::StreamEnd => return Ok(None),
+            Event::Scalar(.., Some(_))
+            | Event::SequenceStart(_, Some(_))
+            | Event::MappingStart(_, Some(_)) => {
+                return Err(place.error("tags are not supported: quote text that begins with '!'"));
+            }
+            Event::Alias(anchor) => return self.copy(anchor, depth).map(Some),
+            Event::Scalar(text, style, anchor, None) => (anchor, scalar(&text, style)),
+            Event::SequenceStart(anchor, None) => {
+                let items = std::iter::from_fn(|| self.node(depth + 1).transpose());
+                (anchor, Content::List(items.collect::<Result<_, _>>()?))
+            }
+            Event::MappingStart(anchor, None) => (anchor, Content::Map(self.entries(depth + 1)?)),
+        };
+        let node = Node { place, content };
+        if anchor == 0 {
+            return Ok(Some(node));
+        }
+        self.anchors.insert(anchor, node);
+        self.copy(anchor, depth).map(Some)
+    }
+
+    fn copy(&mut self, anchor: usize, depth: usize) -> Result<Node, Error> {
+        let node = self.anchors.get(&anchor);
+        let node = node.ok_or_else(|| self.place.error("an alias cannot be inside its anchor"))?;
+        let bytes = node.copy_bytes(depth).map(|bytes| self.copied_bytes + bytes);
+        self.copied_bytes = bytes.filter(|bytes| *bytes <= COPIED_BYTES_MAX).ok_or_else(|| {
+            self.place.error("the aliases make this file too large or too deeply nested")
+        })?;
+        Ok(node.clone())
+    }
+
+    fn entries(&mut self, depth: usize) -> Result<Vec<Entry>, Error> {
+        let (mut entries, mut merged, mut keys) = (Vec::new(), Vec::new(), BTreeSet::new());
+        while let Some(name) = self.node(depth)? {
+            let (key, place) = (name.text("a name as the key")?.to_owned(), name.place);
+            let mut value = self.node(depth)?.ok_or_else(|| place.error("expected a value"))?;
+            if matches!(value.content, Content::Null) {
+                // The parser places an empty value where the next entry begins.
+                value.place = place.clone();
+            }
+            if key == MERGE_KEY {
+                for map in value.items() {
+                    merged.extend_from_slice(map.entries("a map to merge")?);
+                }
+            } else if keys.insert(key.clone()) {
+                entries.push(Entry { key, place, value });
+            } else {
+                return Err(place.error(format!("expected '{key}' only once, but found it again")));
+            }
+        }
+        entries.extend(merged.into_iter().filter(|entry| keys.insert(entry.key.clone())));
+        Ok(entries)
+    }
+}
+
+fn scalar(text: &str, style: ScalarStyle) -> Content {
+    let is_quoted = style != ScalarStyle::Plain;
+    match text {
+        "" | "~" | "null" | "Null" | "NULL" if !is_quoted => Content::Null,
+        _ => Content::Scalar { text: text.to_owned(), is_quoted },
+    }
+}

@@ -1,0 +1,175 @@
+"""`heliograph dev --file`, across restarts, crashes and resets, and the options that match it."""
+
+import json
+import os
+import signal
+import subprocess
+
+import pytest
+from confluent_kafka import TopicPartition
+from confluent_kafka.admin import ConfigResource
+from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
+from confluent_kafka.schema_registry.avro import AvroDeserializer
+from confluent_kafka.serialization import MessageField, SerializationContext
+
+import harness
+from harness.clients import confluent
+from harness.clusters import journal, records, servers
+from harness.commands.dev_tool import assert_one_sentence, dev
+from harness.hosts import namespaces
+from harness.hosts.relay import Relay
+
+FAILPOINTS = os.environ.get("HELIOGRAPH_FAILPOINTS_BIN")
+
+
+def with_file(tmp_path, *arguments, nodes=1, **options):
+    return harness.Heliograph(nodes, arguments=["--file", tmp_path / "kafka.yaml", *arguments],
+                              **options)
+
+
+def declare(tmp_path, **topics):
+    (tmp_path / "kafka.yaml").write_text(json.dumps({"topics": topics}))
+
+
+def seeds(*values):
+    return [{"value": value} for value in values]
+
+
+def setting(cluster, topic, name):
+    admin, resource = harness.admin(cluster.bootstrap), ConfigResource("topic", topic)
+    return admin.describe_configs([resource])[resource].result(30)[name].value
+
+
+def read_with_client(cluster, topic, partitions, count, **settings):
+    client = confluent.consumer(cluster, "reader", **settings)
+    client.assign([TopicPartition(topic, index, 0) for index in range(partitions)])
+    messages = client.consume(count, 30)
+    client.close()
+    assert [message.error() for message in messages] == [None] * count
+    return messages
+
+
+def restart(cluster):
+    """Returns the warnings."""
+    cluster.kill()
+    return "\n".join(cluster.restart().ready.get("warnings", []))
+
+
+def test_sample_serves_an_avro_consumer_also_after_a_reset(tmp_path):
+    (tmp_path / "kafka.yaml").write_text(servers.run("guide", "kafka.yaml").stdout)
+    with with_file(tmp_path, "--schema-registry-port", 0, nodes=3) as cluster:
+        assert "warnings" not in cluster.ready
+        ids = []
+        for other_type in ['"int"', '"string"']:
+            registry = SchemaRegistryClient({"url": cluster.ready["schema_registry"]})
+            assert sorted(registry.get_subjects()) == ["address", "orders-value"]
+            decode = AvroDeserializer(registry)
+            context = SerializationContext("orders", MessageField.VALUE)
+            assert {message.key(): (decode(message.value(), context), message.headers())
+                    for message in read_with_client(cluster, "orders", 6, 2)} == {
+                b"alice": ({"id": 1, "ship_to": {"city": "Oslo"}, "note": None}, None),
+                b"bob": ({"id": 2, "ship_to": {"city": "Lima"}, "note": "Ring twice"},
+                         [("source", b"web")])}
+            assert records.values(cluster, "users") == ['{"name":"Alice"}']
+            assert setting(cluster, "users", "cleanup.policy") == "compact"
+            ids.append(registry.register_schema("other", Schema(other_type, "AVRO")))
+            cluster.chaos("produce", topic="users", records=[{"key": "eve", "value": "new"}])
+            cluster.chaos("reset")
+        assert ids[0] < ids[1]
+        assert restart(cluster) == ""
+        assert len(records.values(cluster, "users")) == 1
+
+
+def test_restart_adds_what_is_new_and_names_what_would_cost_data(tmp_path):
+    def typed(name, *values):
+        return {"value_schema": {"type": "avro", "text": f'"{name}"'}, "records": seeds(*values)}
+
+    declare(tmp_path, grown={"records": seeds("a", "b")}, dropped={}, typed=typed("int", 1),
+            shrunk={"partitions": 2, "records": seeds("a", "b")}, emptied={"records": seeds("a")})
+    with with_file(tmp_path, "--schema-registry-port", 0) as cluster:
+        cluster.chaos("clear", topics=["emptied"])
+        declare(tmp_path, new={"records": seeds("a")}, emptied={"records": seeds("a")},
+                grown={"partitions": 2, "settings": {"retention.ms": -1},
+                       "records": [*seeds("c", "b", "a", "a"), {"value": "d", "partition": 1}]},
+                shrunk={"partitions": 1, "settings": {"retention.ms": 1}, "records": seeds("a")},
+                typed=typed("string", "one"))
+        for _ in range(2):
+            warnings = restart(cluster)
+            for difference in ["keeps 2 partitions instead of 1", "1 could delete records",
+                               "dropped is no longer in the file", "shrunk was seeded with 1",
+                               "'typed-value' was not registered", "typed lacks 1 record"]:
+                assert difference in warnings
+            cluster.chaos("run-retention")
+            expected = {"grown": "abcad", "shrunk": "ab", "new": "a", "emptied": "", "dropped": ""}
+            assert {name: "".join(records.values(cluster, name)) for name in expected} == expected
+            assert setting(cluster, "grown", "retention.ms") == "-1"
+        cluster.chaos("reset")
+        assert records.values(cluster, "typed")[0].endswith("one")
+        assert restart(cluster) == ""
+
+
+@pytest.mark.skipif(not FAILPOINTS, reason="HELIOGRAPH_FAILPOINTS_BIN is not set")
+def test_crashes_in_the_middle_of_seeding_lose_and_repeat_nothing(tmp_path):
+    values = [f"{number:01000}" for number in range(300)]
+    declare(tmp_path, orders={"partitions": 2, "settings": {"max.message.bytes": 10_000},
+                              "records": [{"value": value, "partition": number // 150}
+                                          for number, value in enumerate(values)]})
+    cluster = with_file(tmp_path, nodes=3, directory=tmp_path, binary=FAILPOINTS)
+    for point in ["seeding-planned=return", "test-batch-written=3*off->return",
+                  "test-batch-written=return", "seeding-written=return"]:
+        crashed = subprocess.run(cluster.command(tmp_path / "ready.json"), timeout=60,
+                                 env={**os.environ, "FAILPOINTS": point})
+        assert crashed.returncode == -signal.SIGKILL
+    with cluster:
+        assert records.values(cluster, "orders") == values
+
+
+def test_mistake_ends_the_start_with_its_line(tmp_path):
+    (tmp_path / "kafka.yaml").write_text("topics:\n  orders:\n    partitions: six\n")
+    done = dev("--port", 0, "--file", tmp_path / "kafka.yaml", "--dir", tmp_path / "data")
+    assert_one_sentence(done, "kafka.yaml:3: expected a number")
+    assert not (tmp_path / "data").exists()
+
+
+def test_options_set_topic_settings_and_racks():
+    selector = "org.apache.kafka.common.replica.RackAwareReplicaSelector"
+    overrides = {"replica.selector.class": selector, "broker.rack": "a", "2:broker.rack": "b"}
+    arguments = ["--topic", "users:1:cleanup.policy=compact"]
+    with harness.TemporaryHeliograph(2, overrides, arguments=arguments) as cluster:
+        cluster.chaos("reset")
+        assert setting(cluster, "users", "cleanup.policy") == "compact"
+        cluster.chaos("move-leader", topic="users", partition=0, node=1)
+        cluster.chaos("produce", topic="users", records=[{"key": "a", "value": "b"}])
+        read_with_client(cluster, "users", 1, 1, **{"client.rack": "b"})
+        assert 2 in {request["node"] for request in journal.requests(cluster, api="Fetch")}
+
+
+def test_clients_stay_behind_a_proxy_whose_port_is_advertised():
+    cluster = harness.TemporaryHeliograph(1)
+    with Relay(cluster.ports[0], round_trip=0) as proxy:
+        cluster.arguments = ["--advertise", proxy.address, "--topic", "orders"]
+        with cluster:
+            assert cluster.bootstrap == proxy.address
+            cluster.chaos("produce", topic="orders", records=seeds("x" * 50_000))
+            read_with_client(cluster, "orders", 1, 1)
+            assert proxy.largest_response > 50_000
+
+
+@pytest.mark.skipif(not namespaces.available(), reason=namespaces.NEEDS_ROOT)
+def test_default_ports_give_the_same_addresses_at_every_start():
+    with namespaces.Network():
+        for _ in range(2):
+            cluster = harness.TemporaryHeliograph(1, arguments=["--schema-registry"])
+            cluster.ports = [9092]
+            with cluster:
+                assert cluster.ready["console"] == "http://127.0.0.1:9280/"
+                assert cluster.ready["schema_registry"] == "http://127.0.0.1:8081"
+                # This leaves a closed connection on the port for the next start.
+                assert harness.api_request(cluster.http, "cluster")
+
+
+@pytest.mark.parametrize(("arguments", "words"), [
+    ("--advertise 127.0.0.1:19092", "needs a fixed --port"),
+    ("--override 4:broker.rack=b", "the nodes are 1 to 3")])
+def test_option_that_cannot_work_is_refused(arguments, words):
+    assert_one_sentence(dev("--port", 0, *arguments.split()), words)
