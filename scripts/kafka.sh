@@ -8,6 +8,7 @@
 #   scripts/kafka.sh flink|debezium   downloads it to .kafka/libs/<name>, for long tests
 #   scripts/kafka.sh msk              the same for AWS's signer of logins to Amazon MSK
 #   scripts/kafka.sh spring           the same for Spring Kafka
+#   scripts/kafka.sh registry         the same for Spring's client of a schema registry
 #   scripts/kafka.sh testcontainers   the same for Testcontainers
 #   scripts/kafka.sh mirrormaker      the same for MirrorMaker 2, for benchmarks
 #   scripts/kafka.sh run CLASS ARGS   runs a class, e.g. org.apache.kafka.tools.TopicCommand
@@ -83,6 +84,10 @@ spring() {
   artifact org.springframework.kafka spring-kafka 4.2.0
   artifact org.apache.kafka kafka-clients "$version"
   artifact org.apache.logging.log4j log4j-slf4j-impl "$log4j"
+}
+
+registry() {
+  artifact org.springframework.cloud spring-cloud-stream-schema-registry-client 4.2.0
 }
 
 testcontainers() {
@@ -185,7 +190,7 @@ case "${1:-}" in
     is_complete old_broker "$root/.kafka/libs/$old" || resolve old_broker
     copy old_broker "$root/.kafka/libs/$old"
     ;;
-  flink | debezium | mirrormaker | msk | spring | testcontainers)
+  flink | debezium | mirrormaker | msk | registry | spring | testcontainers)
     is_complete "$1" "$root/.kafka/libs/$1" || resolve "$1"
     copy "$1" "$root/.kafka/libs/$1"
     ;;

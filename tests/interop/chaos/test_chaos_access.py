@@ -104,6 +104,7 @@ def test_the_openapi_document_has_every_route_and_type(unguarded):
     document = json.loads(text)
     of_console = "cluster actors topics topic records groups group mirrors mirror".split()
     of_console += ["mirror/check", "mirror/failover", "standby"]
+    of_console += ["search", "schemas", "schema", "edit"]
     assert set(document["paths"]) == ({path.split("?")[0] for path in READS[:-1]}
                                       | {f"/api/{route}" for route in of_console})
     used = set(re.findall(r"#/components/schemas/(\w+)", text))

@@ -1,15 +1,19 @@
 """The console's page in headless Chromium. Every test also fails on a script error, a violation of
 the content security policy, a request to another origin, or an unexpected error response."""
 
+import io
+import json
 import re
 import time
 import urllib.parse
 from contextlib import closing
 
+import fastavro
 import harness
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
+from confluent_kafka.schema_registry import Schema, SchemaReference, SchemaRegistryClient
 from harness.clients import load, transactions
 from harness.clusters import servers
 from harness.commands import browser
@@ -23,6 +27,10 @@ TOKEN = "only/for+this-test"
 HTML = '<img src="http://attacker.invalid/x" onerror="alert(1)"><script>alert(2)</script>'
 WAIT_MS = 30_000
 READY = re.compile("(?<!NOT )READY")
+# JavaScript's numbers would round it.
+LONG = 2**63 - 1
+ORDER = {"type": "record", "name": "Order",
+         "fields": [{"name": "id", "type": "long"}, {"name": "note", "type": "string"}]}
 
 REPORT_VIOLATIONS = """addEventListener("securitypolicyviolation",
     (event) => console.error(`${event.violatedDirective} blocked ${event.blockedURI}`))"""
@@ -40,6 +48,12 @@ def chromium():
 def cluster():
     timing = {"broker.session.timeout.ms": 2000, "broker.heartbeat.interval.ms": 200}
     with harness.Heliograph(nodes=3, overrides=timing) as running:
+        yield running
+
+
+@pytest.fixture(scope="module")
+def dev():
+    with harness.Heliograph(nodes=1, arguments=["--schema-registry-port=0"]) as running:
         yield running
 
 
@@ -679,3 +693,215 @@ def test_name_at_the_beginning_of_a_message_is_not_capitalised(cluster, page):
       return texts.map((await import(new URL("format.js", base))).sentence);
     }"""
     assert page.evaluate(script, [*named, "the copy is late"]) == [*named, "The copy is late."]
+
+
+def register(cluster, subject, text, kind="AVRO", references=()):
+    """Returns the bytes with which records of this schema begin."""
+    with SchemaRegistryClient({"url": cluster.ready["schema_registry"]}) as registry:
+        schema_id = registry.register_schema(subject, Schema(text, kind, list(references)))
+    return schema_id.to_bytes(5, "big")
+
+
+def avro_order(number, note):
+    encoded = io.BytesIO()
+    fastavro.schemaless_writer(encoded, ORDER, {"id": number, "note": note})
+    return encoded.getvalue()
+
+
+def cells(page, column):
+    return page.locator(f"td[data-label='{column}']")
+
+
+def submit(page, verb, **fields):
+    dialog = page.get_by_role("dialog")
+    for label, text in fields.items():
+        dialog.get_by_label(label, exact=True).fill(text)
+    button(dialog, verb).click()
+
+
+def search(page, text, where="Anywhere"):
+    page.get_by_role("searchbox").clear()
+    page.get_by_label("Where").select_option(where)
+    page.get_by_role("searchbox").fill(text)
+    page.keyboard.press("Enter")
+    return page.locator(".toolbar").get_by_role("status")
+
+
+def test_topic_is_created_written_by_its_schemas_and_emptied(dev, page):
+    page.expected_errors += ["400", "409"]
+    key_prefix = register(dev, "written-key", '"string"')
+    prefix = register(dev, "written-value", json.dumps(ORDER))
+    page.goto(f"{dev.http}/#/topics")
+    button(page, "Create topic…").click()
+    submit(page, "Create", Name="written", Partitions="2", Settings="cleanup.policy=never")
+    expect(page.get_by_role("alert")).to_contain_text("cleanup.policy")
+    assert_fits(page)
+    submit(page, "Create", Settings="cleanup.policy=compact")
+    link(page, "written").click()
+
+    button(page, "Write a record…").click()
+    expect(page.get_by_text("Schema written-value, version 1")).to_be_visible()
+    submit(page, "Write", Key='"k"', Value='{"id": 1}', Headers="trace=a=b", Partition="1")
+    expect(page.get_by_role("alert")).to_contain_text("note")
+    assert_fits(page)
+    submit(page, "Write", Value=json.dumps({"id": LONG, "note": "confidential"}))
+    expect(cells(page, "Value")).to_have_text(f'{{"id":{LONG},"note":"confidential"}}')
+    expect(cells(page, "Key")).to_have_text('"k"')
+    expect(page.get_by_text("At most 1 record")).to_be_visible()
+    with closing(Consumer({"bootstrap.servers": dev.bootstrap, "group.id": "stuck",
+                           "group.protocol": "consumer", "auto.offset.reset": "earliest",
+                           "enable.auto.commit": False})) as consumer:
+        consumer.subscribe(["written"])
+        record = consumer.poll(30)
+        assert (record.partition(), record.headers()) == (1, [("trace", b"a=b")])
+        assert record.key() == key_prefix + b"\x02k"
+        assert record.value() == prefix + avro_order(LONG, "confidential")
+
+        # A consumer that never commits does not hold up the deletion.
+        button(page, "Empty…").click()
+        assert_fits(page)
+        submit(page, "Delete all records")
+        expect(page.get_by_text("No records", exact=True)).to_be_visible()
+        assert consumer.get_watermark_offsets(TopicPartition("written", 1)) == (1, 1)
+    assert "confidential" not in dev.process.log.read_text()
+
+
+def test_search_finds_keys_headers_and_decoded_text_and_can_be_stopped(dev, page):
+    harness.create_topic(dev, "searched", 2)
+    prefix = register(dev, "searched-value", json.dumps(ORDER))
+    records = [{"partition": number // 60, "key": f"key-{number}", "headers": {"n": str(number)},
+                "value": prefix + avro_order(LONG - number, f"Ärger key-100 {HTML}")}
+               for number in range(120)]
+    broken = [{"partition": 1, "value": value} for value in (prefix + b"\xff", b"\0\0\1\0\0")]
+    assert produce(dev, "searched", *records, *broken, **{"compression.type": "zstd"}) == []
+    page.goto(f"{dev.http}/#/topics/searched/records")
+    expect(page.get_by_text("Not decoded")).to_have_count(2)
+    button(page, "Record 61 of partition 1").click()
+    expect(page.get_by_role("dialog")).to_contain_text(re.compile("schema id 65536.*not found"))
+    assert_fits(page)
+    page.keyboard.press("Escape")
+
+    for text, where, key in [("KEY-100", "In the key", 100), ("n=77", "In a header", 77),
+                             (f'"id": {LONG - 3}', "In the value", 3)]:
+        expect(search(page, text, where)).to_have_text("Finished. 1 found in 122 records.")
+        expect(cells(page, "Key")).to_have_text(f"key-{key}")
+    expect(page.get_by_text("Decoding failed for 2 of")).to_be_visible()
+    button(page, "Record 3 of partition 0").click()
+    expect(page.get_by_role("dialog")).to_contain_text(re.compile(f"Avro.*{LONG - 3}", re.DOTALL))
+    expect(page.locator("dialog img, dialog script")).to_have_count(0)
+    page.keyboard.press("Escape")
+    state = search(page, "ärger")
+    expect(state).to_have_text("Limit reached. 50 found in 50 records.")
+
+    held = []
+    page.route("**/api/search?*partition=1&*", lambda route: held.append(route))
+    button(page, "Find more").click()
+    expect(state).to_have_text("Searching… 60 found in 60 records.")
+    expect(page.get_by_role("progressbar")).to_have_js_property("value", 60 / 122)
+    assert_fits(page)
+    with page.expect_event("requestfailed", lambda request: "api/search" in request.url):
+        button(page, "Stop").click()
+    expect(state).to_have_text("Stopped. 60 found in 60 records.")
+    page.unroute_all()
+    button(page, "Continue").click()
+    expect(cells(page, "Key")).to_have_text([f"key-{number}" for number in range(100)])
+    expect(page.locator("main img, main script")).to_have_count(0)
+
+
+def test_topic_leads_to_its_consumers_whose_offsets_are_reset_once_they_stop(dev, page):
+    page.expected_errors += ["409"]
+    start = int(time.time()) // 60 * 60 - 120
+    records = [{"value": "v", "timestamp": (start + second) * 1000} for second in range(9)]
+    for topic in ("billed", "shipped"):
+        assert produce(dev, harness.create_topic(dev, topic, 1), *records) == []
+    with closing(Consumer({"bootstrap.servers": dev.bootstrap, "group.id": "billing",
+                           "group.protocol": "consumer", "enable.auto.commit": False})) as member:
+        member.subscribe(["billed"])
+        harness.eventually(lambda: member.poll(0.05) or member.assignment())
+        member.commit(offsets=[TopicPartition("billed", 0, 2), TopicPartition("shipped", 0, 3)],
+                      asynchronous=False)
+        page.goto(f"{dev.http}/#/topics")
+        expect(cells(row(page, "billed"), "Records, at most")).to_have_text("9")
+        assert_fits(page)
+        link(row(page, "billed"), "1 group").click()
+        expect(cells(page, "Lag")).to_have_text("7")
+        link(page, "billing").click()
+        button(page, "Reset offsets…").click()
+        submit(page, "Reset")
+        expect(page.get_by_role("alert")).to_contain_text("stop its consumers first")
+    page.get_by_label("Topic", exact=True).select_option("billed")
+    page.get_by_label("Move to").select_option("time")
+    assert_fits(page)
+    submit(page, "Reset", **{"Local time": time.strftime("%FT%T", time.localtime(start + 5))})
+    expect(cells(page, "Committed")).to_have_text(["5", "3"])
+    for target, offset in ("latest", "9"), ("earliest", "0"):
+        button(page, "Reset offsets…").click()
+        page.get_by_label("Move to").select_option(target)
+        submit(page, "Reset")
+        expect(cells(page, "Committed")).to_have_text([offset] * 2)
+
+
+def test_schemas_page_shows_versions_and_references(dev, page):
+    register(dev, "shop/order", json.dumps({**ORDER, "doc": HTML}))
+    register(dev, "shop/order", json.dumps({**ORDER, "doc": "The second version"}))
+    register(dev, "baskets-value", '{"type": "array", "items": "Order"}',
+             references=[SchemaReference("Order", "shop/order", 1)])
+    page.goto(dev.http)
+    link(page, "Schemas").click()
+    expect(cells(row(page, "shop/order"), "Latest version")).to_have_text("2")
+    assert_fits(page)
+    link(page, "baskets-value").click()
+    link(card(page, "References"), "shop/order").click()
+    expect(card(page, "Schema")).to_contain_text(json.dumps(HTML))
+    expect(page.locator("main img, main script")).to_have_count(0)
+    page.get_by_label("Version").select_option("2")
+    expect(card(page, "Schema")).to_contain_text("The second version")
+    assert_fits(page)
+
+
+@pytest.mark.long
+def test_protobuf_and_json_are_written_and_a_paused_registry_is_reported(dev, page):
+    page.expected_errors += ["504"]
+    harness.create_topic(dev, "mixed", 1)
+    register(dev, "mixed-key", '{"type": "integer"}', "JSON")
+    register(dev, "mixed-value", 'syntax = "proto3"; message A {} message B { int64 n = 1; }',
+             "PROTOBUF")
+    page.goto(f"{dev.http}/#/topics/mixed")
+    button(page, "Write a record…").click()
+    submit(page, "Write", Key=str(LONG), Value=f'{{"n": {LONG}}}', **{"Message of the value": "B"})
+    expect(cells(page, "Key")).to_have_text(str(LONG))
+    expect(cells(page, "Value")).to_contain_text(str(LONG))
+    dev.chaos("pause", actors="schema-registry")
+    try:
+        expect(page.get_by_text("Not decoded")).to_have_count(2)
+        expect(card(page, "Records")).to_contain_text("registry does not respond")
+        assert_fits(page)
+        button(page, "Write a record…").click()
+        submit(page, "Write", Key="plain")
+        expect(page.get_by_role("alert")).to_contain_text("registry does not respond")
+        page.get_by_label("Ignore the schemas").check()
+        page.get_by_label("No value").check()
+        submit(page, "Write")
+        expect(cells(row(page, "plain"), "Value")).to_have_text("null")
+        state = search(page, str(LONG), "In the value")
+        expect(page.get_by_role("alert")).to_contain_text("registry does not respond")
+    finally:
+        dev.chaos("undo-all")
+    button(page, "Continue").click()
+    expect(state).to_have_text("Finished. 1 found in 2 records.")
+
+
+@pytest.mark.long
+def test_server_with_chaos_can_be_searched_but_offers_no_edits(page):
+    token = servers.CHAOS["chaos.token"]
+    settings = {**servers.CHAOS, "console.token": token}
+    with servers.Cluster([servers.COMBINED], settings) as server, closing(page):
+        assert produce(server, harness.create_topic(server, "orders", 1), {"value": "v"}) == []
+        page.goto(f"{server.http}/#token={token}")
+        link(page.get_by_label("Views"), "Topics").click()
+        expect(link(page, "orders")).to_be_visible()
+        expect(page.locator(".heading button")).to_have_count(0)
+        link(page, "orders").click()
+        link(page, "Records").click()
+        expect(search(page, "v")).to_have_text("Finished. 1 found in 1 record.")
+        expect(page.locator(".heading button")).to_have_count(0)

@@ -12,6 +12,7 @@ import harness
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from harness import eventually
+from harness.clients import transactions
 from harness.clusters import servers
 
 pytestmark = pytest.mark.mirroring
@@ -19,10 +20,15 @@ pytestmark = pytest.mark.mirroring
 TOKEN = "the-token-of-the-console"
 READONLY_TOKEN = "the-token-of-the-auditor"
 JSON = {"Content-Type": "application/json"}
+SEARCH = "search?topic=orders&partition=0&from_offset=0&to_offset=1&text="
 READS = ["cluster", "actors", "topics", "topic?name=orders", "records?topic=orders", "groups",
          "group?name=nobody", "mirrors", "mirror?name=none", "mirror/check?name=none",
-         "mirror/failover?name=none"]
+         "mirror/failover?name=none", f"{SEARCH}x", "schemas", "schema?subject=none"]
 FAILOVER = {"name": "none", "action": "failover"}
+EDITS = [{"action": "create-topic", "topic": "edited"},
+         {"action": "write", "topic": "edited", "records": [{"value": "v"}]},
+         {"action": "empty-topic", "topic": "edited"},
+         {"action": "reset-offsets", "group": "nobody", "to": "earliest"}]
 
 
 class Console:
@@ -114,6 +120,7 @@ def test_another_web_page_can_neither_read_nor_fail_over(console):
     for route in READS:
         assert console.status(route, Origin="http://attacker.example") == 403
         assert console.status(route, Host="attacker.example") == 403
+    assert console.status("edit", EDITS[0], Host="attacker.example") == 403
     assert console.status("standby", FAILOVER, Origin="null") == 403
     assert console.status("standby", FAILOVER, **{"Content-Type": "text/plain"}) == 400
 
@@ -124,6 +131,7 @@ def test_another_web_page_can_neither_read_nor_fail_over(console):
     ("mirror/check?name=none", 404), ("mirror/failover?name=none", 404),
     ("records?topic=orders&from_offset=0", 400), ("records?topic=orders&from_ms=-1", 400),
     ("records?topic=orders&partition=0&from_offset=0&from_ms=0", 400),
+    (SEARCH, 400), (f"{SEARCH}x&limit=0", 400), (f"{SEARCH}x&part=no", 400), ("schemas", 404),
     ("records?topic=orders&limit=101", 400), ("actors?offset=-1", 400), ("records", 400)])
 def test_bad_requests_get_an_error_message(console, route, status):
     found, text, _ = console.request(f"/api/{route}")
@@ -165,6 +173,9 @@ def test_the_latest_records_are_bounded_in_count_and_bytes(cluster, console):
     found = console.get("records", topic="latest", partition=0)
     assert [record["value"]["text"] for record in found["records"]] == ["newer"]
     assert "offset 50" in found["problems"][0]
+    step = console.get("search", topic="latest", partition=0, from_offset=50, to_offset=52,
+                       text="newer")
+    assert step["next_offset"] == 51 and "50 to 50" in step["problems"][0]
 
 
 def test_records_are_read_forward_from_an_offset_or_a_time(cluster, console):
@@ -209,6 +220,24 @@ def test_groups_show_members_and_lag(cluster, console, protocol):
     assert [(it["committed"], it["end_offset"], it["lag"], it["member"])
             for it in described["partitions"]] == [(3, 10, 7, member["id"]),
                                                    (None, 0, None, member["id"])]
+
+
+def test_a_topic_is_emptied_after_its_transaction_and_a_search_skips_the_gap(cluster, console):
+    topic = harness.create_topic(cluster, "emptied", 1)
+    edit = {"action": "empty-topic", "topic": topic}
+    terms = {"topic": topic, "partition": 0, "from_offset": 0, "to_offset": 2, "text": "x"}
+    producer = transactions.producer(cluster, "emptier")
+    producer.begin_transaction()
+    producer.produce(topic, b"x")
+    assert producer.flush(30) == 0
+    assert "open transaction" in console.request("/api/edit", edit)[1]
+    producer.commit_transaction(30)
+    console.until("topic", lambda it: it["records_at_most"] == 2, name=topic)
+    console.until("search", lambda it: (it["searched"], it["next_offset"]) == (1, 2), **terms)
+    console.get("edit", edit)
+    assert console.get("topic", name=topic)["records_at_most"] == 0
+    step = console.get("search", **terms)
+    assert (step["searched"], step["next_offset"]) == (0, 2)
 
 
 def test_throughput_counts_each_record_once(cluster, console):
@@ -353,13 +382,36 @@ def test_the_readonly_token_opens_only_the_listed_routes():
         admitted = {route for route, status in statuses(auditor).items() if status != 403}
         assert admitted == {("get", route) for route in (
             "cluster", "actors", "topics", "topic", "groups", "group", "mirrors", "mirror",
-            "mirror/check", "mirror/failover")}
+            "mirror/check", "mirror/failover", "schemas", "schema")}
         assert {("get", "records"), ("post", "mirror"), ("post", "standby"),
                 ("post", "chaos")} < set(routes)
         assert auditor.get("cluster")["read_only"]
         assert set(statuses(auditor, Origin="http://attacker.example").values()) == {403}
         # Leaving the token out gains nothing, although there is no console.token.
         assert set(statuses(Console(server.http)).values()) == {401}
+
+
+def test_a_server_refuses_edits_even_with_chaos():
+    overrides = {**servers.CHAOS, "chaos.token": TOKEN, "console.token": TOKEN}
+    with servers.Cluster([servers.COMBINED], overrides) as server:
+        console = Console(server.http, TOKEN)
+        assert console.get("cluster")["chaos"] == "allowed"
+        assert [console.status("edit", edit) for edit in EDITS] == [403] * len(EDITS)
+        assert console.get("topics")["total"] == 0
+
+
+def test_dev_refuses_edits_from_other_pages_from_observers_and_of_its_schemas():
+    tokens = {"chaos.token": TOKEN, "console.readonly.token": READONLY_TOKEN}
+    with harness.Heliograph(1, tokens, arguments=["--schema-registry-port=0"]) as dev:
+        console = Console(dev.http, TOKEN)
+        for edit in EDITS:
+            assert Console(dev.http).status("edit", edit) == 401
+            assert Console(dev.http, READONLY_TOKEN).status("edit", edit) == 403
+            assert console.status("edit", edit, Origin="http://attacker.example") == 403
+            assert console.status("edit", edit, **{"Content-Type": "text/plain"}) == 400
+        assert [console.status("edit", edit) for edit in EDITS] == [200, 200, 200, 404]
+        for edit in EDITS[1:3]:
+            assert console.status("edit", {**edit, "topic": "_schemas"}) == 400
 
 
 def test_dev_refuses_a_readonly_token_while_chaos_needs_none():

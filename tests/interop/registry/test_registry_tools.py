@@ -1,0 +1,130 @@
+"""The console producer and consumer exchange records with confluent-kafka's serializers."""
+
+import base64
+import contextlib
+import json
+import subprocess
+
+import pytest
+from confluent_kafka import TopicPartition
+from confluent_kafka.schema_registry import SchemaRegistryClient
+from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerializer
+from confluent_kafka.schema_registry.json_schema import JSONDeserializer, JSONSerializer
+from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, ProtobufSerializer
+from confluent_kafka.serialization import MessageField, SerializationContext
+from google.api.monitored_resource_pb2 import MonitoredResource
+from google.protobuf import descriptor_pb2, message_factory
+
+import harness
+from harness.clients import confluent
+from harness.clients.schema_registry import ARGUMENTS, must
+
+VALUE = {"type": "disk", "labels": {"zone": "a"}}
+AVRO = json.dumps({"type": "record", "name": "Resource", "fields": [
+    {"name": "type", "type": "string"},
+    {"name": "labels", "type": {"type": "map", "values": "string"}}]})
+JSON = json.dumps({"title": "Resource", "type": "object", "required": ["type"]})
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with harness.Heliograph(nodes=1, arguments=ARGUMENTS) as started:
+        yield started
+
+
+def run(cluster, tool, topic, *arguments, lines="", code=0):
+    """Returns the output, or the errors if the tool is expected to fail."""
+    done = subprocess.run(
+        [cluster.binary, f"kafka-console-{tool}", "--bootstrap-server", cluster.bootstrap,
+         "--topic", topic, "--schema-registry", cluster.ready["schema_registry"], *arguments],
+        input=lines, capture_output=True, text=True, timeout=60, check=False)
+    assert done.returncode == code, done.stderr
+    return done.stderr if code else done.stdout
+
+
+def consume(cluster, topic, count, *arguments, code=0):
+    return run(cluster, "consumer", topic, "--from-beginning", f"--max-messages={count}",
+               *arguments, code=code)
+
+
+def properties(*pairs):
+    return [f"--property={pair}" for pair in pairs]
+
+
+def write(cluster, topic, *values):
+    producer = confluent.producer(cluster)
+    for value in values:
+        producer.produce(topic, value)
+    assert producer.flush(30) == 0
+
+
+@pytest.mark.parametrize("topic", ["avro", "json", "protobuf"])
+def test_tools_and_serializers_read_each_other(cluster, topic):
+    registry = SchemaRegistryClient({"url": cluster.ready["schema_registry"]})
+    serializer, deserializer, value, chosen = {
+        "avro": (AvroSerializer(registry, AVRO), AvroDeserializer(registry), VALUE, []),
+        "json": (JSONSerializer(JSON, registry), JSONDeserializer(JSON), VALUE, []),
+        # This message is the second one of a file that has references.
+        "protobuf": (ProtobufSerializer(MonitoredResource, registry),
+                     ProtobufDeserializer(MonitoredResource, schema_registry_client=registry),
+                     MonitoredResource(**VALUE), ["value.schema.full.name=MonitoredResource"]),
+    }[topic]
+    context = SerializationContext(harness.create_topic(cluster, topic, 1), MessageField.VALUE)
+    write(cluster, topic, serializer(value, context))
+    line = consume(cluster, topic, 1)
+    assert json.loads(line) == VALUE
+    run(cluster, "producer", topic, *properties("parse.key=true", *chosen), lines=f"k\t{line}")
+    with contextlib.closing(confluent.consumer(cluster, topic)) as consumer:
+        consumer.assign([TopicPartition(topic, 0, 1)])
+        record = consumer.poll(30)
+        assert (record.key(), deserializer(record.value(), context)) == (b"k", value)
+
+
+def test_producer_registers_schemas_that_clients_find(cluster, tmp_path):
+    topic, file = harness.create_topic(cluster, "given", 1), tmp_path / "order.proto"
+    file.write_text('syntax = "proto3"; // A comment\n'
+                    "message Order { optional int32 order_id = 1; oneof o { Order next = 2; } }")
+    given = properties("parse.key=true", "null.marker=-", 'key.schema="int"',
+                       f"value.schema.file={file}")
+    assert "does not have this schema" in run(
+        cluster, "producer", topic, *given, *properties("auto.register=false"), code=1)
+    run(cluster, "producer", topic, *given, lines='7\t{"order_id": 1}\n7\t-\n')
+    assert consume(cluster, topic, 2, *properties("print.key=true")) == (
+        '7\t{"order_id":1}\n7\tnull\n')
+
+    stored = must(cluster, "/subjects/given-value/versions/1?format=serialized")
+    descriptor = descriptor_pb2.FileDescriptorProto.FromString(base64.b64decode(stored["schema"]))
+    descriptor.name = file.name
+    order = message_factory.GetMessages([descriptor])["Order"]
+    registry = SchemaRegistryClient({"url": cluster.ready["schema_registry"]})
+    serializer = ProtobufSerializer(order, registry, {"auto.register.schemas": False})
+    data = serializer(order(), SerializationContext(topic, MessageField.VALUE))
+    assert int.from_bytes(data[1:5], "big") == stored["id"]
+
+
+def test_mistakes_stop_the_tools(cluster):
+    topic = harness.create_topic(cluster, "mistakes", 1)
+    for given, lines, expected in [
+        ([], "1\n", "no subject mistakes-value"),
+        (["value.schema.id=999"], "1\n", "no schema with id 999"),
+        (['value.schema="int"'], '1\n"a"\n', "Line number 2: the value does not match"),
+        ([], "{\n", "Line number 1: the value is not valid JSON"),
+    ]:
+        errors = run(cluster, "producer", topic, *properties(*given), lines=lines, code=1)
+        assert expected in errors
+    write(cluster, topic, b"\0\0\0\1\0", b"plain")
+    assert "offset 1: the registry has no schema with id 256" in consume(cluster, topic, 3, code=1)
+    assert consume(cluster, topic, 3, "--skip-message-on-error") == "1\nplain\n"
+
+
+def test_tools_use_the_certificates_and_login_of_their_client_properties():
+    security = ["--tls", "--user", "admin:secret", "--topic", "secure:1"]
+    with harness.Heliograph(nodes=1, arguments=ARGUMENTS + security) as cluster:
+        config = ["--command-config", cluster.ready["client_config"]["java"]]
+        run(cluster, "producer", "secure", *config, *properties('value.schema="int"'), lines="5")
+        authority = cluster.ready["ca_certificate"]
+        own = properties("print.schema.ids=true", "schema.registry.ssl.truststore.type=PEM",
+                         f"schema.registry.ssl.truststore.location={authority}")
+        assert consume(cluster, "secure", 1, *config, *own) == "5\t1\n"
+        wrong = [*properties("basic.auth.user.info=admin:wrong"), "--skip-message-on-error"]
+        assert "needs a valid login" in consume(cluster, "secure", 1, *config, *wrong, code=1)
