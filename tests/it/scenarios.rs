@@ -91,6 +91,8 @@ fn builder(options: &Value) -> ClusterBuilder {
         let entries = value.as_object().into_iter().flatten();
         match option.as_str() {
             "nodes" => builder.nodes(text(value).parse().unwrap()),
+            "file" => builder.file(text(value)),
+            "schema_registry" => builder.schema_registry(*value == true),
             "tls" => builder.tls(*value == true),
             "acls" => builder.acls(*value == true),
             "kafka_version" => builder.kafka_version(value.as_str().unwrap()),
@@ -109,6 +111,7 @@ fn call(cluster: &Cluster, step: &ScenarioStep<'_>) -> Result<Value> {
         "bootstrap" => json!(cluster.bootstrap()),
         "cluster_id" => json!(cluster.status().cluster_id),
         "http" => json!(cluster.http_url()),
+        "schema_registry" => json!(cluster.schema_registry()),
         "nodes" => json!(cluster.status().nodes),
         "ca_certificate" => json!(cluster.ca_certificate()),
         "client_file" => json!(cluster.client_files_of(&arg(1)))[arg(0)].clone(),

@@ -23,6 +23,10 @@ import (
 
 // Options describe a cluster. The zero value gives three nodes without TLS or logins.
 type Options struct {
+	// File is the path of a kafka.yaml, over which the other options take precedence.
+	File string
+	// SchemaRegistry starts a schema registry, even if the file has no schemas.
+	SchemaRegistry bool
 	// Nodes is the number of nodes. Their ids count from 1.
 	Nodes int
 	// Topics are created at the start, with these numbers of partitions.
@@ -69,7 +73,9 @@ type Cluster struct {
 	Nodes []Node
 	// CACertificate is the path of the CA's certificate, if the cluster has TLS.
 	CACertificate string
-	Chaos         *Chaos
+	// SchemaRegistry is the URL of the schema registry, if the cluster has one.
+	SchemaRegistry string
+	Chaos          *Chaos
 
 	process *process
 	timeout time.Duration
@@ -94,16 +100,21 @@ func NewCluster(options Options) (*Cluster, error) {
 	if err != nil {
 		return nil, err
 	}
+	for _, warning := range p.ready.Warnings {
+		// Unlike a test's log, a plain "go test" shows this for a test that passes.
+		fmt.Fprintln(os.Stderr, warningPrefix, warning)
+	}
 	return &Cluster{
-		Bootstrap:     p.ready.Bootstrap,
-		Brokers:       strings.Split(p.ready.Bootstrap, ","),
-		ClusterID:     p.ready.ClusterID,
-		HTTP:          p.ready.HTTP,
-		Nodes:         p.ready.Nodes,
-		CACertificate: p.ready.CACertificate,
-		Chaos:         &Chaos{p},
-		process:       p,
-		timeout:       options.Timeout,
+		Bootstrap:      p.ready.Bootstrap,
+		Brokers:        strings.Split(p.ready.Bootstrap, ","),
+		ClusterID:      p.ready.ClusterID,
+		HTTP:           p.ready.HTTP,
+		Nodes:          p.ready.Nodes,
+		CACertificate:  p.ready.CACertificate,
+		SchemaRegistry: p.ready.SchemaRegistry,
+		Chaos:          &Chaos{p},
+		process:        p,
+		timeout:        options.Timeout,
 	}, nil
 }
 
@@ -199,6 +210,12 @@ func (c *Cluster) stopAfter(t testing.TB, name string) {
 }
 
 func (o Options) commandLine() (args []string) {
+	if o.File != "" {
+		args = append(args, "--file="+o.File)
+	}
+	if o.SchemaRegistry {
+		args = append(args, "--schema-registry")
+	}
 	if o.Nodes != 0 {
 		args = append(args, fmt.Sprintf("--nodes=%d", o.Nodes))
 	}

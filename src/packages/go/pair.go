@@ -19,8 +19,8 @@ type MirroredPair struct {
 	hasFailedOver atomic.Bool
 }
 
-// StartPair is [Start] for a pair. Topics are created at the source; the other options apply to
-// both clusters.
+// StartPair is [Start] for a pair. The topics, the records of File and the schema registry are
+// the source's. The other options apply to both clusters.
 func StartPair(t testing.TB, options Options) *MirroredPair {
 	t.Helper()
 	pair, err := NewPair(options)
@@ -37,6 +37,7 @@ func NewPair(options Options) (*MirroredPair, error) {
 		return nil, err
 	}
 	options.Topics = nil
+	options.Args = append([]string{"--without-contents"}, options.Args...)
 	destination, err := NewCluster(options)
 	if err != nil {
 		return nil, errors.Join(err, source.Stop())

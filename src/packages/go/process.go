@@ -34,14 +34,16 @@ type process struct {
 }
 
 type readyFile struct {
-	Bootstrap     string
-	ClusterID     string `json:"cluster_id"`
-	HTTP          string
-	HTTPToken     string `json:"http_token"`
-	Nodes         []Node
-	CACertificate string            `json:"ca_certificate"`
-	ClientConfig  map[string]string `json:"client_config"`
-	Users         map[string]map[string]string
+	Bootstrap      string
+	ClusterID      string `json:"cluster_id"`
+	HTTP           string
+	HTTPToken      string `json:"http_token"`
+	Nodes          []Node
+	CACertificate  string            `json:"ca_certificate"`
+	ClientConfig   map[string]string `json:"client_config"`
+	Users          map[string]map[string]string
+	SchemaRegistry string `json:"schema_registry"`
+	Warnings       []string
 }
 
 func startProcess(options []string, timeout time.Duration) (*process, error) {

@@ -8,6 +8,7 @@ const { tmpdir } = require('node:os')
 const { join } = require('node:path')
 const { text } = require('node:stream/consumers')
 const { setTimeout: sleep } = require('node:timers/promises')
+const { fileURLToPath } = require('node:url')
 const { camelCase, snakeCase } = require('./arguments.js')
 const { Chaos } = require('./chaos.js')
 const { Controls } = require('./commands.js')
@@ -21,8 +22,8 @@ const REQUEST_MS = 120_000
 // Node.js runs a timer with a longer delay at once.
 const TIMER_MS_MAX = 2 ** 31 - 1
 
-function commandLine({ nodes = 3, topics = {}, settings = {}, tls, users = {}, acls, args = [],
-  kafkaVersion, ...unknown }) {
+function commandLine({ nodes, topics = {}, settings = {}, tls, users = {}, acls, args = [],
+  file, schemaRegistry, kafkaVersion, ...unknown }) {
   if (Object.keys(unknown).length > 0) {
     throw new TypeError(`unknown options of a cluster: ${Object.keys(unknown).join(', ')}`)
   }
@@ -33,7 +34,10 @@ function commandLine({ nodes = 3, topics = {}, settings = {}, tls, users = {}, a
   const each = (option, pairs, separator) =>
     Object.entries(pairs).map(pair => `--${option}=${pair.join(separator)}`)
   return [
-    `--nodes=${nodes}`, '--port=0', '--until-stdin-closes',
+    '--port=0', '--until-stdin-closes',
+    ...(nodes === undefined ? [] : [`--nodes=${nodes}`]),
+    ...(file === undefined ? [] : [`--file=${file.href ? fileURLToPath(file.href) : file}`]),
+    ...(schemaRegistry ? ['--schema-registry'] : []),
     ...each('topic', topics, ':'), ...each('override', settings, '='), ...each('user', users, ':'),
     ...(kafkaVersion ? [`--kafka-version=${kafkaVersion}`] : []),
     ...(tls ? ['--tls'] : []), ...(acls ? ['--acls'] : []), ...args,
@@ -56,7 +60,6 @@ class Cluster extends Controls {
   #log
   #lastOutput
   #ready
-  #users
   #stopped
 
   static async start({ timeoutMs = 60_000, ...options } = {}) {
@@ -70,7 +73,7 @@ class Cluster extends Controls {
       fs.rmSync(directory, { recursive: true, force: true })
     }
     const ready = cluster.#ready
-    cluster.#users = new Map(Object.entries(options.users ?? {}))
+    for (const warning of ready.warnings ?? []) console.warn(`heliograph: warning: ${warning}`)
     return Object.assign(cluster, {
       bootstrap: ready.bootstrap,
       brokers: ready.bootstrap.split(','),
@@ -78,17 +81,19 @@ class Cluster extends Controls {
       http: ready.http,
       nodes: ready.nodes,
       caCertificate: ready.ca_certificate ?? undefined,
+      schemaRegistry: ready.schema_registry,
       chaos: new Chaos((path, body) => cluster.#request(path, body)),
     })
   }
 
-  clientConfig(user = [...this.#users.keys()][0]) {
+  clientConfig(user) {
     const config = { brokers: this.brokers }
     if (this.caCertificate) config.ssl = { ca: [fs.readFileSync(this.caCertificate, 'utf8')] }
-    if (user !== undefined) {
-      this.#checkUser(user)
-      config.sasl = { mechanism: 'plain', username: user, password: this.#users.get(user) }
-    }
+    // The users may come from the cluster's file, so the options do not have their passwords.
+    const file = this.clientFile('librdkafka', user)
+    const settings = file ? fs.readFileSync(file, 'utf8') : ''
+    const login = settings.match(/^sasl\.username=(.*)\nsasl\.password=([^\n]*)/m)
+    if (login) config.sasl = { mechanism: 'plain', username: login[1], password: login[2] }
     return config
   }
 
@@ -168,9 +173,9 @@ class Cluster extends Controls {
   }
 
   #checkUser(user) {
-    if (this.#users.has(user)) return
-    const known = [...this.#users.keys()].join(', ')
-    throw new HeliographError(`'${user}' is not among the cluster's users: [${known}]`)
+    const known = Object.keys(this.#ready.users ?? {})
+    if (known.includes(user)) return
+    throw new HeliographError(`'${user}' is not among the cluster's users: [${known.join(', ')}]`)
   }
 
   #error(what, cause) {

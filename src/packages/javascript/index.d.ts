@@ -14,7 +14,11 @@ export class ChaosError extends HeliographError {
 }
 
 export interface ClusterOptions {
-  /** 3 by default. */
+  /** The path or file URL of a kafka.yaml, over which the other options take precedence. */
+  file?: string | { href: string }
+  /** Starts a schema registry, even if the file has no schemas. */
+  schemaRegistry?: boolean
+  /** By default as many as the file says, or 3. */
   nodes?: number
   /** Topics to create, with their numbers of partitions. */
   topics?: Record<string, number>
@@ -60,6 +64,8 @@ export class Cluster extends Controls {
   readonly nodes: { id: number, address: string, http: string }[]
   /** With `tls`, the path of the CA's certificate. */
   readonly caCertificate: string | undefined
+  /** The URL of the schema registry, if the cluster has one. */
+  readonly schemaRegistry: string | undefined
   readonly chaos: Chaos
   /** The last 64 KB that the cluster has printed. */
   readonly output: string
@@ -87,7 +93,10 @@ export class Cluster extends Controls {
 /** A `source` cluster, and a `destination` that mirrors all its topics, also later ones. */
 export class MirroredPair {
   private constructor()
-  /** `topics` are created at the source; the other options apply to both clusters. */
+  /**
+   * The topics, the records of `file` and the schema registry are the source's. The other
+   * options apply to both clusters.
+   */
   static start(options?: ClusterOptions): Promise<MirroredPair>
 
   readonly source: Cluster

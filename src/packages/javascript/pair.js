@@ -11,11 +11,11 @@ class MirroredPair {
   mirror = 'standby'
   #hasFailedOver = false
 
-  static async start({ topics, ...options } = {}) {
+  static async start({ topics, args = [], ...options } = {}) {
     const pair = new MirroredPair()
     try {
-      pair.source = await Cluster.start({ topics, ...options })
-      pair.destination = await Cluster.start(options)
+      pair.source = await Cluster.start({ topics, args, ...options })
+      pair.destination = await Cluster.start({ args: [...args, '--without-contents'], ...options })
       await pair.#createMirror()
       await pair.catchUp()
     } catch (error) {

@@ -41,7 +41,8 @@ def extension_run(java, tmp_path_factory):
     done = subprocess.run([*java, *PARALLEL, f"-Djava.io.tmpdir={directory}",
                            "org.junit.platform.console.ConsoleLauncher",
                            "execute", "-c", "ExtensionTest", "--reports-dir", directory],
-                          env=package_sources.environment(), capture_output=True, text=True)
+                          env=package_sources.environment(), capture_output=True, text=True,
+                          cwd=harness.ROOT)
     assert " 0 containers failed" in done.stdout
     return directory, done.stderr
 
@@ -69,7 +70,7 @@ def failure_report(printed, test):
 
 
 def test_extension_serves_parallel_tests_and_shows_the_output_after_a_failure(extension_run):
-    check_reports(*extension_run, passed=11, failed=3)
+    check_reports(*extension_run, passed=13, failed=3)
 
 
 def test_failed_test_prints_the_last_events_and_saves_the_journal(extension_run):
@@ -173,6 +174,9 @@ def test_spring_example_passes_with_the_binary_of_the_jar(installed, boot, tmp_p
     project = java_packages.copy_example(tmp_path, boot)
     tests = project / "src/test/java"
     shutil.copytree(java_packages.TESTS / "spring", tests / "example", dirs_exist_ok=True)
+    resources = project / "src/test/resources"
+    resources.mkdir(exist_ok=True)
+    shutil.copy(java_packages.TESTS / "kafka.yaml", resources)
     options = [*java_packages.SHORT_RUN, f"-Djava.io.tmpdir={tmp_path}"]
 
     # Both JVMs find the cache of the binary empty.
@@ -182,7 +186,7 @@ def test_spring_example_passes_with_the_binary_of_the_jar(installed, boot, tmp_p
             "-Dmaven.test.failure.ignore", f"-Dfixed.port={harness.free_ports(1)[0]}",
             f"-Dtaken.port={taken.getsockname()[1]}")
     check_reports(project / "target/surefire-reports", printed,
-                  passed=22, failed=2, refused=1, stuck=1)
+                  passed=23, failed=2, refused=1, stuck=1)
     assert len(list(tmp_path.glob("heliograph-journal-*.jsonl"))) == 3
     assert [file.name for file in project.glob("cache/heliograph/*/*")] == ["heliograph"]
 

@@ -114,6 +114,19 @@ def test_warning_is_given_at_once(cluster):
         cluster.chaos.inject("Heartbeat", "count", group="misspelt")
 
 
+def test_plugin_finds_the_file_from_a_subdirectory_and_warns_in_a_passing_test(tmp_path):
+    shutil.copy(Path(__file__).parent / "kafka.yaml", tmp_path)
+    (tmp_path / "pytest.ini").touch()
+    (tmp_path / "tests").mkdir()
+    (tmp_path / "tests" / "test_file.py").write_text(
+        "import pytest\n@pytest.mark.heliograph(file='kafka.yaml')\n"
+        "def test_nodes(heliograph_cluster): assert len(heliograph_cluster.nodes) == 2\n")
+    done = subprocess.run([sys.executable, "-m", "pytest", "-p", "heliograph.pytest_plugin"],
+                          cwd=tmp_path / "tests", env=package_sources.environment(), text=True,
+                          capture_output=True, timeout=140)
+    assert "1 passed, 1 warning" in done.stdout and "background.threads" in done.stdout, done
+
+
 def test_rule_without_a_hit_gives_a_warning_at_the_end():
     with (pytest.warns(RuntimeWarning, match="has hit no Produce request"),
           Cluster(nodes=1) as cluster):

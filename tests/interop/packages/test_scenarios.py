@@ -54,10 +54,15 @@ STEPS = [parse_step(line)[0] for lines in SCENARIOS.values() for line in lines]
 
 
 @pytest.fixture(scope="module", params=RUNNERS)
-def runner(request, tmp_path_factory):
-    command = RUNNERS[request.param](tmp_path_factory.mktemp(request.param))
-    with subprocess.Popen(command, env=package_sources.environment(), text=True,
-                          stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+def runner_command(request, tmp_path_factory):
+    return RUNNERS[request.param](tmp_path_factory.mktemp(request.param))
+
+
+@pytest.fixture(scope="module")
+def runner(runner_command):
+    with subprocess.Popen(runner_command, env=package_sources.environment(), text=True,
+                          cwd=harness.ROOT, stdin=subprocess.PIPE,
+                          stdout=subprocess.PIPE) as process:
         yield process
         process.kill()
 
@@ -84,6 +89,13 @@ def test_package_passes_the_scenario(runner, scenario):
             "=> " + json.dumps(response["result"], sort_keys=True, separators=(",", ":")))
         if not re.fullmatch(re.escape(expected).replace(r"\*", ".*"), outcome, re.DOTALL):
             pytest.fail(f"{line}\nbut got {outcome}")
+
+
+def test_package_warns_of_an_ignored_setting_at_the_start(runner_command):
+    step, _ = parse_step('new.cluster {"nodes": 1, "settings": {"background.threads": "7"}}')
+    done = subprocess.run(runner_command, env=package_sources.environment(), text=True,
+                          input=json.dumps(step) + "\n", capture_output=True, timeout=100)
+    assert re.search(r"heliograph: warning: .*background\.threads", done.stderr), done
 
 
 def test_scenarios_use_every_command_and_option_of_the_http_api(commands):

@@ -44,13 +44,16 @@ class Cluster(Controls):
     It is ready when the constructor returns. It ends at `stop`, at the end of a `with` block, or
     with this process, even if that is killed.
 
+    `file` is the path of a kafka.yaml, over which the other options take precedence. There are
+    three nodes, unless `nodes` or the file says otherwise. `schema_registry` starts a registry.
     `topics` maps names to numbers of partitions, and `settings` are Kafka's broker settings.
     `users` maps names to passwords, and requires a login; with `acls` the first is a super user.
     `kafka_version`, such as "3.9", offers only that release's API versions and features.
     `arguments` are further options of `heliograph dev`. `timeout` limits the start, in seconds.
     """
 
-    def __init__(self, nodes: int = 3, *, topics: Mapping[str, int] | None = None,
+    def __init__(self, nodes: int | None = None, *, file: str | os.PathLike[str] | None = None,
+                 schema_registry: bool = False, topics: Mapping[str, int] | None = None,
                  settings: Mapping[str, str | int | bool] | None = None, tls: bool = False,
                  users: Mapping[str, str] | None = None, acls: bool = False,
                  kafka_version: str | None = None, arguments: Sequence[str] = (),
@@ -58,7 +61,10 @@ class Cluster(Controls):
         if topics is not None and not isinstance(topics, Mapping):
             raise TypeError("topics must map names to numbers of partitions, such as "
                             f"{{'orders': 1}}, but is a {type(topics).__name__}")
-        options = [f"--nodes={nodes}", "--port=0", "--until-stdin-closes"]
+        options = ["--port=0", "--until-stdin-closes"]
+        options += [] if nodes is None else [f"--nodes={nodes}"]
+        options += [] if file is None else [f"--file={os.fspath(file)}"]
+        options += ["--schema-registry"] * schema_registry
         options += [f"--topic={name}:{count}" for name, count in (topics or {}).items()]
         options += [f"--override={key}={_text(value)}" for key, value in (settings or {}).items()]
         options += [f"--user={name}:{password}" for name, password in (users or {}).items()]
@@ -76,7 +82,16 @@ class Cluster(Controls):
                       for node in self._ready["nodes"]]
         #: With `tls`, the path of the CA's certificate.
         self.ca_certificate: str | None = self._ready.get("ca_certificate")
+        #: The URL of the schema registry, if the cluster has one.
+        self.schema_registry: str | None = self._ready.get("schema_registry")
         self.chaos = Chaos(self._request)
+        try:
+            for warning in self._ready.get("warnings", []):
+                warnings.warn(f"heliograph: warning: {warning}", RuntimeWarning, stacklevel=2)
+        except RuntimeWarning:
+            # The caller treats warnings as errors, and so gets no cluster that it could stop.
+            self._end()
+            raise
 
     def client_config(self, user: str | None = None) -> dict[str, str]:
         """Settings for confluent-kafka, with TLS and the login of this user or the first."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import tempfile
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 from typing import Any
 
@@ -15,18 +15,21 @@ from .errors import HeliographError
 class MirroredPair:
     """A `source` cluster, and a `destination` that mirrors all its topics, also later ones.
 
-    `topics` are created at the source; the other options of `Cluster` apply to both. The mirror is
-    named "standby": `destination.chaos.cut("mirror:standby", "source")` interrupts it.
+    The topics, the records of `file` and the schema registry are the source's. The other
+    options of `Cluster` apply to both. The mirror is named "standby":
+    `destination.chaos.cut("mirror:standby", "source")` interrupts it.
     """
 
     mirror = "standby"
 
-    def __init__(self, nodes: int = 3, *, topics: Mapping[str, int] | None = None,
-                 **options: Any) -> None:
+    def __init__(self, nodes: int | None = None, *, topics: Mapping[str, int] | None = None,
+                 arguments: Sequence[str] = (), **options: Any) -> None:
         self._has_failed_over = False
         with ExitStack() as clusters:
-            self.source = clusters.enter_context(Cluster(nodes, topics=topics, **options))
-            self.destination = clusters.enter_context(Cluster(nodes, **options))
+            self.source = clusters.enter_context(
+                Cluster(nodes, topics=topics, arguments=arguments, **options))
+            self.destination = clusters.enter_context(
+                Cluster(nodes, arguments=[*arguments, "--without-contents"], **options))
             with tempfile.NamedTemporaryFile("w", buffering=1) as plain:
                 plain.write(f"bootstrap.servers={self.source.bootstrap}\n")
                 self._run("--create", "--mirror-config", self.source.client_file() or plain.name)

@@ -4,6 +4,8 @@ The marker `heliograph` takes the options of `Cluster`, on a test, a class or a 
 
     @pytest.mark.heliograph(nodes=1, topics={"orders": 6})
 
+A relative `file` is resolved against pytest's root directory, wherever pytest is started.
+
 The report of a failed test shows the last events of its clusters, and the paths of files with
 their whole journals.
 """
@@ -66,6 +68,8 @@ def _options(request: pytest.FixtureRequest) -> dict[str, Any]:
         if marker.args:
             raise TypeError("the marker heliograph takes only keywords, such as nodes=1")
         options = {**marker.kwargs, **options}
+    if options.get("file") is not None:
+        options["file"] = request.config.rootpath / options["file"]
     return options
 
 

@@ -66,6 +66,18 @@ class ExtensionTest {
     }
 
     @Test
+    @HeliographTest(file = "tests/interop/packages/kafka.yaml")
+    void defaultsGiveWayToTheFile(Cluster cluster) {
+        assertEquals(2, cluster.nodes().size());
+    }
+
+    @Test
+    @HeliographTest(nodes = 1, schemaRegistry = true)
+    void schemaRegistryNeedsNoFile(Cluster cluster) {
+        assertContains("http://", cluster.schemaRegistry());
+    }
+
+    @Test
     void failedStartShowsTheReason() {
         var builder = Cluster.builder().setting("no.such.key", 1);
         assertContains("no.such.key", assertThrows(HeliographException.class, builder::start));

@@ -5,6 +5,7 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import java.io.BufferedReader;
 import java.io.InputStreamReader;
 import java.lang.reflect.InvocationTargetException;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.ArrayList;
@@ -218,6 +219,8 @@ public final class ScenarioRunner {
             return list.toArray(String[]::new);
         } else if (type == String[].class && value instanceof String one) {
             return new String[] {one};
+        } else if (type == Path.class) {
+            return Path.of((String) value);
         } else if (type == Chaos.Disk.class) {
             return Chaos.Disk.valueOf(value.toString().toUpperCase(Locale.ROOT));
         }

@@ -1,5 +1,6 @@
 // The API of the npm package. test_packages.py runs this.
 import assert from 'node:assert/strict'
+import { writeFileSync } from 'node:fs'
 import test from 'node:test'
 import { Cluster, HeliographError, MirroredPair } from 'heliograph'
 import kafkajs from 'kafkajs'
@@ -32,6 +33,16 @@ test('a failed tool and a stopped cluster are reported', async t => {
     /did not end within/)
   await cluster.stop()
   await failsWith(cluster.chaos.status(), /does not respond/)
+})
+
+test('the login of a client can come from the file', async t => {
+  const file = new URL('users.yaml', import.meta.url)
+  writeFileSync(file, 'nodes: 1\nusers: {zoe: a=b, ada: secret}\n')
+  const cluster = await Cluster.start({ file })
+  t.after(() => cluster.stop())
+  assert.deepEqual(cluster.clientConfig().sasl,
+    { mechanism: 'plain', username: 'zoe', password: 'a=b' })
+  assert.equal(cluster.clientConfig('ada').sasl.password, 'secret')
 })
 
 test('a single name or record is a list of one, and a warning is printed', async t => {

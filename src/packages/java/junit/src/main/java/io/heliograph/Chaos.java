@@ -233,13 +233,18 @@ public final class Chaos {
         return command("undo-all", Map.of("timeout_ms", timeout.toMillis()));
     }
 
+    /** Prints the warnings of a command's report or of the ready file. */
+    static void printWarnings(Map<String, Object> report) {
+        Json.strings(report.getOrDefault("warnings", List.of()))
+                .forEach(warning -> System.err.println("heliograph: warning: " + warning));
+    }
+
     /** Sends a command, prints its warnings, and returns its whole report. */
     Map<String, Object> execute(String command, Map<String, ?> fields) {
         var body = new HashMap<String, Object>(fields);
         body.put("command", command);
         var report = Json.object(request("chaos", body));
-        Json.strings(report.getOrDefault("warnings", List.of()))
-                .forEach(warning -> System.err.println("heliograph: warning: " + warning));
+        printWarnings(report);
         return report;
     }
 

@@ -54,6 +54,7 @@ public final class Cluster implements AutoCloseable {
             throw error;
         }
         chaos = new Chaos(process, http(), (String) ready.get("http_token"));
+        Chaos.printWarnings(ready);
     }
 
     /** The options for a new cluster, by default of three nodes. */
@@ -74,6 +75,20 @@ public final class Cluster implements AutoCloseable {
     /** The base URL of the HTTP API and the console. */
     public URI http() {
         return URI.create((String) ready.get("http"));
+    }
+
+    /** The value for schema.registry.url. Throws {@link HeliographException} if there is none. */
+    public String schemaRegistry() {
+        if (ready.get("schema_registry") instanceof String url) {
+            return url;
+        }
+        throw new HeliographException("the cluster has no schema registry: start it with the "
+                + "option schemaRegistry, or with a file that has schemas");
+    }
+
+    /** Whether the options or the file have asked for a schema registry. */
+    public boolean hasSchemaRegistry() {
+        return ready.containsKey("schema_registry");
     }
 
     /** The nodes that the cluster started with. */

@@ -1,5 +1,6 @@
 package io.heliograph;
 
+import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.LinkedHashMap;
@@ -11,13 +12,23 @@ public final class ClusterBuilder {
     private final Map<String, Integer> topics = new LinkedHashMap<>();
     private final Map<String, Object> settings = new LinkedHashMap<>();
     private final List<String> arguments = new ArrayList<>();
-    private int nodes = 3;
+    private Integer nodes;
     private int port;
     private Duration timeout = Cluster.TIMEOUT;
 
     ClusterBuilder() {}
 
-    /** Sets the number of nodes. */
+    /** Reads a kafka.yaml, over which the other options take precedence. */
+    public ClusterBuilder file(Path file) {
+        return arguments("--file=" + file);
+    }
+
+    /** Starts a schema registry, even if the file has no schemas. */
+    public ClusterBuilder schemaRegistry() {
+        return arguments("--schema-registry");
+    }
+
+    /** Sets the number of nodes: by default as many as the file says, or three. */
     public ClusterBuilder nodes(int nodes) {
         this.nodes = nodes;
         return this;
@@ -75,16 +86,22 @@ public final class ClusterBuilder {
 
     /** Returns a cluster that is ready, or throws {@link HeliographException} with its output. */
     public Cluster start() {
-        return start(port, topics);
+        return start(topics, "--port=" + port);
     }
 
-    /** Starts a pair. The topics and the port are the source's; the rest applies to both. */
+    /**
+     * Starts a pair. The port, the topics, the file's records and the schema registry are the
+     * source's. The rest applies to both.
+     */
     public MirroredPair startPair() {
-        return new MirroredPair(start(), () -> start(0, Map.of()));
+        return new MirroredPair(start(), () -> start(Map.of(), "--port=0", "--without-contents"));
     }
 
-    private Cluster start(int port, Map<String, Integer> topics) {
-        var options = new ArrayList<>(List.of("--nodes=" + nodes, "--port=" + port));
+    private Cluster start(Map<String, Integer> topics, String... ownOptions) {
+        var options = new ArrayList<>(List.of(ownOptions));
+        if (nodes != null) {
+            options.add("--nodes=" + nodes);
+        }
         topics.forEach((name, partitions) -> options.add("--topic=" + name + ":" + partitions));
         settings.forEach((key, value) -> options.add("--override=" + key + "=" + value));
         options.addAll(arguments);

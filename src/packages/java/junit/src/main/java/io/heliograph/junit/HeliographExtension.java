@@ -4,6 +4,7 @@ import io.heliograph.Chaos;
 import io.heliograph.Cluster;
 import io.heliograph.ClusterBuilder;
 import io.heliograph.MirroredPair;
+import java.nio.file.Path;
 import java.util.Optional;
 import java.util.Set;
 import org.junit.jupiter.api.extension.AfterAllCallback;
@@ -114,7 +115,16 @@ final class HeliographExtension implements ParameterResolver, AfterEachCallback,
         }
 
         private ClusterBuilder builder() {
-            var builder = Cluster.builder().nodes(options.nodes());
+            var builder = Cluster.builder();
+            if (!options.file().isEmpty()) {
+                builder.file(Path.of(options.file()));
+            }
+            if (options.schemaRegistry()) {
+                builder.schemaRegistry();
+            }
+            if (options.nodes() != 0) {
+                builder.nodes(options.nodes());
+            }
             for (var topic : options.topics()) {
                 var parts = topic.split(":(?=\\d+$)");
                 builder.topic(parts[0], parts.length == 1 ? 1 : Integer.parseInt(parts[1]));

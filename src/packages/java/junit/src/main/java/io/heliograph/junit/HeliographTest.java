@@ -28,8 +28,14 @@ public @interface HeliographTest {
      */
     boolean shared() default false;
 
-    /** The number of nodes. */
-    int nodes() default 3;
+    /** The path of a kafka.yaml, over which the other options take precedence. */
+    String file() default "";
+
+    /** Starts a schema registry, even if the file has no schemas. */
+    boolean schemaRegistry() default false;
+
+    /** The number of nodes: by default as many as the file says, or three. */
+    int nodes() default 0;
 
     /** Topics to create: "orders" has one partition, and "orders:6" six. */
     String[] topics() default {};

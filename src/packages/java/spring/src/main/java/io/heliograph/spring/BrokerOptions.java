@@ -1,7 +1,9 @@
 package io.heliograph.spring;
 
 import io.heliograph.Cluster;
+import io.heliograph.ClusterBuilder;
 import io.heliograph.HeliographException;
+import java.io.FileNotFoundException;
 import java.io.IOException;
 import java.io.StringReader;
 import java.net.InetAddress;
@@ -18,6 +20,7 @@ import org.apache.commons.logging.LogFactory;
 import org.springframework.core.env.Environment;
 import org.springframework.core.io.DefaultResourceLoader;
 import org.springframework.core.io.support.PropertiesLoaderUtils;
+import org.springframework.util.ResourceUtils;
 
 /** Translates the annotation into the options of a cluster. */
 record BrokerOptions(EmbeddedHeliograph annotation, Environment environment) {
@@ -29,24 +32,56 @@ record BrokerOptions(EmbeddedHeliograph annotation, Environment environment) {
             + "|(controller|inter\\.broker)\\.listener\\.names?");
     private static final Pattern LISTENER = Pattern.compile("(\\w+)://.*:(\\d+)");
     private static final Set<Integer> PORTS_OF_THIS_JVM = ConcurrentHashMap.newKeySet();
+    private static final int PARTITIONS_DEFAULT = 2;
 
     HeliographBroker start() {
         var settings = settings();
-        var builder = Cluster.builder().nodes(annotation.count()).arguments("--first-node-id=0")
-                .port(ifFree(firstPort(settings)))
-                // As in Spring's broker: 50 partitions take a while to create and to delete.
-                .setting("offsets.topic.num.partitions", 5)
-                .setting("num.partitions", annotation.partitions());
+        var file = resolve(annotation.file());
+        var builder = file.isEmpty() ? withSpringDefaults() : withFile(file);
+        builder.port(ifFree(firstPort(settings)));
+        if (annotation.count() != 0) {
+            builder.nodes(annotation.count());
+        }
+        if (annotation.partitions() != 0) {
+            builder.setting("num.partitions", annotation.partitions());
+        }
+        if (annotation.schemaRegistry()) {
+            builder.schemaRegistry();
+        }
         settings.stringPropertyNames().stream().filter(IGNORED.asMatchPredicate().negate())
                 .forEach(key -> builder.setting(key, resolve(settings.getProperty(key))));
         var topics = Arrays.stream(annotation.topics()).map(this::resolve).toList();
-        topics.forEach(topic -> builder.topic(topic, annotation.partitions()));
+        var partitions =
+                annotation.partitions() == 0 ? PARTITIONS_DEFAULT : annotation.partitions();
+        topics.forEach(topic -> builder.topic(topic, partitions));
         var version = resolve(annotation.kafkaVersion());
         if (!version.isEmpty()) {
             builder.kafkaVersion(version);
         }
-        return new HeliographBroker(builder.start(), topics, annotation.partitions(),
+        var cluster = builder.start();
+        return new HeliographBroker(cluster, file.isEmpty() ? topics : topics(cluster), partitions,
                 Duration.ofSeconds(annotation.adminTimeout()), annotation.clearBetweenTests());
+    }
+
+    private static ClusterBuilder withSpringDefaults() {
+        return Cluster.builder().nodes(1).arguments("--first-node-id=0")
+                // As in Spring's broker: 50 partitions take a while to create and to delete.
+                .setting("offsets.topic.num.partitions", 5)
+                .setting("num.partitions", PARTITIONS_DEFAULT);
+    }
+
+    private static ClusterBuilder withFile(String location) {
+        try {
+            return Cluster.builder().file(ResourceUtils.getFile(location).toPath());
+        } catch (FileNotFoundException error) {
+            throw new HeliographException(error.getMessage(), error);
+        }
+    }
+
+    /** The topics that the annotation and its file have declared. */
+    private static List<String> topics(Cluster cluster) {
+        return cluster.run("kafka-topics", "--list", "--exclude-internal").lines()
+                .filter(name -> !name.isEmpty() && !name.equals("_schemas")).toList();
     }
 
     /** Leaves unknown placeholders in place: they do no harm in a setting that is ignored. */

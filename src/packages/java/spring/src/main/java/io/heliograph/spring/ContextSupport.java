@@ -61,6 +61,10 @@ final class ContextSupport implements ContextCustomizerFactory, TestExecutionLis
             var bootstrap = broker.getBrokersAsString();
             properties.put(EmbeddedKafkaBroker.SPRING_EMBEDDED_KAFKA_BROKERS, bootstrap);
             properties.put(options.bootstrapServersProperty(), bootstrap);
+            if (broker.cluster().hasSchemaRegistry()) {
+                var url = broker.cluster().schemaRegistry();
+                properties.put(options.schemaRegistryProperty(), url);
+            }
             var source = new MapPropertySource("heliograph", properties);
             environment.getPropertySources().addFirst(source);
         }

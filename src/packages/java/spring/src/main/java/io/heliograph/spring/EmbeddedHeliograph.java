@@ -17,7 +17,8 @@ import org.springframework.test.context.aot.DisabledInAotMode;
  * context gets them as parameters. If a test fails, the cluster's output and its last events go to
  * standard error, with the path of a file that has the whole journal.
  *
- * <p>Topics, broker properties and the Kafka version may contain {@code ${placeholders}}.
+ * <p>The file, topics, broker properties and the Kafka version may contain
+ * {@code ${placeholders}}.
  */
 @Documented
 @Inherited
@@ -28,17 +29,35 @@ import org.springframework.test.context.aot.DisabledInAotMode;
 public @interface EmbeddedHeliograph {
     /** The same as {@link #count}. */
     @AliasFor("count")
-    int value() default 1;
+    int value() default 0;
 
-    /** The number of brokers, whose ids begin at 0. It takes three to survive a crash. */
+    /**
+     * The number of brokers. It takes three to survive a crash. Without a {@link #file}, the
+     * default is one, and the ids begin at 0.
+     */
     @AliasFor("value")
-    int count() default 1;
+    int count() default 0;
+
+    /**
+     * A kafka.yaml, as a path or as "classpath:kafka.yaml". The cluster then has the defaults and
+     * the node ids of {@code heliograph dev}. The attributes that you set take precedence.
+     */
+    String file() default "";
+
+    /** Starts a schema registry, even if the file has no schemas. */
+    boolean schemaRegistry() default false;
+
+    /** The property that gets the URL of the schema registry, if the cluster has one. */
+    String schemaRegistryProperty() default "spring.kafka.properties.schema.registry.url";
 
     /** Topics to create, with up to three replicas. */
     String[] topics() default {};
 
-    /** The number of partitions of each topic, and the default of num.partitions. */
-    int partitions() default 2;
+    /**
+     * The number of partitions of each of {@link #topics}, by default two. It is also the default
+     * of num.partitions, but with a {@link #file} only if you set it.
+     */
+    int partitions() default 0;
 
     /**
      * Kafka's broker settings, as "key=value". Of listeners only the port is used, like
