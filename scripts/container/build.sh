@@ -78,6 +78,7 @@ add_programs() {
     [ -e "$system/usr/bin/$applet" ] || ln -s busybox "$system/usr/bin/$applet"
   done
   install "$here/health.sh" "$system/usr/bin/heliograph-health"
+  install "$here/dev.sh" "$system/usr/bin/heliograph-dev"
 }
 
 # add_script NAME SUBCOMMAND: a script rather than a link, because some users run it with `sh`.

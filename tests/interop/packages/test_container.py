@@ -13,6 +13,7 @@ from types import SimpleNamespace
 import harness
 import pytest
 from confluent_kafka import TopicPartition
+from confluent_kafka.schema_registry import SchemaRegistryClient
 from harness.clients.confluent import consume, consumer, produce, write_read_and_commit
 from harness.clusters.real_settings import BROKERS, WITH_JAAS_FILE
 from harness.commands import guides
@@ -295,6 +296,35 @@ def test_single_node_compose_file_works(engine):
     assert console(9404)["cluster_id"] == cluster_id(at(9092))
     with pytest.raises(urllib.error.HTTPError, match="401"):
         console(9404, "wrong")
+
+
+def test_development_compose_file_serves_the_host_and_other_containers(engine):
+    (kafka,) = engine.compose_up(SCRIPTS / "development.yaml", "--wait")
+    assert len(read(at(9092), "orders", 1)) == 1
+    registry = SchemaRegistryClient({"url": "http://localhost:8081"})
+    assert registry.get_subjects() == ["orders-value"]
+    assert console(9280)["cluster_id"] == cluster_id(at(9092))
+    kafka.kill()
+    kafka.start().wait_healthy()
+    script = f"""
+        wget -qO- http://kafka:8081/subjects
+        wget -qO- --header 'Authorization: Bearer {CONSOLE_TOKEN}' http://kafka:9280/api/cluster
+        kafka-get-offsets --bootstrap-server kafka:19092 --topic orders"""
+    client = engine.run("client", command=["sh", "-ec", script],
+                        options=["--network", "heliograph-development_default"])
+    assert client.wait() == 0 and "orders-value" in client.logs()
+    assert sorted(re.findall(r"orders:\d:(\d+)", client.logs())) == ["0", "0", "1"]
+    assert kafka.stop() == 0
+
+
+def test_development_command_takes_options_and_prints_the_address_of_its_console(engine):
+    command = ["heliograph-dev", "--nodes=1", "--advertise", "localhost:29092"]
+    kafka = engine.run("kafka", {"KAFKA_NODE_ID": 7}, command, ports={29092: 9092, 9280: 9280},
+                       options=["--tty"])
+    use(at(29092))
+    logs = kafka.wait_healthy().logs()
+    assert "ignores KAFKA_NODE_ID" in logs
+    assert console(9280, re.search(r"//127.0.0.1:9280/\S*token=([\w%-]+)", logs)[1])
 
 
 def test_three_node_compose_survives_one_failure_and_is_unhealthy_after_two(engine):
