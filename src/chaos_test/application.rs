@@ -7,6 +7,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use embedded::cluster::Cluster;
 use rustix::process::Signal;
 
 use crate::history::{Change, InstanceEvent, now_ms, time_of_day};
@@ -21,13 +22,45 @@ const TAIL_BYTES: u64 = 64 << 10;
 /// Begins our own lines in an instance's output.
 const MARK: &str = "--- heliograph:";
 
+/// Stands for the URL of the schema registry in the user's commands.
+pub const REGISTRY_PLACEHOLDER: &str = "{schema_registry}";
+
+/// Where the user's commands find a cluster.
+#[derive(Debug, Default)]
+pub struct Addresses {
+    bootstrap: String,
+    schema_registry: Option<String>,
+    ca_certificate: Option<String>,
+}
+
+impl Addresses {
+    pub fn of(cluster: &Cluster) -> Addresses {
+        let schema_registry = cluster.schema_registry().map(str::to_owned);
+        let ca_certificate = cluster.ca_certificate().map(|path| path.display().to_string());
+        Addresses { bootstrap: cluster.bootstrap().to_owned(), schema_registry, ca_certificate }
+    }
+
+    /// Replaces their placeholders.
+    pub fn fill(&self, text: &str) -> String {
+        let url = self.schema_registry.as_deref().unwrap_or_default();
+        text.replace("{bootstrap}", &self.bootstrap).replace(REGISTRY_PLACEHOLDER, url)
+    }
+
+    /// Adds them to a command's environment.
+    pub fn export(&self, command: &mut Command) {
+        command.env("KAFKA_BOOTSTRAP_SERVERS", &self.bootstrap);
+        command.envs(self.schema_registry.iter().map(|url| ("SCHEMA_REGISTRY_URL", url)));
+        command.envs(self.ca_certificate.iter().map(|path| ("KAFKA_CA_CERTIFICATE", path)));
+    }
+}
+
 /// The application. Dropping it kills all its processes.
 #[derive(Debug)]
 pub struct Application {
     command: Vec<String>,
     directory: PathBuf,
-    /// The cluster's address for the next start.
-    pub bootstrap: String,
+    /// The cluster's addresses for the next start.
+    pub addresses: Addresses,
     instances: Vec<Instance>,
     /// What has happened to the instances, oldest first.
     pub events: Vec<InstanceEvent>,
@@ -55,9 +88,9 @@ impl Application {
     /// The instances start at the first [`Application::start_due`]. Their output goes to files in
     /// `directory`.
     pub fn new(command: &[String], count: usize, directory: &Path) -> Result<Application> {
-        let (bootstrap, instances, events) = Default::default();
+        let (addresses, instances, events) = Default::default();
         let (command, directory) = (command.to_vec(), directory.to_owned());
-        let mut application = Application { command, directory, bootstrap, instances, events };
+        let mut application = Application { command, directory, addresses, instances, events };
         for _ in 0..count {
             let path = application.add_instance();
             File::create(&path).with_context(|| format!("cannot write {}", path.display()))?;
@@ -93,12 +126,11 @@ impl Application {
     }
 
     fn spawn(&self, number: usize) -> Result<Process> {
-        let fill = |word: &String| {
-            word.replace("{bootstrap}", &self.bootstrap).replace("{instance}", &number.to_string())
-        };
+        let fill =
+            |word: &String| self.addresses.fill(word).replace("{instance}", &number.to_string());
         let mut command = Command::new(fill(&self.command[0]));
         command.args(self.command[1..].iter().map(fill));
-        command.env("KAFKA_BOOTSTRAP_SERVERS", &self.bootstrap);
+        self.addresses.export(&mut command);
         // Otherwise a killed Python program would leave no output.
         command.env("PYTHONUNBUFFERED", "1");
         let log = self.open_log(number)?;

@@ -10,6 +10,8 @@ mod scenario;
 mod session;
 
 mod application;
+mod cluster_file;
+mod encoding;
 mod process;
 mod samples;
 mod scenarios;

@@ -18,10 +18,13 @@ Examples:
   heliograph chaos test --input orders --output invoices -- ./bill {bootstrap}
   heliograph chaos test --input orders=samples.txt --results ./rows.sh -- ./bill
   heliograph chaos test --input orders --verify ./total.sh -- ./bill
+  heliograph chaos test --file kafka.yaml --input orders=samples.txt \\
+      --output invoices -- ./bill {bootstrap} {schema_registry}
 
 It starts a cluster of its own, runs your application, and writes its input.
 Each input record carries an id, which your application must copy to its result.
 The cluster's address replaces {bootstrap}, and is in KAFKA_BOOTSTRAP_SERVERS.
+A registry's URL replaces {schema_registry}, and is in SCHEMA_REGISTRY_URL.
 `heliograph guide chaos-test` explains the scenarios and the findings.
 
 Exit codes:
@@ -39,6 +42,10 @@ pub struct Options {
     /// with {id} where the id belongs. A line can begin with a key and a tab
     #[arg(long, value_name = "TOPIC[=FILE]", required = true)]
     pub(crate) input: Vec<String>,
+    /// A kafka.yaml with topics, schemas and settings. Input records are written as JSON, and
+    /// encoded with their topic's schema
+    #[arg(long, value_name = "FILE")]
+    pub(crate) file: Option<PathBuf>,
     /// A topic that the application writes its results to
     #[arg(long, value_name = "TOPIC", value_delimiter = ',', help_heading = "Results")]
     pub(crate) output: Vec<String>,
@@ -115,8 +122,7 @@ impl Options {
         );
         ensure!(has_results || !self.ordered, "--ordered needs --output or --results");
         let mut names = BTreeSet::new();
-        let written = self.output.iter().chain(&self.dead_letters).map(String::as_str);
-        for topic in self.input_topics().chain(written) {
+        for topic in self.topics() {
             ensure!(names.insert(topic), "the topic '{topic}' is named twice");
         }
         ensure!(!self.scenarios().is_empty(), "--skip leaves no scenario to run");
@@ -128,7 +134,13 @@ impl Options {
         self.input.iter().map(|input| input.split_once('=').map_or(&**input, |(topic, _)| topic))
     }
 
-    /// How many partitions each topic has at first.
+    /// The topics for the input, the output and the dead letters.
+    pub(crate) fn topics(&self) -> impl Iterator<Item = &str> {
+        let written = self.output.iter().chain(&self.dead_letters).map(String::as_str);
+        self.input_topics().chain(written)
+    }
+
+    /// How many partitions a topic has at first, unless the file says otherwise.
     pub(crate) fn partitions(&self) -> u8 {
         self.instances.max(PARTITIONS_MIN)
     }

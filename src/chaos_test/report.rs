@@ -77,7 +77,7 @@ pub struct Report<'a> {
     is_json: bool,
     began_ms: f64,
     rounds: Vec<RoundResult>,
-    warnings: Vec<String>,
+    pub warnings: Vec<String>,
     timeline: Timeline,
     /// Has the application's output, once that has been started.
     pub directory: Option<PathBuf>,

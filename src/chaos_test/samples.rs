@@ -3,8 +3,12 @@
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, RandomState};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use client::producer::partitioner::murmur2;
+use embedded::cluster::Cluster;
+use embedded::file::DeclaredTopic;
 
+use crate::encoding::Encoder;
 use crate::history::Number;
 use crate::options::Options;
 
@@ -16,11 +20,17 @@ const NUMBER_DIGITS: usize = 7;
 pub const RECORDS_MAX: usize = 10_000_000;
 
 /// The pattern for some of the input records.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Sample {
     pub topic: String,
     key: Option<String>,
     value: String,
+    /// Names it in errors.
+    origin: String,
+    /// How many partitions its topic has at first.
+    pub partitions: i32,
+    key_schema: Option<Encoder>,
+    value_schema: Option<Encoder>,
 }
 
 impl Sample {
@@ -29,7 +39,8 @@ impl Sample {
         let mut samples = Vec::new();
         for input in &options.input {
             let Some((topic, path)) = input.split_once('=') else {
-                samples.push(Sample::parse(input, DEFAULT_VALUE));
+                let origin = format!("without --input {input}=FILE, the sample {DEFAULT_VALUE}");
+                samples.push(Sample::parse(input, DEFAULT_VALUE, origin));
                 continue;
             };
             let text =
@@ -42,15 +53,64 @@ impl Sample {
                          and needs {PLACEHOLDER} in a field that reaches the result"
                     );
                 }
-                samples.push(Sample::parse(topic, line));
+                samples.push(Sample::parse(topic, line, format!("line {number} of {path}")));
             }
         }
         Ok(samples)
     }
 
-    fn parse(topic: &str, line: &str) -> Sample {
+    fn parse(topic: &str, line: &str, origin: String) -> Sample {
         let (key, value) = line.split_once('\t').map_or((None, line), |(a, b)| (Some(a), b));
-        Sample { topic: topic.to_owned(), key: key.map(str::to_owned), value: value.to_owned() }
+        let (topic, key, value) = (topic.to_owned(), key.map(str::to_owned), value.to_owned());
+        Sample { topic, key, value, origin, ..Sample::default() }
+    }
+
+    /// Takes its topic's partitions and schemas from the cluster, and checks that it fits them.
+    pub fn bind(&mut self, cluster: &Cluster, declared: &[DeclaredTopic], id: &str) -> Result<()> {
+        let mut images = cluster.nodes.brokers().values().map(|broker| broker.host.image());
+        let count = images.find_map(|it| Some(it.topics.by_name(&self.topic)?.partition_count()));
+        self.partitions = count.with_context(|| format!("{} was not created", self.topic))?;
+        if let Some(topic) = declared.iter().find(|it| it.topic.name == self.topic) {
+            let encoder = |schema| Encoder::new(cluster, schema);
+            self.key_schema = topic.key_schema.as_ref().map(encoder).transpose()?;
+            self.value_schema = topic.value_schema.as_ref().map(encoder).transpose()?;
+        }
+        self.encoded_value(id)?;
+        self.encode_key(&self.key(id).unwrap_or_else(|| generated_key(0))).map(drop)
+    }
+
+    pub fn encode_key(&self, key: &str) -> Result<Vec<u8>> {
+        let Some(schema) = &self.key_schema else { return Ok(key.into()) };
+        let Sample { origin, topic, .. } = self;
+        schema.encode(key).map_err(|error| match self.key {
+            Some(_) => anyhow!("{origin} does not fit the key_schema of {topic}: {error}"),
+            None => anyhow!(
+                "{origin} has no key, and the key_schema of {topic} does not take \"{key}\": \
+                 begin each sample with a key and a tab"
+            ),
+        })
+    }
+
+    pub fn encoded_value(&self, id: &str) -> Result<Vec<u8>> {
+        let Some(schema) = &self.value_schema else { return Ok(self.value(id).into_bytes()) };
+        let Sample { origin, topic, .. } = self;
+        let encoded = schema.encode(&self.value(id));
+        encoded.with_context(|| format!("{origin} does not fit the value_schema of {topic}"))
+    }
+
+    /// As Kafka's Java client chooses it. A key stays in its partition when the topic grows.
+    pub fn partition_of(&self, key: &str) -> i32 {
+        // A key that cannot be encoded is reported when its record is written.
+        let bytes = self.encode_key(key).unwrap_or_else(|_| key.into());
+        let hash = i64::from(murmur2(&bytes) & 0x7fff_ffff);
+        i32::try_from(hash % i64::from(self.partitions)).unwrap_or_default()
+    }
+
+    /// A key that fits its topic, but that no valid record has.
+    pub fn unused_key(&self, number: Number) -> Option<String> {
+        // No id of a run begins with 1.
+        let own = self.key(&format!("1{number:015}")).filter(|_| self.fixed_key().is_none());
+        [format!("unused-{number}")].into_iter().chain(own).find(|it| self.encode_key(it).is_ok())
     }
 
     /// Its key, if that is the same for all its records.
@@ -65,6 +125,11 @@ impl Sample {
     pub fn value(&self, id: &str) -> String {
         self.value.replace(PLACEHOLDER, id)
     }
+}
+
+/// One of the keys for the samples that have none.
+pub fn generated_key(index: usize) -> String {
+    format!("key-{index}")
 }
 
 /// The ids of one run: nine random digits, and then the record's number. They are valid both as

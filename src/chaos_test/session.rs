@@ -9,13 +9,14 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Instant;
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result, anyhow, ensure};
 use chaos::Command;
-use embedded::builder::ClusterBuilder;
 use embedded::cluster::Cluster;
+use embedded::file::ClusterFile;
 use tools::interrupt::Interrupt;
 
 use crate::application::Application;
+use crate::cluster_file;
 use crate::history::{History, Sink};
 use crate::options::Options;
 use crate::report::Report;
@@ -24,16 +25,6 @@ use crate::scenario::Scenario;
 use crate::stage::{self, Stage, Subject};
 
 use rounds::Rounds;
-
-const SETTINGS: [(&str, &str); 5] = [
-    // Otherwise a correct producer would lose records too.
-    ("min.insync.replicas", "2"),
-    // A busy machine must not cause faults of its own.
-    ("broker.session.timeout.ms", "2000"),
-    ("controller.quorum.election.timeout.ms", "600"),
-    ("replica.lag.time.max.ms", "10000"),
-    ("log.cleaner.enable", "false"),
-];
 
 /// Tests an application, prints what it finds as text or as lines of JSON, and returns the exit
 /// code.
@@ -45,12 +36,25 @@ pub fn run(options: &Options, is_json: bool) -> ExitCode {
 
 fn test(options: &Options, report: &mut Report<'_>) -> Result<()> {
     options.validate()?;
-    let samples = Sample::read_all(options)?;
+    let (mut samples, ids) = (Sample::read_all(options)?, Ids::random());
+    let (file, warning) = cluster_file::read(options)?;
+    report.warnings.extend(warning);
     let runtime = embedded::cluster::main_runtime()?;
     let interrupt = runtime.block_on(async { Interrupt::listen(|| {}) })?;
-    let cluster = topics(options, builder(options)).port(options.port.unwrap_or(0)).start()?;
+    let builder = |file| Cluster::builder().parsed_file(file);
+    let cluster = builder(file.clone()).port(options.port.unwrap_or(0)).start()?;
+    for sample in &mut samples {
+        sample.bind(&cluster, &file.topics, &ids.of(0))?;
+    }
+    // A fault that hits an idle instance would test nothing.
+    ensure!(
+        samples.iter().any(|sample| sample.partitions >= options.instances.into()),
+        "each instance needs a partition: lower --instances, or give the input more in --file"
+    );
+    let encoded_output = encoded_output(options, &file);
     let is_rehearsal = options.scenarios().contains(&Scenario::Failover);
-    let standby = is_rehearsal.then(|| builder(options).name("standby").start()).transpose()?;
+    let standby = builder(file.without_contents()).name("standby");
+    let standby = is_rehearsal.then(|| standby.start()).transpose()?;
     let directory = directory(options)?;
     let names = options.output.iter().cloned();
     let names =
@@ -59,7 +63,8 @@ fn test(options: &Options, report: &mut Report<'_>) -> Result<()> {
     let subject = Subject {
         options,
         samples,
-        ids: Ids::random(),
+        encoded_output,
+        ids,
         application: RefCell::new(Application::new(
             &options.command,
             options.instances.into(),
@@ -86,15 +91,10 @@ fn test(options: &Options, report: &mut Report<'_>) -> Result<()> {
     outcome
 }
 
-fn builder(options: &Options) -> ClusterBuilder {
-    let builder = Cluster::builder().setting("num.partitions", options.partitions());
-    SETTINGS.into_iter().fold(builder, |builder, (key, value)| builder.setting(key, value))
-}
-
-fn topics(options: &Options, builder: ClusterBuilder) -> ClusterBuilder {
-    let written = options.output.iter().chain(&options.dead_letters).map(String::as_str);
-    let partitions = options.partitions().into();
-    options.input_topics().chain(written).fold(builder, |it, name| it.topic(name, partitions))
+/// The output topics for whose values the file declares a schema.
+fn encoded_output(options: &Options, file: &ClusterFile) -> Vec<String> {
+    let encoded = file.topics.iter().filter(|declared| declared.value_schema.is_some());
+    encoded.map(|it| it.topic.name.clone()).filter(|name| options.output.contains(name)).collect()
 }
 
 /// Where the application's output goes. It is kept after the run.

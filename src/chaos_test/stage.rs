@@ -15,7 +15,7 @@ use client::wait::Wait;
 use embedded::cluster::Cluster;
 use futures_util::future::select_ok;
 
-use crate::application::Application;
+use crate::application::{Addresses, Application};
 use crate::history::{History, now_ms};
 use crate::judge::{self, Progress};
 use crate::options::Options;
@@ -44,6 +44,8 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(150);
 pub struct Subject<'a> {
     pub options: &'a Options,
     pub samples: Vec<Sample>,
+    /// The output topics for whose values the file declares a schema.
+    pub encoded_output: Vec<String>,
     pub ids: Ids,
     pub application: RefCell<Application>,
     pub history: RefCell<History>,
@@ -66,8 +68,10 @@ pub struct Stage<'a> {
 
 impl<'a> Stage<'a> {
     pub fn new(subject: &'a Subject<'a>, cluster: &'a Cluster) -> Stage<'a> {
-        cluster.bootstrap().clone_into(&mut subject.application.borrow_mut().bootstrap);
-        let client = ClientSettings::plain(CLIENT_ID).client(cluster.bootstrap());
+        subject.application.borrow_mut().addresses = Addresses::of(cluster);
+        let security = cluster.security.of_own_client();
+        let settings = ClientSettings { client_id: CLIENT_ID.to_owned(), security };
+        let client = settings.client(cluster.bootstrap());
         let (admin, observation) = (Admin::new(client, CALL_TIMEOUT), Observation::default());
         Stage {
             subject,
@@ -309,11 +313,11 @@ impl<'a> Stage<'a> {
         .await;
     }
 
-    /// A command of the user's, with the cluster's address.
+    /// A command of the user's, with the cluster's addresses.
     pub fn shell(&self, text: &str) -> ShellCommand {
-        let (mut command, bootstrap) = (ShellCommand::new("/bin/sh"), self.cluster.bootstrap());
-        command.args(["-c", &text.replace("{bootstrap}", bootstrap)]);
-        command.env("KAFKA_BOOTSTRAP_SERVERS", bootstrap);
+        let (mut command, addresses) = (ShellCommand::new("/bin/sh"), Addresses::of(self.cluster));
+        command.args(["-c", &addresses.fill(text)]);
+        addresses.export(&mut command);
         command
     }
 }

@@ -16,6 +16,7 @@ use embedded::cluster::Cluster;
 
 use super::{Miss, catch_in_batch, group, kills};
 use crate::application::Application;
+use crate::encoding::Decoder;
 use crate::history::{History, Input, Number, now_ms};
 use crate::process::Process;
 use crate::stage::{CLIENT_ID, Pace, Stage, execute};
@@ -95,10 +96,15 @@ impl Rehearsal<'_> {
         stage.refresh().await
     }
 
-    /// Crashes the first cluster, and makes the standby writable.
+    /// Crashes the first cluster, makes the standby writable, and starts its schema registry.
     pub async fn fail_over(&self, source: &Cluster) -> Result<()> {
         execute(source, Command::Crash { node: NodeRef::All }).await?;
-        self.run(&["failover"]).await
+        self.run(&["failover"]).await?;
+        if source.registry().is_some() {
+            let registry = self.standby.security.registry_options(&Default::default(), 0)?;
+            Box::pin(self.standby.wait_until_ready(Some(registry))).await?;
+        }
+        Ok(())
     }
 
     /// Stops the application in an orderly way, as the guide for a failback says.
@@ -138,9 +144,10 @@ impl Crossing {
             }
         };
         let (wait, mut positions) = (Wait::new(MIRROR_TIMEOUT, POLL_INTERVAL), Offsets::new());
+        let mut decoder = Decoder::default();
         loop {
             let before = positions.clone();
-            match Box::pin(stage.read_ids(&topics, &mut positions, &place)).await {
+            match Box::pin(stage.read_ids(&topics, &mut positions, &mut decoder, &place)).await {
                 Ok(()) if positions == before => break,
                 Ok(()) => {}
                 Err(error) => ensure!(wait.pause().await, error),

@@ -11,7 +11,7 @@ use protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use super::{Miss, commit_delay};
 use crate::explanation::EXITS_MAX;
 use crate::history::{History, InputKind, Number, now_ms};
-use crate::stage::{Order, Stage, Writer};
+use crate::stage::{Order, Stage, Subject, Writer};
 
 /// How many valid records follow an unusual one in its batch, or go to a new partition.
 const FOLLOWERS: usize = 3;
@@ -33,6 +33,10 @@ pub async fn abort_transaction(stage: &Stage<'_>) -> Result<()> {
 }
 
 pub async fn tombstone(stage: &Stage<'_>) -> Result<()> {
+    let Subject { options, samples, .. } = stage.subject;
+    let has_key = |topic| samples.iter().any(|it| it.topic == topic && it.unused_key(0).is_some());
+    let reason = "a tombstone needs a key of its own: put {id} into the key of a sample";
+    ensure!(options.input_topics().all(has_key), Miss::NoMoment(reason));
     write_unusual(stage, InputKind::Tombstone, "a record without a value").await
 }
 

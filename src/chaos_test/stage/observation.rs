@@ -6,7 +6,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use chaos::{EventFilter, RequestFilter};
+use chaos::{EventFilter, RequestEntry, RequestFilter};
 use client::admin::fetch::{self, FetchOptions, Isolation, Position};
 use client::admin::offsets::Offsets;
 use futures_util::future::try_join_all;
@@ -16,6 +16,7 @@ use tokio::time::sleep;
 
 use super::{CLIENT_ID, POLL_INTERVAL, Stage};
 use crate::application::Application;
+use crate::encoding::Decoder;
 use crate::history::{Number, Sink, now_ms};
 use crate::process::Process;
 
@@ -31,6 +32,14 @@ const FETCH: FetchOptions = FetchOptions {
     bytes_max: 64 << 20,
     partition_bytes_max: 16 << 20,
 };
+
+/// A result that the readers of its topic could not decode. It ends the run.
+#[derive(Debug, thiserror::Error)]
+#[error("the result {place} cannot be decoded, although its topic has a value_schema: {reason}")]
+struct Undecodable {
+    place: String,
+    reason: schemas::Error,
+}
 
 /// What has been read from one cluster.
 #[derive(Debug, Default)]
@@ -74,15 +83,22 @@ impl Observation {
         &self,
         read_ms: &Cell<f64>,
         reading: impl Future<Output = Result<()>>,
-    ) -> bool {
+    ) -> Result<()> {
         let began_ms = now_ms();
         let outcome = Box::pin(reading).await;
         match &outcome {
             Ok(()) => read_ms.set(began_ms),
             Err(error) => *self.last_error.borrow_mut() = format!("{error:#}"),
         }
-        outcome.is_ok()
+        outcome
     }
+}
+
+/// The journal also has our own requests, and the writes of the schema registry.
+fn is_from_application(request: &RequestEntry) -> bool {
+    let stores_schema = request.api == "Produce"
+        && request.partitions.iter().any(|it| it.topic == registry::TOPIC);
+    request.client_id != CLIENT_ID && !stores_schema
 }
 
 impl Stage<'_> {
@@ -93,7 +109,7 @@ impl Stage<'_> {
             Err(error) = Box::pin(self.follow_journal()) => Err(error),
             Err(error) = Box::pin(self.supervise()) => Err(error),
             Err(error) = Box::pin(self.follow_results()) => Err(error),
-            never = Box::pin(self.follow_topics()) => match never {},
+            Err(error) = Box::pin(self.follow_topics()) => Err(error),
             never = Box::pin(self.follow_groups()) => match never {},
             outcome = Box::pin(work) => outcome,
         }
@@ -127,12 +143,12 @@ impl Stage<'_> {
             let page = chaos.requests(&requests)?;
             ensure!(!page.dropped, "the journal has dropped requests before they were read");
             requests.after = Some(page.next);
-            let theirs = page.entries.into_iter().filter(|it| it.client_id != CLIENT_ID);
+            let theirs = page.entries.into_iter().filter(is_from_application);
             theirs.for_each(|request| self.subject.history.borrow_mut().add_request(request));
 
             let page = chaos.requests(&lookups)?;
             lookups.after = Some(page.next);
-            let theirs = page.entries.into_iter().filter(|it| it.client_id != CLIENT_ID);
+            let theirs = page.entries.into_iter().filter(is_from_application);
             let entries = theirs.flat_map(|it| it.partitions).filter(|it| it.error.is_none());
             let places =
                 entries.filter_map(|it| Some(TopicPartition::new(&*it.topic, it.partition?)));
@@ -153,7 +169,7 @@ impl Stage<'_> {
     async fn follow_groups(&self) -> Infallible {
         let observation = &self.observation;
         loop {
-            observation.attempt(&observation.commits_ms, self.read_groups()).await;
+            observation.attempt(&observation.commits_ms, self.read_groups()).await.ok();
             let accounted =
                 observation.members_per_instance.get() * self.application(|it| it.live());
             if self.has_dead_members.get() && (1..observation.members.get().0).contains(&accounted)
@@ -197,7 +213,7 @@ impl Stage<'_> {
     }
 
     /// Reads the output while it is written, so that neither compaction nor retention hides any.
-    async fn follow_topics(&self) -> Infallible {
+    async fn follow_topics(&self) -> Result<Infallible> {
         let (options, observation) = (self.subject.options, &self.observation);
         let (topics, mut positions) =
             ([&*options.output, &options.dead_letters].concat(), Offsets::new());
@@ -212,10 +228,14 @@ impl Stage<'_> {
                 None => drop(history.dead_letters.insert(number)),
             }
         };
+        let mut decoder = Decoder::default();
         loop {
-            let reading = self.read_ids(&topics, &mut positions, &add);
-            let is_read = observation.attempt(&observation.topics_ms, reading).await;
-            sleep(if is_read { POLL_INTERVAL } else { GROUPS_INTERVAL }).await;
+            let reading = self.read_ids(&topics, &mut positions, &mut decoder, &add);
+            match observation.attempt(&observation.topics_ms, reading).await {
+                Ok(()) => sleep(POLL_INTERVAL).await,
+                Err(error) if error.is::<Undecodable>() => return Err(error),
+                Err(_) => sleep(GROUPS_INTERVAL).await,
+            }
         }
     }
 
@@ -225,6 +245,7 @@ impl Stage<'_> {
         &self,
         topics: &[String],
         positions: &mut Offsets,
+        decoder: &mut Decoder,
         add: &dyn Fn(&TopicPartition, &Record, Number),
     ) -> Result<()> {
         let mut by_leader: BTreeMap<i32, Vec<Position>> = BTreeMap::new();
@@ -249,15 +270,35 @@ impl Stage<'_> {
             for batch in &fetched.batches {
                 records.extend(fetch::records(&position, batch)?.collect::<Result<Vec<_>, _>>()?);
             }
+            decoder.learn(self.cluster, &records).await?;
             for record in &records {
-                let headers = record.headers.iter().flat_map(|header| &header.value);
-                let parts = record.key.iter().chain(&record.value).chain(headers);
-                let numbers = self.subject.ids.find(parts.map(|part| &part[..]));
+                let numbers = self.ids_in(&position.partition, record, decoder)?;
                 numbers.into_iter().for_each(|number| add(&position.partition, record, number));
             }
             positions.insert(position.partition, fetched.next_offset);
         }
         Ok(())
+    }
+
+    /// Searches both a record's bytes and its decoded form, in which a number has its digits.
+    fn ids_in(
+        &self,
+        at: &TopicPartition,
+        record: &Record,
+        decoder: &Decoder,
+    ) -> Result<BTreeSet<Number>, Undecodable> {
+        let mut decoded = Vec::from_iter(record.key.iter().flat_map(|key| decoder.decode(key)));
+        let needs_schema = self.subject.encoded_output.iter().any(|it| it == at.topic.as_str());
+        match record.value.as_ref().map(|value| decoder.decode(value)) {
+            Some(Ok(text)) => decoded.push(text),
+            Some(Err(reason)) if needs_schema => {
+                return Err(Undecodable { place: format!("{at}@{}", record.offset.0), reason });
+            }
+            Some(Err(_)) | None => {}
+        }
+        let headers = record.headers.iter().flat_map(|header| &header.value);
+        let parts = record.key.iter().chain(&record.value).chain(headers).map(|part| &part[..]);
+        Ok(self.subject.ids.find(parts.chain(decoded.iter().map(String::as_bytes))))
     }
 
     async fn follow_results(&self) -> Result<Infallible> {
@@ -270,7 +311,11 @@ impl Stage<'_> {
         self.until(Duration::MAX, || observation.asked_ms.get() > 0.0).await;
         let mut succeeded_ms = now_ms();
         loop {
-            if observation.attempt(&observation.results_ms, self.read_results(command)).await {
+            if observation
+                .attempt(&observation.results_ms, self.read_results(command))
+                .await
+                .is_ok()
+            {
                 succeeded_ms = now_ms();
                 let is_asked = || observation.asked_ms.get() > observation.results_ms.get();
                 self.until(RESULTS_INTERVAL, is_asked).await;

@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use client::producer::partitioner::murmur2;
 use client::topic::Topic;
 use client::wait::Wait;
 use futures_util::future::try_join_all;
@@ -20,7 +19,7 @@ use protocol::messages::{
 
 use super::{CLIENT_ID, RECOVERY_TIMEOUT, Stage};
 use crate::history::{Input, InputKind, Number};
-use crate::samples::{RECORDS_MAX, Sample};
+use crate::samples::{RECORDS_MAX, Sample, generated_key};
 
 /// Between the writes of a stream, and between attempts.
 const INTERVAL: Duration = Duration::from_millis(50);
@@ -112,7 +111,7 @@ impl<'a> Writer<'a> {
     pub fn valid_in(&self, at: TopicPartition) -> Option<Order> {
         let fits = |sample: &Sample| {
             sample.topic == at.topic.as_str()
-                && sample.fixed_key().is_none_or(|key| self.partition_of(key) == at.partition.0)
+                && sample.fixed_key().is_none_or(|key| sample.partition_of(key) == at.partition.0)
         };
         let samples = self.stage.subject.samples.iter().enumerate().filter(|(_, it)| fits(it));
         let sample =
@@ -122,7 +121,7 @@ impl<'a> Writer<'a> {
 
     /// The same for any partition of a topic.
     pub fn valid_in_topic(&self, topic: &str) -> Order {
-        let indexes = (0..self.stage.subject.options.partitions().into()).rev();
+        let indexes = (0..self.first_sample(topic).partitions).rev();
         let orders = indexes.filter_map(|index| self.valid_in(TopicPartition::new(topic, index)));
         let has_results =
             |order: &Order| matches!(order.kind, InputKind::Valid(it) if self.results_of(it) > 0);
@@ -239,12 +238,19 @@ impl<'a> Writer<'a> {
         ensure!(inputs.len() + orders.len() < RECORDS_MAX, "all ids of this run are used up");
         for order in orders {
             let number = inputs.len();
-            let (at, key, value) = self.record(order, number);
+            let (sample, at, key) = self.place(order, number);
+            let value = match order.kind {
+                InputKind::Valid(_) | InputKind::Aborted(_) => {
+                    Some(sample.encoded_value(&subject.ids.of(number))?)
+                }
+                InputKind::Unparsable => Some(UNPARSABLE.to_vec()),
+                InputKind::Tombstone => None,
+            };
             let sequence = self.sequences.entry(at.clone()).or_insert(Sequence(0));
             let (batch, numbers) = batches.entry(at.clone()).or_insert_with(|| {
                 (adapt(BatchBuilder::new().producer(self.id, self.epoch, *sequence)), Vec::new())
             });
-            batch.append(tools::now(), Some(key.as_bytes()), value.as_deref(), &[]);
+            batch.append(tools::now(), Some(&sample.encode_key(&key)?), value.as_deref(), &[]);
             numbers.push(number);
             *sequence = sequence.plus(1);
             inputs.push(Input { kind: order.kind, at, key, offset: None, is_excused: false });
@@ -255,38 +261,37 @@ impl<'a> Writer<'a> {
             .collect())
     }
 
-    /// As Kafka's Java client chooses it. A key stays in its partition when the topic grows.
-    fn partition_of(&self, key: &str) -> i32 {
-        let hash = i64::from(murmur2(key.as_bytes()) & 0x7fff_ffff);
-        i32::try_from(hash % i64::from(self.stage.subject.options.partitions()))
-            .unwrap_or_default()
-    }
-
-    /// The place, key and value of a record.
-    fn record(&self, order: &Order, number: Number) -> (TopicPartition, String, Option<Vec<u8>>) {
+    /// The sample whose schemas a record follows, and the record's place and key.
+    fn place(&self, order: &Order, number: Number) -> (&'a Sample, TopicPartition, String) {
         let (subject, id) = (self.stage.subject, self.stage.subject.ids.of(number));
-        let sample = match (order.kind, order.at.clone()) {
-            (InputKind::Valid(index) | InputKind::Aborted(index), _) => &subject.samples[index],
-            (kind, at) => {
-                let value = (kind == InputKind::Unparsable).then(|| UNPARSABLE.to_vec());
-                // A key of its own, so that a tombstone deletes nothing.
-                return (at.expect("it has no sample's topic"), format!("unused-{number}"), value);
-            }
+        let (InputKind::Valid(index) | InputKind::Aborted(index)) = order.kind else {
+            let at = order.at.clone().expect("it has no sample's topic");
+            let sample = self.first_sample(&at.topic);
+            // A key of its own, so that a tombstone deletes nothing. A bad record can have any.
+            let mut samples = subject.samples.iter().filter(|it| it.topic == sample.topic);
+            let key = samples.find_map(|it| it.unused_key(number)).or_else(|| sample.key(&id));
+            return (sample, at, key.unwrap_or_else(|| generated_key(0)));
         };
-        let (count, turn) = (subject.options.partitions(), number / subject.samples.len());
+        let (sample, turn) = (&subject.samples[index], number / subject.samples.len());
         let given = order.at.as_ref().map(|at| at.partition.0);
         let mut key = sample.key(&id).unwrap_or_else(|| {
             let wanted =
-                given.or_else(|| i32::try_from(turn).ok()).unwrap_or(0) % i32::from(count);
-            let keys = (0..).map(|index| format!("key-{index}"));
-            let mut keys = keys.filter(|key| self.partition_of(key) == wanted);
-            keys.nth(turn / usize::from(count) % KEYS).expect("there is no end to the keys")
+                given.or_else(|| i32::try_from(turn).ok()).unwrap_or(0) % sample.partitions;
+            let keys = (0..).map(generated_key);
+            let mut keys = keys.filter(|key| sample.partition_of(key) == wanted);
+            let count = usize::try_from(sample.partitions).unwrap_or(1);
+            keys.nth(turn / count % KEYS).expect("there is no end to the keys")
         });
-        let index = given.unwrap_or_else(|| self.partition_of(&key));
-        if index != self.partition_of(&key) && !key.contains(&id) {
+        let index = given.unwrap_or_else(|| sample.partition_of(&key));
+        if index != sample.partition_of(&key) && !key.contains(&id) {
             // One of our own keys, for a new partition. No key may be in two partitions.
             key = format!("{key}-{index}");
         }
-        (TopicPartition::new(&*sample.topic, index), key, Some(sample.value(&id).into_bytes()))
+        (sample, TopicPartition::new(&*sample.topic, index), key)
+    }
+
+    fn first_sample(&self, topic: &str) -> &'a Sample {
+        let mut samples = self.stage.subject.samples.iter();
+        samples.find(|sample| sample.topic == topic).expect("each input has a sample")
     }
 }

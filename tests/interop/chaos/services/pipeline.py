@@ -17,6 +17,10 @@ import time
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 
 CLUSTER = {"bootstrap.servers": os.environ["KAFKA_BOOTSTRAP_SERVERS"]}
+if password := os.environ.get("BILLING_PASSWORD"):
+    CLUSTER |= {"security.protocol": "SASL_SSL", "sasl.mechanism": "PLAIN",
+                "sasl.username": "billing", "sasl.password": password,
+                "ssl.ca.location": os.environ["KAFKA_CA_CERTIFICATE"]}
 
 
 def subscribe(**settings):

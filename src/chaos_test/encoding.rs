@@ -1,0 +1,84 @@
+//! Encodes the input with its topics' schemas, and decodes results by their schema ids.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::sync::Arc;
+
+use anyhow::{Context, Result, anyhow};
+use embedded::cluster::Cluster;
+use embedded::file::TopicSchema;
+use protocol::record::Record;
+use schemas::Error::InvalidRecord;
+use schemas::{Schema, schema_id};
+use serde_json::Value;
+
+/// The schema of a topic's keys or values.
+#[derive(Debug)]
+pub struct Encoder {
+    id: i32,
+    schema: Arc<Schema>,
+    message: Option<String>,
+}
+
+impl Encoder {
+    /// Looks up what the cluster has registered for a declared schema.
+    pub fn new(cluster: &Cluster, declared: &TopicSchema) -> Result<Encoder> {
+        let registry = cluster.registry().context("the schema registry does not run")?;
+        let subject = declared.subject.clone();
+        let latest = registry.read(move |state| {
+            let id = state.versions(&subject).last().map(|version| version.id);
+            id.map(|id| Ok((id, state.schema(id)?))).transpose()
+        });
+        let latest = cluster.block_on(async || latest.await)?;
+        let (id, schema) =
+            latest.with_context(|| format!("{} has no schema", declared.subject))?;
+        Ok(Encoder { id, schema, message: declared.message.clone() })
+    }
+
+    /// Encodes JSON. If the schema is that of a string, the text needs no quotes.
+    pub fn encode(&self, text: &str) -> Result<Vec<u8>> {
+        let encode = |value: Value| self.schema.encode(self.id, self.message.as_deref(), &value);
+        let parsed =
+            serde_json::from_str(text).map_err(|error| anyhow!("it is not JSON: {error}"));
+        let encoded = parsed.and_then(|value| Ok(encode(value)?));
+        // A schema without a type would accept a faulty object as a string.
+        if text.trim_start().starts_with(['{', '[']) {
+            return encoded;
+        }
+        encoded.or_else(|error| encode(text.into()).map_err(|_| error))
+    }
+}
+
+/// The schemas that some records name. An id has none if the registry does not know it: a plain
+/// number can also begin with the bytes of an id.
+#[derive(Debug, Default)]
+pub struct Decoder {
+    schemas: BTreeMap<i32, Option<Arc<Schema>>>,
+}
+
+impl Decoder {
+    /// Looks up the schemas of these records' keys and values. It can fail during a fault.
+    pub async fn learn(&mut self, cluster: &Cluster, records: &[Record]) -> Result<()> {
+        let Some(registry) = cluster.registry() else { return Ok(()) };
+        // An unknown id may have been registered since.
+        self.schemas.retain(|_, schema| schema.is_some());
+        let parts = records.iter().flat_map(|record| record.key.iter().chain(&record.value));
+        for id in parts.filter_map(|part| schema_id(part)) {
+            if let Entry::Vacant(entry) = self.schemas.entry(id) {
+                entry.insert(registry.read(move |state| Ok(state.schema(id).ok())).await?);
+            }
+        }
+        Ok(())
+    }
+
+    /// A key or a value as JSON.
+    pub fn decode(&self, part: &[u8]) -> Result<String, schemas::Error> {
+        let id = schema_id(part).ok_or_else(|| {
+            InvalidRecord("it does not begin with the id of a schema".to_owned())
+        })?;
+        let schema = self.schemas.get(&id).and_then(Option::as_ref);
+        let schema =
+            schema.ok_or_else(|| InvalidRecord(format!("the registry has no schema {id}")))?;
+        Ok(schema.decode(part)?.to_string())
+    }
+}
