@@ -10,7 +10,7 @@
 # BENCH_WARM_UP_SECONDS (300) for each JVM. Their settings are in tests/bench/rival.py.
 #
 # The parts:
-#   Brokers: start, chaos, journal, chaos-test, spring, produce, compaction, processes,
+#   Brokers: start, file, chaos, journal, chaos-test, spring, produce, compaction, processes,
 #     replication, security, attacks, first-transaction, share, groups, scale.
 #   Mirroring: latencies, mirroring, mirrormaker, distance, forwarding, commits, failback,
 #     round-trips, restore.

@@ -20,6 +20,7 @@ import bench_coordinators
 import bench_chaos_test
 import bench_copying
 import bench_distance
+import bench_file
 import bench_forwarding
 import bench_idle
 import bench_journal
@@ -192,7 +193,8 @@ STANDARD = {
     "large-failback": bench_commands.measure_failback,
 }
 # Latencies come early: a large copy leaves the disk busy for a while.
-PARTS = {"start": measure_start, "latencies": bench_mirroring.measure_latencies,
+PARTS = {"start": measure_start, "file": bench_file.measure,
+         "latencies": bench_mirroring.measure_latencies,
          "chaos": bench_chaos.measure, "journal": bench_journal.measure,
          "chaos-test": bench_chaos_test.measure, "spring": bench_spring.measure,
          "produce": bench_throughput.measure_produce, "mirroring": bench_mirroring.measure,

@@ -81,9 +81,10 @@ def assert_shown_lines_are_printed(block, output):
 
 
 def test_local_cluster_prints_what_the_readme_shows(paste, ports):
-    """It runs until Ctrl-C, so this test puts it into the background, and names its port."""
+    """It runs until Ctrl-C, so this test puts it into the background, and names its ports."""
     block = USES["cluster"]
-    output = paste(f"{block.splitlines()[0]} --port 9092 &", until="Ctrl-C stops it")
+    output = paste(f"{block.splitlines()[0]} --port 9092 --schema-registry-port 0 &",
+                   until="Ctrl-C stops it")
     assert_shown_lines_are_printed(ports.replace(block), output)
 
 
