@@ -438,11 +438,7 @@ impl RecordBatch {
     }
 
     /// The same records in another compression.
-    pub fn recompress(&self, compression: Compression) -> Result<RecordBatch, Error> {
-        self.recompress_at(compression, CompressionLevels::default())
-    }
-
-    fn recompress_at(
+    pub fn recompress(
         &self,
         compression: Compression,
         levels: CompressionLevels,

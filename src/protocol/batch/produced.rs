@@ -471,7 +471,7 @@ fn adjust(
     if let Some(compression) = rules.compression
         && compression != batch.header.compression()?
     {
-        batch = batch.recompress_at(compression, rules.compression_levels)?;
+        batch = batch.recompress(compression, rules.compression_levels)?;
     }
     let timestamps = (batch.header.timestamp_type(), batch.header.max_timestamp);
     if timestamps != (rules.timestamp_type, max_timestamp) {
