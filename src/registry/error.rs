@@ -4,6 +4,7 @@ pub(crate) const BAD_REQUEST: u32 = 400;
 pub(crate) const UNAUTHORIZED: u32 = 401;
 pub(crate) const ROUTE_NOT_FOUND: u32 = 404;
 pub(crate) const METHOD_NOT_ALLOWED: u32 = 405;
+pub(crate) const NOT_ACCEPTABLE: u32 = 406;
 pub(crate) const INCOMPATIBLE_SCHEMA: u32 = 409;
 pub(crate) const BODY_TOO_LARGE: u32 = 413;
 pub(crate) const UNSUPPORTED_CONTENT: u32 = 415;

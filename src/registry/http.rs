@@ -5,10 +5,11 @@ use std::time::Duration;
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
 use net::HttpLimits;
 
 use crate::access::text;
-use crate::error::{BAD_REQUEST, BODY_TOO_LARGE, Error, UNSUPPORTED_CONTENT};
+use crate::error::{BAD_REQUEST, BODY_TOO_LARGE, Error, NOT_ACCEPTABLE, UNSUPPORTED_CONTENT};
 use crate::rest;
 
 /// Connections stay open for longer than clients keep idle ones, so that the client closes first.
@@ -33,15 +34,35 @@ pub async fn parse(request: Request) -> Result<rest::Request, Error> {
     let given = media_type(text(&head.headers, header::CONTENT_TYPE));
     let mut accepted = CONTENT_TYPES.into_iter().chain(["application/octet-stream", ""]);
     if !body.is_empty() && !accepted.any(|known| known.eq_ignore_ascii_case(given)) {
-        let why = format!("The content type is {given}. Send 'Content-Type: application/json'.");
-        return Err(Error::new(UNSUPPORTED_CONTENT, why));
+        return Err(Error::new(UNSUPPORTED_CONTENT, "HTTP 415 Unsupported Media Type"));
+    }
+    if !accepts_json(text(&head.headers, header::ACCEPT)) {
+        return Err(Error::new(NOT_ACCEPTABLE, "HTTP 406 Not Acceptable"));
     }
     Ok(rest::Request {
         method: head.method.to_string(),
         path: head.uri.path().to_owned(),
         query: head.uri.query().unwrap_or_default().to_owned(),
-        body,
+        body: decode_utf16(&body).map_or(body, Bytes::from),
     })
+}
+
+fn accepts_json(header: &str) -> bool {
+    header.split(',').map(media_type).any(|wanted| {
+        let mut ours = CONTENT_TYPES.into_iter().chain(["application/*", ""]);
+        wanted.starts_with('*') || ours.any(|it| it.eq_ignore_ascii_case(wanted))
+    })
+}
+
+/// Recognizes UTF-16 by its byte order mark, as in the files that Windows PowerShell writes.
+fn decode_utf16(body: &[u8]) -> Option<String> {
+    let ([mark, units @ ..], []) = body.as_chunks::<2>() else { return None };
+    let decode = match mark {
+        [0xff, 0xfe] => u16::from_le_bytes,
+        [0xfe, 0xff] => u16::from_be_bytes,
+        _ => return None,
+    };
+    char::decode_utf16(units.iter().copied().map(decode)).map(Result::ok).collect()
 }
 
 /// The first of our content types that the client lists, or else the default. All are JSON.
@@ -68,10 +89,35 @@ pub fn response(content_type: &'static str, outcome: Result<String, Error>) -> R
 }
 
 fn error_body(code: u32, message: &str) -> serde_json::Value {
-    serde_json::json!({"error_code": code, "message": message})
+    let mut body = serde_json::json!({"error_code": code, "message": message});
+    // The conventional messages of these errors do not say what to do.
+    match code {
+        UNSUPPORTED_CONTENT => body["hint"] = "Send 'Content-Type: application/json'.".into(),
+        NOT_ACCEPTABLE => body["hint"] = "Send 'Accept: application/json'.".into(),
+        _ => {}
+    }
+    body
 }
 
 /// Removes parameters such as `charset`.
 fn media_type(value: &str) -> &str {
     value.split(';').next().unwrap_or_default().trim()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_header_that_excludes_json_is_refused() {
+        assert!(["", "text/html, */*;q=0.8", "Application/JSON"].into_iter().all(accepts_json));
+        assert!(!accepts_json("text/*, application/xml"));
+    }
+
+    #[test]
+    fn utf16_needs_a_byte_order_mark() {
+        assert_eq!(decode_utf16(b"\xff\xfe{\0}\0").as_deref(), Some("{}"));
+        assert_eq!(decode_utf16(b"\xfe\xff\0{\0}").as_deref(), Some("{}"));
+        assert_eq!(decode_utf16(b"{}"), None);
+    }
 }

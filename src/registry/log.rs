@@ -14,7 +14,7 @@ use protocol::ids::{LeaderEpoch, MirrorIncarnation, NodeId, TopicId};
 /// The topic that holds the registry's state.
 pub const TOPIC: &str = "_schemas";
 
-/// The topic's only partition.
+/// The only partition that the registry uses, even if the topic has more.
 pub const PARTITION: i32 = 0;
 
 const CLIENT_ID: &str = "heliograph-schema-registry";
@@ -59,13 +59,8 @@ impl Log {
     pub fn status(&self) -> client::Result<Option<LogStatus>> {
         let image = self.chaos.newest_image().ok_or_else(|| temporary("no node is running"))?;
         let Some(topic) = image.topics.by_name(TOPIC) else { return Ok(None) };
-        let count = topic.partitions.len();
-        let Some(partition) = topic.partitions.values().next().filter(|_| count == 1) else {
-            return Err(client::Error::Failed(format!(
-                "it has {count} partitions instead of one. Delete the topic, and the registry \
-                 creates it again"
-            )));
-        };
+        let partition =
+            topic.partitions.values().next().ok_or_else(|| temporary("it is being created"))?;
         let policy = image.configs.topic(TOPIC).and_then(|it| it.get("cleanup.policy"));
         Ok(Some(LogStatus {
             id: topic.id,

@@ -13,7 +13,7 @@ use config::{Credentials, HostPort};
 use futures_util::future::BoxFuture;
 use net::{BoundSocket, TlsContext};
 use parking_lot::Mutex;
-use tokio::sync::oneshot;
+use tokio::sync::{RwLock, RwLockWriteGuard, oneshot};
 use tokio_util::sync::DropGuard;
 
 use crate::access::Access;
@@ -60,6 +60,8 @@ struct Shared {
     actor: ServiceHandle<Store>,
     access: Access,
     admits_clients: AtomicBool,
+    /// Each request of a client shares it, and a reset takes it alone.
+    turns: RwLock<()>,
     port: Mutex<Option<DropGuard>>,
 }
 
@@ -89,6 +91,7 @@ impl Registry {
                 actor: actor.map_err(not_started)?,
                 access: Access { users, hosts: [other_hosts, vec![listen, advertise]].concat() },
                 admits_clients: AtomicBool::new(false),
+                turns: RwLock::default(),
                 port: Mutex::default(),
             }));
             if !is_mirrored {
@@ -108,6 +111,11 @@ impl Registry {
         self.submit(Box::new(|_| Ok(Vec::new()))).await?;
         self.0.admits_clients.store(true, Ordering::Relaxed);
         Ok(())
+    }
+
+    /// Makes clients wait until the result is dropped, so that they see several changes as one.
+    pub async fn hold_clients(&self) -> RwLockWriteGuard<'_, ()> {
+        self.0.turns.write().await
     }
 
     /// The value for `schema.registry.url`.
@@ -179,6 +187,7 @@ impl Registry {
             return Err(Error::new(UNAVAILABLE, why));
         }
         let request = http::parse(request).await?;
+        let _turn = self.0.turns.read().await;
         self.change(move |state| rest::decide(state, &request)).await
     }
 }

@@ -141,6 +141,9 @@ impl Handler<'_> {
         let version = self.find_id(id)?;
         let mut fields = version.schema_to_json();
         fields["schema"] = self.text(version)?;
+        if self.request.flag("includeSubjects")? {
+            fields["subjects"] = self.list_uses(id, |version| json!(version.subject))?;
+        }
         if self.request.flag("fetchMaxId")? {
             fields["maxId"] = self.state.highest_id().into();
         }
@@ -198,7 +201,9 @@ impl Handler<'_> {
         let subjects = versions
             .chunk_by(|a, b| a.subject == b.subject)
             .filter(|versions| !only_deleted || versions.iter().all(|version| version.is_deleted));
-        self.request.page(subjects.map(|versions| json!(versions[0].subject)).collect())
+        let mut oldest = Vec::from_iter(subjects.map(|versions| versions[0]));
+        oldest.sort_by_cached_key(|version| self.state.registration_order(version));
+        self.request.page(oldest.iter().map(|version| json!(version.subject)).collect())
     }
 
     fn list_versions(&self, subject: &str) -> Response {
@@ -293,7 +298,12 @@ impl Handler<'_> {
         }
         self.state.check_writable(scope)?;
         self.records.push(Record::config(scope, None));
-        self.get_config(scope)
+        let mut response = self.get_config(scope)?;
+        if scope.is_some() {
+            // Confluent's clients read the removed config, and Karapace's read the global level.
+            response["compatibility"] = self.get_config(None)?["compatibilityLevel"].take();
+        }
+        Ok(response)
     }
 
     fn get_mode(&self, scope: Option<&str>) -> Response {

@@ -198,6 +198,13 @@ impl State {
         versions.min_by_key(|version| version.is_archived())
     }
 
+    /// Sorts versions by their ids, and those with the same id by the order of their records.
+    pub(crate) fn registration_order(&self, version: &Version) -> (i32, Option<usize>) {
+        let key = version.key();
+        let mut keys = self.ids.get(&version.id).into_iter().flatten();
+        (version.id, keys.position(|other| *other == key))
+    }
+
     pub(crate) fn with_id(&self, id: i32) -> impl Iterator<Item = &Version> {
         self.ids.get(&id).into_iter().flatten().filter_map(|key| self.versions.get(key))
     }

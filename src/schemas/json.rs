@@ -21,6 +21,9 @@ pub(crate) struct JsonSchema {
     text: String,
     sorted_text: String,
     graph: Graph,
+    /// The graph without the keywords of other drafts, if there are any. Some validators apply
+    /// those and others do not, so a change must be compatible either way.
+    draft_graph: Option<Box<Graph>>,
     /// Compiled on first use, so that a schema can be registered even if we cannot validate with
     /// it, as when a pattern uses look-ahead.
     validator: OnceLock<Result<Validator, Error>>,
@@ -35,10 +38,18 @@ impl JsonSchema {
                 Document::parse(&dependency.text).map_err(|error| dependency.blame(&error))?;
             documents.push((&dependency.name, parsed.to_value()));
         }
-        let graph = Graph::build(&documents).map_err(Error::schema)?;
+        let graph = Graph::build(&documents, false).map_err(Error::schema)?;
+        let draft_graph = graph.has_foreign_keywords.then(|| Graph::build(&documents, true));
+        let draft_graph = draft_graph.transpose().map_err(Error::schema)?.map(Box::new);
         let text = document.to_string();
         document.sort_keys();
-        Ok(Self { text, sorted_text: document.to_string(), graph, validator: OnceLock::new() })
+        Ok(Self {
+            text,
+            sorted_text: document.to_string(),
+            graph,
+            draft_graph,
+            validator: OnceLock::new(),
+        })
     }
 
     pub fn text(&self) -> &str {
@@ -56,7 +67,17 @@ impl JsonSchema {
     }
 
     pub fn check_reads(&self, writer: &Self) -> Vec<Incompatibility> {
-        Vec::from_iter(compatibility::check(&self.graph, &writer.graph).err())
+        let mut verdict = compatibility::check(&self.graph, &writer.graph);
+        if verdict.is_ok() && (self.draft_graph.is_some() || writer.draft_graph.is_some()) {
+            let [reader, writer] = [self, writer]
+                .map(|schema| schema.draft_graph.as_deref().unwrap_or(&schema.graph));
+            verdict = compatibility::check(reader, writer).map_err(|problem| {
+                Incompatibility::CannotJudge(format!(
+                    "if keywords of other drafts are ignored, {problem}"
+                ))
+            });
+        }
+        Vec::from_iter(verdict.err())
     }
 
     pub fn encode(&self, value: &Value) -> Result<Vec<u8>, Error> {

@@ -111,7 +111,9 @@ fn new_schema(body: &Object) -> Result<NewSchema, Error> {
         Some(name) => name.as_str().and_then(|name| name.parse().ok()),
         None => Some(Format::Avro),
     };
-    let format = format.ok_or_else(|| invalid_field("schemaType", "AVRO, JSON or PROTOBUF"))?;
+    let format = format.ok_or_else(|| {
+        Error::new(UNPROCESSABLE, "The field 'schemaType' must be AVRO, JSON or PROTOBUF.")
+    })?;
     let text = body.get("schema").ok_or_else(|| Error::new(INVALID_SCHEMA, "Empty schema"))?;
     let text = text.as_str().ok_or_else(|| invalid_field("schema", "the schema as a string"))?;
     let references = record::references(body).map_err(|_| {

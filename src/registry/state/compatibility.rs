@@ -36,6 +36,7 @@ impl State {
         version: Option<&Version>,
     ) -> Result<Verdict, Error> {
         let versions = version.map_or_else(|| self.versions_of(subject, false), |one| vec![one]);
+        self.check_reference_names(subject, &schema.references)?;
         let schema = self.parse(subject, schema)?;
         schema.check_new()?;
         self.judge(subject, &schema, &versions)

@@ -1,6 +1,6 @@
 //! Follows the references between schemas, within limits, and parses a schema with their help.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use schemas::{Dependency, Format, Schema};
@@ -51,6 +51,24 @@ impl State {
         let with_deleted = reference.version != LATEST;
         self.find_version(&format!("{context}{name}"), reference.version, with_deleted)
             .map_err(|_| missing_target(reference))
+    }
+
+    /// Refuses a name with two targets, whose meaning would depend on the order of the list.
+    pub(super) fn check_reference_names(
+        &self,
+        subject: &str,
+        references: &[Reference],
+    ) -> Result<(), Error> {
+        let mut ids = BTreeMap::new();
+        for reference in references {
+            let (name, id) = (&reference.name, self.target(subject, reference)?.id);
+            if ids.insert(name, id).is_some_and(|other| other != id) {
+                let message =
+                    format!("Two references named '{name}' have different schemas. Keep one.");
+                return Err(Error::new(INVALID_SCHEMA, message));
+            }
+        }
+        Ok(())
     }
 
     /// The versions that refer directly to `target`.

@@ -71,6 +71,7 @@ impl State {
                 return Err(missing_target(reference));
             }
         }
+        self.check_reference_names(subject, &candidate.references)?;
         let schema = candidate.schema()?;
         if submission.id.is_none() {
             schema.check_new()?;

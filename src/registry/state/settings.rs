@@ -18,6 +18,11 @@ impl State {
         self.configs.get(&subject.map(str::to_owned))
     }
 
+    /// The compatibility level that is set for exactly this subject.
+    pub fn own_level(&self, subject: &str) -> Option<&str> {
+        self.config(Some(subject))?.get(LEVEL)?.as_str()
+    }
+
     pub(crate) fn effective_config(&self, subject: Option<&str>) -> Object {
         let mut config = Object::from_iter([(LEVEL.to_owned(), "BACKWARD".into())]);
         for scope in scopes(subject).into_iter().rev() {

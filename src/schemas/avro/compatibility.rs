@@ -10,6 +10,7 @@ use apache_avro::Schema;
 use apache_avro::schema::{EnumSchema, RecordSchema};
 use apache_avro::schema_compatibility::{Compatibility, SchemaCompatibility};
 
+use super::encode::Encoder;
 use super::{Types, base_type, fixed_size, split_name};
 use crate::Incompatibility;
 
@@ -23,6 +24,8 @@ struct Comparison<'a> {
     /// however long a chain of references is.
     pending: VecDeque<(&'a Schema, &'a Schema, Place<'a>)>,
     compared: HashSet<(*const Schema, *const Schema)>,
+    /// Tries the reader's defaults, with one budget for all of them.
+    encoder: Encoder<'a>,
     problems: Vec<Incompatibility>,
     steps: usize,
 }
@@ -36,6 +39,7 @@ pub(super) fn check<'a>(reader: &'a Types<'a>, writer: &'a Types<'a>) -> Vec<Inc
         writer,
         pending: VecDeque::from([(reader.root, writer.root, None)]),
         compared: HashSet::new(),
+        encoder: Encoder::new(reader),
         problems: Vec::new(),
         steps: 0,
     };
@@ -48,6 +52,9 @@ pub(super) fn check<'a>(reader: &'a Types<'a>, writer: &'a Types<'a>) -> Vec<Inc
             match comparison.matching_branch(read, written) {
                 Some(read) => comparison.contents(read, written, place),
                 None => comparison.report_mismatch(read, written, place),
+            }
+            if comparison.encoder.spend(0).is_err() {
+                return vec![Incompatibility::too_complex()];
             }
         }
     }
@@ -101,6 +108,14 @@ impl<'a> Comparison<'a> {
             let problem = format!("the reader expects {read} bytes, but the writer has {written}");
             self.report(place, problem);
         }
+        if let (Some(read), Some(written)) = (logical_type(read), logical_type(written))
+            && read != written
+        {
+            self.report(
+                place,
+                format!("the reader's {read} would misread the writer's {written}"),
+            );
+        }
         match (read, written) {
             (Schema::Record(read), Schema::Record(written)) => self.fields(read, written),
             (Schema::Enum(read), Schema::Enum(written)) if read.default.is_none() => {
@@ -137,6 +152,10 @@ impl<'a> Comparison<'a> {
                 self.pending.push_back((&field.schema, written, place));
             } else if member.default.is_none() {
                 let problem = "the writer lacks this field, so the reader needs a default for it";
+                self.report(place, problem.to_owned());
+            } else if self.encoder.default(&field.schema, member).is_err() {
+                let problem = "the writer lacks this field, and the reader's default does not \
+                               fit the field's type";
                 self.report(place, problem.to_owned());
             }
         }
@@ -186,6 +205,24 @@ fn branches(schema: &Schema) -> &[Schema] {
 
 fn is_unnamed_scalar(schema: &Schema) -> bool {
     schema.name().is_none() && !matches!(schema, Schema::Array(_) | Schema::Map(_))
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "the other types are not logical")]
+fn logical_type(schema: &Schema) -> Option<&'static str> {
+    Some(match schema {
+        Schema::Date => "date",
+        Schema::TimeMillis => "time-millis",
+        Schema::TimeMicros => "time-micros",
+        Schema::TimestampMillis => "timestamp-millis",
+        Schema::TimestampMicros => "timestamp-micros",
+        Schema::TimestampNanos => "timestamp-nanos",
+        Schema::LocalTimestampMillis => "local-timestamp-millis",
+        Schema::LocalTimestampMicros => "local-timestamp-micros",
+        Schema::LocalTimestampNanos => "local-timestamp-nanos",
+        Schema::Decimal(_) => "decimal",
+        Schema::Uuid(_) => "uuid",
+        _ => return None,
+    })
 }
 
 fn describe(types: &Types<'_>, schema: &Schema) -> String {

@@ -130,7 +130,7 @@ impl<'a> Encoder<'a> {
         Ok(Datum::Record(data))
     }
 
-    fn default(&mut self, schema: &'a Schema, field: &Member) -> Outcome {
+    pub fn default(&mut self, schema: &'a Schema, field: &Member) -> Outcome {
         let Some(default) = &field.default else {
             let expected = self.expectation(self.types.resolve(schema));
             return Err(format!("it is missing and has no default; expected {expected}").into());

@@ -2,12 +2,12 @@
 //!
 //! Each type of value is considered separately. This file takes combinations of schemas apart, and
 //! `rules` compares their keywords. Like Confluent's registry, it assumes that the alternatives of
-//! a `oneOf` do not overlap.
+//! a `oneOf` do not overlap, unless they clearly do.
 
 use std::collections::{HashMap, HashSet};
 use std::{mem, ptr};
 
-use super::graph::{ANYTHING, Graph, NOTHING, Node};
+use super::graph::{ANYTHING, Graph, IN_PLACE, NOTHING, Node};
 use super::validate::STEP_BYTES;
 use crate::Incompatibility;
 use crate::document::shorten;
@@ -17,12 +17,14 @@ const MAX_DEPTH: usize = 200;
 const MAX_STEPS: usize = 500_000;
 
 pub(super) type Verdict = Result<(), Incompatibility>;
-/// A reader's node, a writer's node, and a type of value.
-type Question = (*const Node, *const Node, &'static str);
+/// A reader's node, a writer's node, a type of value, and whether the comparison is exact.
+type Question = (*const Node, *const Node, &'static str, bool);
 
 pub(super) struct Comparison<'a> {
     pub reader: &'a Graph,
     pub writer: &'a Graph,
+    /// Set where a match makes a value invalid, so that defaults must not make up for anything.
+    pub is_exact: bool,
     /// A question counts as answered with yes while it is open, which ends recursive schemas.
     assumed: HashSet<Question>,
     /// The assumptions in order. If one proves wrong, the later ones may have depended on it.
@@ -45,6 +47,7 @@ pub(super) fn check(reader: &Graph, writer: &Graph) -> Verdict {
     let mut comparison = Comparison {
         reader,
         writer,
+        is_exact: false,
         assumed: HashSet::new(),
         trail: Vec::new(),
         refuted: HashMap::new(),
@@ -76,10 +79,17 @@ impl<'a> Comparison<'a> {
     }
 
     /// Compares in the other direction, as `not` requires.
-    pub fn is_read_by(&mut self, read: usize, written: usize) -> bool {
+    pub fn is_read_by(&mut self, read: usize, written: usize, kind: &'static str) -> bool {
         mem::swap(&mut self.reader, &mut self.writer);
-        let verdict = self.reads(written, read);
+        let is_read = self.reads_exactly(written, read, kind);
         mem::swap(&mut self.reader, &mut self.writer);
+        is_read
+    }
+
+    fn reads_exactly(&mut self, read: usize, written: usize, kind: &'static str) -> bool {
+        let was_exact = mem::replace(&mut self.is_exact, true);
+        let verdict = self.reads_type(read, written, kind);
+        self.is_exact = was_exact;
         verdict.is_ok()
     }
 
@@ -95,7 +105,7 @@ impl<'a> Comparison<'a> {
                 _ => format!("the writer allows the type {kind}, but the reader does not"),
             }));
         }
-        let question = (ptr::from_ref(reader), ptr::from_ref(writer), kind);
+        let question = (ptr::from_ref(reader), ptr::from_ref(writer), kind, self.is_exact);
         if let Some(problem) = self.refuted.get(&question) {
             return Err(problem.clone());
         }
@@ -127,6 +137,35 @@ impl<'a> Comparison<'a> {
             if reader.has(keyword) {
                 self.meets(Condition::Choice(keyword), read, written, kind)?;
             }
+        }
+        self.check_overlap(read, written, kind)
+    }
+
+    /// A `oneOf` refuses a value that two alternatives accept. This finds the clear cases: one
+    /// accepts all of the writer's values, and another accepts all of them or nothing else.
+    fn check_overlap(&mut self, read: usize, written: usize, kind: &'static str) -> Verdict {
+        let (reader, writer) = (&self.reader.nodes[read], &self.writer.nodes[written]);
+        if !reader.has("oneOf") || self.is_unchanged(read, written)? {
+            return Ok(());
+        }
+        // Otherwise, the writer may exclude the same overlap.
+        let is_plain = !IN_PLACE.iter().any(|keyword| writer.has(keyword));
+        let (mut wider, mut narrower) = (0, 0);
+        for member in reader.members("oneOf") {
+            if !self.reader.nodes[member].types.contains(&kind) {
+                continue;
+            }
+            if self.reads_exactly(member, written, kind) {
+                wider += 1;
+            } else if is_plain && self.is_read_by(member, written, kind) {
+                narrower += 1;
+            }
+        }
+        if wider > 0 && wider + narrower > 1 {
+            return Err(self.breaking(&format!(
+                "the writer's {kind} can match two alternatives of the reader's oneOf, which \
+                 then refuses it; use anyOf"
+            )));
         }
         Ok(())
     }

@@ -9,7 +9,7 @@ use regex_automata::meta::Regex;
 use serde_json::{Map, Value, json};
 
 use super::references::References;
-use super::validate::{check_keywords, compile_patterns};
+use super::validate::{STEP_BYTES, check_keywords, compile_patterns};
 use crate::document::{describe, shorten};
 
 /// The indexes of the schemas `true` and `false` in every graph.
@@ -20,6 +20,8 @@ const TYPES: [&str; 7] = ["object", "array", "string", "number", "integer", "boo
 const MAX_NODES: usize = 20_000;
 /// Limits a chain of subschemas that all apply to the same value.
 const MAX_CHAIN: usize = 32;
+/// In bytes of a compiled pattern, multiplied by bytes of text.
+const MATCH_WORK_PER_STEP: usize = 16 << 10;
 
 /// The keywords that restrict a value without a subschema.
 const ASSERTIONS: &[&str] = &[
@@ -53,6 +55,8 @@ pub(super) struct Graph {
     pub nodes: Vec<Node>,
     pub root: usize,
     pub draft: Draft,
+    /// Whether the source has keywords that restrict no value in its draft.
+    pub has_foreign_keywords: bool,
     patterns: OnceLock<HashMap<String, Regex>>,
 }
 
@@ -86,21 +90,29 @@ struct Builder<'a> {
     /// The source of each node, and its path for messages.
     sources: Vec<(&'a Value, String)>,
     indexes: HashMap<*const Value, usize>,
+    skips_foreign_keywords: bool,
+    has_foreign_keywords: bool,
 }
 
 impl Graph {
     /// The first document is the schema, and the others are its dependencies, with their names.
-    pub fn build(documents: &[(&str, Value)]) -> Result<Self, String> {
+    pub fn build(
+        documents: &[(&str, Value)],
+        skips_foreign_keywords: bool,
+    ) -> Result<Self, String> {
         let mut builder = Builder {
             references: References::new(documents)?,
             sources: vec![(&Value::Null, String::new()); 2],
             indexes: HashMap::new(),
+            skips_foreign_keywords,
+            has_foreign_keywords: false,
         };
         let schema = &documents[0].1;
         let mut graph = Self {
             nodes: vec![Node::default(), Node::default()],
             root: builder.enqueue(schema, "#")?,
             draft: builder.references.draft(schema),
+            has_foreign_keywords: false,
             patterns: OnceLock::new(),
         };
         graph.nodes[ANYTHING].types = TYPES.to_vec();
@@ -108,6 +120,7 @@ impl Graph {
             let node = builder.node(source, &path);
             graph.nodes.push(node.map_err(|problem| format!("at {path}: {problem}"))?);
         }
+        graph.has_foreign_keywords = builder.has_foreign_keywords;
         let mut chains = vec![None; graph.nodes.len()];
         for (index, (_, path)) in builder.sources.iter().enumerate() {
             graph.narrow_types(index, 0, &mut chains).ok_or_else(|| {
@@ -165,6 +178,18 @@ impl Graph {
             let pattern = shorten(pattern);
             format!("the pattern {pattern} is invalid, too large, or needs backtracking")
         })
+    }
+
+    /// At worst, a match visits each state of the pattern for each byte of the text.
+    pub fn match_steps(&self, pattern: &str, text: &str) -> usize {
+        let size = self.regex(pattern).map_or(0, Regex::memory_usage);
+        1 + text.len() / STEP_BYTES + size.saturating_mul(text.len() + 1) / MATCH_WORK_PER_STEP
+    }
+
+    /// The work of [`Self::property_schemas`].
+    pub fn property_steps(&self, node: &Node, name: &str) -> usize {
+        let patterns = node.children("patternProperties").iter();
+        patterns.map(|pattern| self.match_steps(&pattern.name, name)).sum()
     }
 
     /// The subschemas that a property must match. There is at least one.
@@ -301,11 +326,14 @@ impl<'a> Builder<'a> {
             format!("a schema must be an object or a boolean, not {}", describe(source))
         })?;
         let mut node = Node { has_default: keywords.contains_key("default"), ..Node::default() };
-        let ignores_siblings =
-            keywords.contains_key("$ref") && self.references.draft(source) <= Draft::V7;
+        let draft = self.references.draft(source);
+        let ignores_siblings = keywords.contains_key("$ref") && draft <= Draft::V7;
         let is_old_tuple = source["items"].is_array();
         for (keyword, value) in keywords {
+            let is_foreign = is_foreign(keyword, draft);
+            self.has_foreign_keywords |= is_foreign;
             match keyword.as_str() {
+                _ if is_foreign && self.skips_foreign_keywords => {}
                 "$ref" | "$dynamicRef" | "$recursiveRef" => {
                     let reference = value.as_str().ok_or("a reference must be a string")?;
                     let target = self.references.resolve(source, reference)?;
@@ -374,6 +402,25 @@ impl<'a> Builder<'a> {
             (None, _) => {}
         }
         Ok(())
+    }
+}
+
+/// True if the keyword restricts values only in other drafts.
+fn is_foreign(keyword: &str, draft: Draft) -> bool {
+    match keyword {
+        "const" | "contains" | "propertyNames" => draft < Draft::V6,
+        "if" | "then" | "else" => draft < Draft::V7,
+        "unevaluatedProperties"
+        | "unevaluatedItems"
+        | "dependentRequired"
+        | "dependentSchemas"
+        | "minContains"
+        | "maxContains" => draft < Draft::V2019_09,
+        "prefixItems" | "$dynamicRef" => draft < Draft::V2020_12,
+        "$recursiveRef" => draft != Draft::V2019_09,
+        "dependencies" | "format" => draft > Draft::V7,
+        "additionalItems" => draft > Draft::V2019_09,
+        _ => false,
     }
 }
 

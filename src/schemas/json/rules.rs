@@ -44,7 +44,7 @@ impl Comparison<'_> {
         }
         if reader.has("not") {
             let excluded = writer.members("not").next().unwrap_or(NOTHING);
-            if !self.is_read_by(reader.single("not"), excluded) {
+            if !self.is_read_by(reader.single("not"), excluded, kind) {
                 return Err(self.no_rule("not"));
             }
         }
@@ -126,7 +126,7 @@ impl Comparison<'_> {
         let present = names(writer.assertion("required"));
         for name in names(reader.assertion("required")).difference(&present) {
             let property = reader.named("properties", name).unwrap_or(ANYTHING);
-            if !self.reader.nodes[property].has_default {
+            if self.is_exact || !self.reader.nodes[property].has_default {
                 return Err(self.breaking(&format!(
                     "the reader requires the property {} and has no default for it, but the \
                      writer may leave it out",
@@ -139,9 +139,9 @@ impl Comparison<'_> {
 
     fn declared_properties(&mut self, reader: &Node, writer: &Node) -> Verdict {
         let declared = reader.children("properties").iter().chain(writer.children("properties"));
-        let patterns = |node: &Node| node.children("patternProperties").len();
         for name in declared.map(|child| &*child.name).collect::<BTreeSet<_>>() {
-            self.spend(patterns(reader) + patterns(writer))?;
+            self.spend(self.reader.property_steps(reader, name))?;
+            self.spend(self.writer.property_steps(writer, name))?;
             let unknown = |reason: String| self.cannot_judge(&reason);
             let demands = self.reader.property_schemas(reader, name).map_err(unknown)?;
             let promises = self.writer.property_schemas(writer, name).map_err(unknown)?;

@@ -107,7 +107,11 @@ fn properties_are_judged_by_the_content_model() {
         ("{}", &with_a(""), "only the reader declares the property a"),
         ("{}", "{'properties':{'a':{}}}", ""),
         ("{}", "{'additionalProperties':false}", "allows additional properties"),
-        (&with_a(",'additionalProperties':false"), "{'unevaluatedProperties':false}", "field a"),
+        (
+            &with_a(",'additionalProperties':false"),
+            &format!("{{{DRAFT_2020},'unevaluatedProperties':false}}"),
+            "field a",
+        ),
         (&with_a(""), "{'additionalProperties':{'type':'integer'}}", "field *"),
         (&with_a(""), "{'patternProperties':{'^a':{'type':'integer'}}}", "CannotJudge"),
         (&with_a(""), &with_a(",'required':['a']"), "requires the property a"),
@@ -164,4 +168,34 @@ fn hostile_schemas_exhaust_neither_stack_nor_time() {
     let nested = |depth| (0..depth).fold(json!(1), |inner, _| json!({"a": inner}));
     assert_error(list.encode(1, None, &nested(32)), "want object");
     assert_error(list.encode(1, None, &nested(33)), "too complex");
+}
+
+#[test]
+fn leniency_hides_no_breaking_change() {
+    let tuple = |draft, item| format!("{{{draft},'prefixItems':[{item}]}}");
+    let needs_a = "{'required':['a'],'properties':{'a':{'default':1}}}";
+    for (reader, writer, expected) in [
+        ("{'not':{'properties':{'a':{}}}}", &*format!("{{'not':{needs_a}}}"), "CannotJudge"),
+        ("{'additionalProperties':false}", "{'unevaluatedProperties':false}", "other drafts"),
+        (&tuple(DRAFT_2020, INTEGER), &tuple("'x':1", INTEGER), "other drafts"),
+        (&tuple("'x':1", INTEGER), &tuple("'x':1", NUMBER), "type number"),
+        (&tuple("'x':1", NUMBER), &tuple("'x':1", INTEGER), ""),
+        (&format!("{{'oneOf':[{INTEGER},{NUMBER}]}}"), INTEGER, "two alternatives"),
+        ("{'oneOf':[{'type':'integer'},{'const':1}]}", INTEGER, "two alternatives"),
+        ("{'oneOf':[{'const':1},{'const':2}]}", "{'const':1}", ""),
+    ] {
+        assert_verdict(&parse(reader).unwrap(), &parse(writer).unwrap(), expected);
+    }
+}
+
+#[test]
+fn large_patterns_are_not_matched_against_long_texts() {
+    let (pattern, text) = ("[ab]*a[ab]{3000}c", "ab".repeat(100_000));
+    let keywords = format!("'pattern':'{pattern}','patternProperties':{{'{pattern}':{{}}}}");
+    let old = parse(&format!("{{{keywords}}}")).unwrap();
+    let new = parse(&format!("{{{keywords},'properties':{{'{text}':{{}}}}}}")).unwrap();
+    assert_verdict(&new, &old, "too complex");
+    assert_error(old.encode(1, None, &json!(text)), "too complex");
+    assert_error(old.encode(1, None, &json!({text: 1})), "too complex");
+    old.encode(1, None, &json!({"short": 1})).unwrap();
 }

@@ -149,6 +149,15 @@ fn estimate(
 ) -> Result<(), String> {
     let node = &graph.nodes[index];
     *steps += 1 + (node.bytes + value.as_str().map_or(0, str::len)) / STEP_BYTES;
+    if let (Some(pattern), Some(text)) = (node.assertion("pattern").as_str(), value.as_str()) {
+        *steps += graph.match_steps(pattern, text);
+    }
+    for (name, _) in value.as_object().into_iter().flatten() {
+        *steps += 1 + graph.property_steps(node, name);
+        if *steps > MAX_STEPS {
+            break;
+        }
+    }
     if depth > MAX_DEPTH || *steps > MAX_STEPS {
         return Err("the value is too large or too complex to check against its schema".into());
     }
@@ -164,9 +173,7 @@ fn estimate(
         for member in node.members("unevaluatedProperties").chain(schemas) {
             visit(member, property)?;
         }
-        // Matching the name against a pattern is work too.
-        let patterns = node.members("patternProperties").map(|_| ANYTHING);
-        for member in node.members("propertyNames").chain(patterns) {
+        for member in node.members("propertyNames") {
             visit(member, &name.as_str().into())?;
         }
     }

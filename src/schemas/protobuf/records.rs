@@ -3,6 +3,8 @@
 //! A record begins with the position of its message in the file: a count, and then an index for
 //! each level of nesting, all as zigzag varints. A count of zero stands for the first message.
 
+use std::collections::HashMap;
+
 use prost_reflect::prost::Message;
 use prost_reflect::prost::encoding::{self, DecodeContext, WireType};
 use prost_reflect::{
@@ -16,7 +18,7 @@ use super::declarations::all_messages;
 /// The library recurses for each level, and does not count the levels inside an `Any`.
 const DEPTH_MAX: usize = 64;
 /// Limits the memory of a decoded record, in which two bytes can stand for a whole message.
-const DECODED_BYTES_MAX: usize = 256 << 20;
+const DECODED_BYTES_MAX: usize = 128 << 20;
 /// Estimates of what a decoded message and a decoded value take.
 const MESSAGE_BYTES: usize = 1024;
 const VALUE_BYTES: usize = 128;
@@ -117,6 +119,8 @@ fn check_depth(depth: usize) -> Result<(), String> {
 #[derive(Default)]
 struct Inspector {
     decoded_bytes: usize,
+    /// The length of each enum's longest symbol.
+    symbol_bytes: HashMap<String, usize>,
 }
 
 impl Inspector {
@@ -140,8 +144,12 @@ impl Inspector {
         depth: usize,
     ) -> Result<(), String> {
         check_depth(depth)?;
-        let fields: usize = message.fields().map(|it| it.name().len() + VALUE_BYTES).sum();
-        self.charge(MESSAGE_BYTES + fields)?;
+        self.charge(MESSAGE_BYTES)?;
+        for field in message.fields() {
+            let default = field.field_descriptor_proto().default_value();
+            let value_bytes = self.value_bytes(&field.kind());
+            self.charge(field.name().len() + default.len() + value_bytes)?;
+        }
         let malformed = |_| format!("the data is not a valid {}", message.full_name());
         while !bytes.is_empty() {
             let (number, wire_type) = encoding::decode_key(bytes).map_err(malformed)?;
@@ -156,16 +164,27 @@ impl Inspector {
                 encoding::decode_varint(&mut data).map_err(malformed)?;
             }
             let kind = message.get_field(number).map(|it| it.kind());
-            let kind = kind.or_else(|| Some(message.get_extension(number)?.kind()));
+            let extension = kind.is_none().then(|| message.get_extension(number)).flatten();
+            self.charge(extension.as_ref().map_or(0, |it| it.full_name().len()))?;
+            let kind = kind.or(extension.map(|it| it.kind()));
             if let Some(Kind::Message(inner)) = &kind {
                 self.measure(inner, &mut data, depth + 1)?;
             } else if matches!(kind, Some(Kind::String | Kind::Bytes)) {
                 self.charge(VALUE_BYTES + data.len())?;
             } else {
-                self.charge(VALUE_BYTES.saturating_mul(data.len().max(1)))?;
+                let value_bytes = kind.map_or(VALUE_BYTES, |kind| self.value_bytes(&kind));
+                self.charge(value_bytes.saturating_mul(data.len().max(1)))?;
             }
         }
         Ok(())
+    }
+
+    /// JSON spells out the symbol of an enum's value, which takes one byte in the record.
+    fn value_bytes(&mut self, kind: &Kind) -> usize {
+        let Some(symbols) = kind.as_enum() else { return VALUE_BYTES };
+        let longest = || symbols.values().map(|it| it.name().len()).max().unwrap_or(0);
+        let known = self.symbol_bytes.entry(symbols.full_name().to_owned());
+        VALUE_BYTES + *known.or_insert_with(longest)
     }
 
     fn charge(&mut self, bytes: usize) -> Result<(), String> {

@@ -274,3 +274,16 @@ fn deep_and_expanding_records_are_refused() {
     let deep = (0..120).fold(json!({}), |inner, _| json!({"m": inner}));
     assert_refused(schema.encode(None, &deep), "nested");
 }
+
+#[test]
+fn long_enum_symbols_count_towards_the_size_of_a_record() {
+    let symbol = "A".repeat(500);
+    let schema = schema(&format!("message M {{ repeated E e = 1; }} enum E {{ {symbol} = 0; }}"));
+    let decode = |count| {
+        let mut bytes = vec![0];
+        encoding::bytes::encode(1, &vec![0_u8; count], &mut bytes);
+        schema.decode(&bytes)
+    };
+    assert_eq!(decode(1), Ok(json!({"e": [symbol]})));
+    assert_refused(decode(300_000), "too many");
+}

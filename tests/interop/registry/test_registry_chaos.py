@@ -4,6 +4,7 @@ its topic and the nodes are broken."""
 from concurrent.futures import ThreadPoolExecutor, wait
 
 import pytest
+from confluent_kafka.admin import NewPartitions
 
 import harness
 from harness.clients.schema_registry import ARGUMENTS, call, must, name_of, new_schema, register
@@ -77,6 +78,15 @@ def test_registry_survives_the_loss_of_its_leader(cluster, fault):
     cluster.chaos(fault, node="leader:_schemas-0")
     assert name_of(cluster, schema_id) == f"Before_{fault}"
     assert register(cluster, f"After_{fault}") == schema_id + 1
+
+
+def test_further_partitions_of_the_topic_do_no_harm(shared):
+    schema_id = register(shared, "Narrow")
+    admin = harness.admin(shared.bootstrap)
+    admin.create_partitions([NewPartitions("_schemas", 2)])["_schemas"].result(20)
+    harness.eventually(lambda: len(admin.list_topics(timeout=5).topics["_schemas"].partitions) > 1)
+    assert register(shared, "Wide") == schema_id + 1
+    assert name_of(shared, schema_id) == "Narrow"
 
 
 def test_deleted_topic_is_created_again_without_reusing_ids(shared):
