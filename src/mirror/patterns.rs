@@ -204,6 +204,9 @@ fn compile(patterns: &[&str]) -> Result<Regex, Error> {
     let config = Regex::config()
         .nfa_size_limit(Some(COMPILED_SIZE_MAX))
         .which_captures(WhichCaptures::Implicit)
+        // These only cost time and memory for patterns that match short, whole names.
+        .auto_prefilter(false)
+        .dfa(false)
         .onepass(false);
     Regex::builder().configure(config).build_from_hir(&whole).map_err(|error| {
         let limit =
