@@ -92,6 +92,6 @@ pub use syntax::properties::{Properties, format_properties, parse_properties};
 pub use syntax::throttled_replicas::ThrottledReplicas;
 pub use topic::{
     CleanupPolicy, CompressionType, DECISIVE_TOPIC_KEYS, MIRROR_NAME, MessageTimestampType,
-    TopicConfig, check_topic_setting, check_topic_settings, describe_topic, is_never_mirrored,
-    topic_keys,
+    TopicConfig, check_topic_setting, check_topic_settings, describe_topic, in_topic_units,
+    is_never_mirrored, topic_keys,
 };

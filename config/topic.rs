@@ -313,7 +313,7 @@ fn parse(name: &str, raw: &str) -> Result<(&'static Key, Value), Fault> {
 }
 
 /// Converts a broker default in minutes or hours to a topic's milliseconds.
-fn in_topic_units(broker_name: &str, raw: &str) -> String {
+pub fn in_topic_units(broker_name: &str, raw: &str) -> String {
     let factor = if broker_name.ends_with(".hours") {
         3_600_000
     } else if broker_name.ends_with(".minutes") {

@@ -31,7 +31,7 @@ impl From<Vec<String>> for Report {
 pub struct ActorInfo {
     /// Such as `node/2/partition/orders-0`.
     pub path: String,
-    /// The path of its supervisor; absent for a node.
+    /// The path of its supervisor; absent for a node, and for the schema registry.
     pub parent: Option<String>,
     /// What it currently does, such as `leader` or `follower`.
     pub role: Option<String>,

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::hash::{BuildHasher, RandomState};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use client::producer::partitioner::murmur2;
+use client::producer::partitioner::partition_of_key;
 use embedded::cluster::Cluster;
 use embedded::file::DeclaredTopic;
 
@@ -75,7 +75,13 @@ impl Sample {
             self.key_schema = topic.key_schema.as_ref().map(encoder).transpose()?;
             self.value_schema = topic.value_schema.as_ref().map(encoder).transpose()?;
         }
-        self.encoded_value(id)?;
+        if let Err(error) = self.encoded_value(id) {
+            ensure!(
+                self.encoded_value("1").is_err(),
+                "{error:#}. An id has 16 digits: put {{id}} into a string, a long or the key"
+            );
+            return Err(error);
+        }
         self.encode_key(&self.key(id).unwrap_or_else(|| generated_key(0))).map(drop)
     }
 
@@ -102,8 +108,8 @@ impl Sample {
     pub fn partition_of(&self, key: &str) -> i32 {
         // A key that cannot be encoded is reported when its record is written.
         let bytes = self.encode_key(key).unwrap_or_else(|_| key.into());
-        let hash = i64::from(murmur2(&bytes) & 0x7fff_ffff);
-        i32::try_from(hash % i64::from(self.partitions)).unwrap_or_default()
+        let count = usize::try_from(self.partitions).unwrap_or(1);
+        partition_of_key(&bytes, count).try_into().unwrap_or_default()
     }
 
     /// A key that fits its topic, but that no valid record has.

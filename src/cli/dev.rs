@@ -336,7 +336,7 @@ async fn serve(
     let differences = with_notice("creating topics and records", cluster.fill(file)).await?;
     differences.iter().for_each(|difference| tracing::warn!("{difference}"));
     if !differences.is_empty() && mirror.is_none() {
-        tracing::warn!("to delete all data and start as declared, run 'heliograph chaos reset'");
+        tracing::warn!("to start over as declared, run 'heliograph chaos reset --delete-data'");
     }
     ready.warnings.extend(differences);
     ready.ready_ms = started.elapsed().as_millis();

@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 use config::{Credentials, SecurityProtocol};
 use serde::Serialize;
 
+const LIBRDKAFKA_SUFFIX: &str = ".librdkafka.conf";
+
 /// The paths of one client's settings, `key=value` on each line, including `bootstrap.servers`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
@@ -14,6 +16,31 @@ pub struct ClientFiles {
     pub java: PathBuf,
     /// For clients built on librdkafka, and `kcat -F`.
     pub librdkafka: PathBuf,
+}
+
+impl ClientFiles {
+    pub(super) fn named(directory: &Path, stem: &str) -> ClientFiles {
+        ClientFiles {
+            java: directory.join(format!("{stem}.properties")),
+            librdkafka: directory.join(format!("{stem}{LIBRDKAFKA_SUFFIX}")),
+        }
+    }
+
+    /// The users for whom any run has written files into `directory`.
+    pub(super) fn users_in(directory: &Path) -> io::Result<Vec<String>> {
+        let mut users = Vec::new();
+        for entry in std::fs::read_dir(directory)? {
+            let name = entry?.file_name();
+            users
+                .extend(name.to_string_lossy().strip_suffix(LIBRDKAFKA_SUFFIX).map(str::to_owned));
+        }
+        Ok(users)
+    }
+
+    pub(super) fn remove(&self) -> io::Result<()> {
+        std::fs::remove_file(&self.librdkafka)?;
+        std::fs::remove_file(&self.java)
+    }
 }
 
 /// What goes into the files.
@@ -50,10 +77,7 @@ impl ClientSpec<'_> {
                 &format!("sasl.mechanism=PLAIN\nsasl.username={name}\nsasl.password={password}\n");
         }
         let stem = self.user.map_or("client", |user| &user.username);
-        let files = ClientFiles {
-            java: directory.join(format!("{stem}.properties")),
-            librdkafka: directory.join(format!("{stem}.librdkafka.conf")),
-        };
+        let files = ClientFiles::named(directory, stem);
         write_private(&files.java, &escape_properties(&java))?;
         write_private(&files.librdkafka, &native)?;
         Ok(files)

@@ -3,33 +3,39 @@
 
 mod differences;
 mod ledger;
+mod registration;
 mod seeding;
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use actors::process::chaos::test_client::TestClient;
 use actors::process::chaos::{Chaos, InitialState};
-use anyhow::Context;
 use chaos::ErrorKind;
 use futures_util::future::BoxFuture;
 use protocol::messages::create_topics_request::CreatableTopic;
-use registry::{NewSchema, Registry, Version};
+use registry::Registry;
+use tokio::task::spawn_blocking;
 
+use self::registration::{Registration, register};
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
-use crate::file::{ClusterFile, DeclaredTopic, Subject};
+use crate::file::{ClusterFile, DeclaredTopic, Sources, Subject};
 use crate::topics;
 
 /// In a kept directory, this file says which records have been seeded.
 const LEDGER_FILE: &str = "seeded.json";
 
+/// Marks a kept directory whose `_schemas` has ids of our registry, even in a run without it.
+const REGISTRY_MARKER: &str = "had-schema-registry";
+
 #[derive(Debug)]
 struct Contents {
     topics: Vec<DeclaredTopic>,
     subjects: Vec<Subject>,
+    sources: Option<Sources>,
     registry: Option<Registry>,
+    has_schema_ids: bool,
     /// `None` if the data does not outlive the process.
     ledger: Option<PathBuf>,
 }
@@ -52,7 +58,10 @@ impl Cluster {
     #[doc(hidden)]
     pub fn fill(&self, file: ClusterFile) -> BoxFuture<'_, Result<Vec<String>>> {
         let is_kept = self.directory.temporary().is_none();
-        let contents = Contents {
+        let marker = self.dir().join(REGISTRY_MARKER);
+        let mut contents = Contents {
+            sources: file.sources,
+            has_schema_ids: self.registry().is_some(),
             topics: file.topics,
             subjects: file.subjects,
             registry: self.registry().cloned(),
@@ -60,6 +69,15 @@ impl Cluster {
         };
         // Boxed, or each crate that awaits it would compile it again.
         Box::pin(async move {
+            if is_kept {
+                let has_registry = contents.has_schema_ids;
+                let remember = move || match has_registry {
+                    true => std::fs::write(marker, "").map(|()| true),
+                    false => marker.try_exists(),
+                };
+                let had_registry = spawn_blocking(remember).await.map_err(Error::start)?;
+                contents.has_schema_ids = had_registry.map_err(Error::start)?;
+            }
             let client = TestClient::new(self.nodes.handle());
             let (image, mut missing, mut warnings) = (client.image()?, Vec::new(), Vec::new());
             for declared in &contents.topics {
@@ -78,7 +96,8 @@ impl Cluster {
             if !contents.topics.is_empty() {
                 actors::node::readiness::wait_for_partitions(&brokers).await;
             }
-            warnings.extend(contents.register_and_seed(&client).await.map_err(Error::start)?);
+            warnings
+                .extend(contents.add_schemas_and_records(&client).await.map_err(Error::start)?);
             self.nodes.chaos().set_initial_state(Arc::new(contents));
             Ok(warnings)
         })
@@ -86,64 +105,46 @@ impl Cluster {
 }
 
 impl Contents {
-    async fn register_and_seed(&self, client: &TestClient) -> anyhow::Result<Vec<String>> {
-        let (mut registered, mut warnings) = (BTreeMap::new(), Vec::new());
-        for subject @ Subject { name, place, .. } in &self.subjects {
-            let registry = self.registry.as_ref().context("schemas need the schema registry")?;
-            let why = match subject.new_schema(&registered) {
-                Err(missing) => format!("it refers to '{missing}'"),
-                Ok(schema) => match register(registry, subject, schema).await {
-                    Ok(version) => {
-                        registered.insert(name.clone(), version);
-                        continue;
-                    }
-                    Err(refusal) if refusal.status() < 500 => refusal.message,
-                    Err(failure) => return Err(failure.into()),
-                },
-            };
-            warnings.push(format!("{place}: the schema of '{name}' was not registered: {why}"));
+    /// Returns the differences that remain.
+    async fn add_schemas_and_records(&self, client: &TestClient) -> anyhow::Result<Vec<String>> {
+        if self.sources.is_none() {
+            return Ok(Vec::new());
         }
-        let seeding = seeding::seed(client, &self.topics, &registered, self.ledger.as_deref());
-        warnings.extend(Box::pin(seeding).await?);
-        Ok(warnings)
+        let Registration { versions, mut differences } = match &self.registry {
+            Some(registry) => Box::pin(register(registry, &self.subjects)).await?,
+            None => Registration::default(),
+        };
+        let seeding = seeding::seed(client, &self.topics, &versions, self.ledger.as_deref());
+        differences.extend(Box::pin(seeding).await?);
+        Ok(differences)
     }
-}
 
-async fn register(
-    registry: &Registry,
-    subject: &Subject,
-    schema: NewSchema,
-) -> Result<Version, registry::Error> {
-    if let Some(level) = subject.compatibility.clone() {
-        let name = subject.name.clone();
-        registry.change(move |state| state.decide_compatibility(Some(&name), &level)).await?;
+    async fn restore(&self, chaos: &Chaos) -> anyhow::Result<Vec<String>> {
+        // A client must neither find its subject missing, nor register its version first.
+        let mut _hold = None;
+        if let Some(registry) = &self.registry {
+            _hold = Some(registry.hold_clients().await);
+            registry.change(|state| Ok(state.decide_reset())).await?;
+        }
+        let differences = self.add_schemas_and_records(&TestClient::new(chaos.cluster())).await?;
+        anyhow::ensure!(differences.is_empty(), "{}", differences.join("; "));
+        let Some(sources) = self.sources.clone() else { return Ok(Vec::new()) };
+        Ok(spawn_blocking(move || sources.edit_warnings()).await?)
     }
-    let name = subject.name.clone();
-    registry.change(move |state| state.decide_register(&name, &schema)).await
 }
 
 impl InitialState for Contents {
     fn topics(&self) -> Vec<CreatableTopic> {
-        self.topics.iter().map(|declared| declared.topic.creatable()).collect()
+        let topics = self.topics.iter().map(|declared| declared.topic.creatable());
+        topics.filter(|topic| Some(topic.name.as_str()) != self.kept_topic()).collect()
     }
 
     fn kept_topic(&self) -> Option<&'static str> {
-        self.registry.as_ref().map(|_| registry::TOPIC)
+        self.has_schema_ids.then_some(registry::TOPIC)
     }
 
-    fn refill<'a>(&'a self, chaos: &'a Chaos) -> BoxFuture<'a, Result<(), chaos::Error>> {
-        Box::pin(async move {
-            if let Some(registry) = &self.registry {
-                let emptied = registry.change(|state| Ok(state.decide_reset())).await;
-                emptied.map_err(|error| ErrorKind::Failed.because(error.message))?;
-            }
-            // A difference remains only if a client has interfered.
-            let why = match self.register_and_seed(&TestClient::new(chaos.cluster())).await {
-                Ok(differences) if differences.is_empty() => return Ok(()),
-                Ok(differences) => differences.join("; "),
-                Err(error) => format!("{error:#}"),
-            };
-            Err(ErrorKind::Failed.because(why))
-        })
+    fn refill<'a>(&'a self, chaos: &'a Chaos) -> BoxFuture<'a, Result<Vec<String>, chaos::Error>> {
+        let failed = |error| ErrorKind::Failed.because(format!("{error:#}"));
+        Box::pin(async move { self.restore(chaos).await.map_err(failed) })
     }
 }

@@ -4,6 +4,7 @@
 
 mod place;
 mod records;
+mod retention;
 mod start;
 mod subjects;
 #[cfg(test)]
@@ -19,7 +20,9 @@ use protocol::ids::NodeId;
 
 pub use self::place::Error;
 use self::place::Place;
+pub(crate) use self::place::Sources;
 pub use self::records::SeedRecord;
+pub(crate) use self::retention::may_delete_records;
 pub(crate) use self::subjects::Subject;
 pub use self::subjects::TopicSchema;
 use self::yaml::{Entry, Node};
@@ -56,6 +59,8 @@ pub struct ClusterFile {
     pub topics: Vec<DeclaredTopic>,
     /// Each comes after those that it refers to.
     pub(crate) subjects: Vec<Subject>,
+    /// `None` if only options declare the cluster.
+    pub(crate) sources: Option<Sources>,
     /// The lines of the broker settings, by node and name.
     setting_places: BTreeMap<(Option<NodeId>, String), Place>,
 }
@@ -101,6 +106,10 @@ impl ClusterFile {
         for topic in topics {
             file.topics.push(read_topic(topic, &schemas)?);
         }
+        let records = file.topics.iter().flat_map(|topic| &topic.records);
+        let places = file.subjects.iter().flat_map(|subject| &subject.source);
+        let places = places.chain(records.map(|record| &record.place)).chain([&root.place]);
+        file.sources = Some(Sources::of(places));
         Ok(file)
     }
 

@@ -16,7 +16,9 @@ use config::{
 };
 use net::CertificateAuthority;
 use protocol::error_code::ErrorCode;
-use protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
+use protocol::messages::alter_user_scram_credentials_request::{
+    ScramCredentialDeletion, ScramCredentialUpsertion,
+};
 use protocol::messages::{AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse};
 
 use crate::client_files::{ClientFiles, ClientSpec, plain_module, write_private};
@@ -39,6 +41,8 @@ pub struct SecurityOptions {
 pub struct Security {
     protocol: SecurityProtocol,
     users: Vec<Credentials>,
+    /// Those of an earlier run that are no longer declared.
+    former_users: Vec<String>,
     directory: PathBuf,
     pub ca_certificate: Option<PathBuf>,
     /// Only if a listener requests certificates.
@@ -56,9 +60,11 @@ impl SecurityOptions {
     /// The options are invalid, or the certificates or their directory cannot be created.
     pub fn apply(&self, spec: &mut DevSpec) -> Result<Security> {
         self.check()?;
-        let http_token = self.add_token(spec);
         let protocol = match (self.tls, self.users.is_empty()) {
-            (false, true) => return Ok(Security { http_token, ..Security::default() }),
+            (false, true) => {
+                let http_token = self.add_token(spec, random_secret());
+                return Ok(Security { http_token, ..Security::default() });
+            }
             (true, true) => SecurityProtocol::Ssl,
             (false, false) => SecurityProtocol::SaslPlaintext,
             (true, false) => SecurityProtocol::SaslSsl,
@@ -67,7 +73,12 @@ impl SecurityOptions {
         let directory = std::path::absolute(spec.dir.join("security"))?;
         let failed = format!("cannot write to {}", directory.display());
         std::fs::create_dir_all(&directory).context(failed)?;
+        let mut former_users = ClientFiles::users_in(&directory)?;
+        former_users.retain(|name| self.users.iter().all(|user| user.username != *name));
+        let token = kept_token(&directory.join("http.token"), former_users.is_empty())?;
+        let http_token = self.add_token(spec, token);
         let mut security = Security {
+            former_users,
             protocol,
             users: self.users.clone(),
             directory,
@@ -90,14 +101,14 @@ impl SecurityOptions {
     }
 
     /// The HTTP port can read and delete all topics, so it is open only if everything else is.
-    fn add_token(&self, spec: &mut DevSpec) -> Option<Secret> {
+    fn add_token(&self, spec: &mut DevSpec, generated: Secret) -> Option<Secret> {
         let is_open = self.users.is_empty()
             && !requests_certificates(spec)
             && !spec.overrides.contains_key("console.token");
         if is_open {
             return None;
         }
-        let token = spec.overrides.get("chaos.token").map_or_else(random_secret, Secret::new);
+        let token = spec.overrides.get("chaos.token").map_or(generated, Secret::new);
         set(spec, "chaos.token", token.reveal());
         Some(token)
     }
@@ -214,7 +225,8 @@ impl Security {
         }
     }
 
-    /// Gives the users their SCRAM credentials, and waits until every node has them.
+    /// Gives the users their SCRAM credentials, revokes those of former users, and waits until
+    /// every node has the change.
     ///
     /// # Errors
     /// The cluster refuses a user, or does not respond, or a node does not get the users in time.
@@ -227,7 +239,11 @@ impl Security {
             let users = self.users.clone();
             let salt = move || users.iter().map(|user| upsertion(user, mechanism)).collect();
             let upsertions = tokio::task::spawn_blocking(salt).await?;
-            let request = AlterUserScramCredentialsRequest { upsertions, deletions: Vec::new() };
+            let mut revoked = self.former_users.clone();
+            revoked.retain(|name| host.image().scram.get(name, mechanism).is_some());
+            let deletion = |name| ScramCredentialDeletion { name, mechanism: mechanism.id() };
+            let deletions = revoked.into_iter().map(deletion).collect();
+            let request = AlterUserScramCredentialsRequest { upsertions, deletions };
             let response = link.call(request.into(), TIMEOUT).await?;
             for result in AlterUserScramCredentialsResponse::try_from(response)?.results {
                 let code = ErrorCode::from_code(result.error_code);
@@ -239,7 +255,23 @@ impl Security {
             let has_users = broker.host.wait_for_image(TIMEOUT, |own| own.scram == image.scram);
             ensure!(has_users.await, "node {id} did not get the users within {TIMEOUT:?}");
         }
-        Ok(())
+        // Last, because after a crash these files show whom to revoke.
+        let files = self.former_users.iter().map(|name| ClientFiles::named(&self.directory, name));
+        let files = Vec::from_iter(files);
+        let remove = move || files.iter().try_for_each(ClientFiles::remove);
+        tokio::task::spawn_blocking(remove).await?.context("cannot remove a former user's files")
+    }
+}
+
+/// Keeps the token of an earlier run if `may_reuse`, so that the console's address stays the same.
+fn kept_token(file: &Path, may_reuse: bool) -> Result<Secret> {
+    let new = random_secret();
+    match std::fs::read_to_string(file) {
+        Ok(old) if may_reuse && old.len() == new.reveal().len() => Ok(Secret::new(old)),
+        Ok(_) | Err(_) => {
+            write_private(file, new.reveal()).with_context(|| file.display().to_string())?;
+            Ok(new)
+        }
     }
 }
 

@@ -52,8 +52,8 @@ pub trait InitialState: std::fmt::Debug + Send + Sync {
     /// The schema registry's topic, which is not deleted because it knows the ids in use.
     fn kept_topic(&self) -> Option<&'static str>;
 
-    /// Restores the schemas and the records, once the new topics serve.
-    fn refill<'a>(&'a self, chaos: &'a Chaos) -> BoxFuture<'a, Result<(), Error>>;
+    /// Restores the schemas and the records, once the new topics serve. Returns warnings.
+    fn refill<'a>(&'a self, chaos: &'a Chaos) -> BoxFuture<'a, Result<Vec<String>, Error>>;
 }
 
 /// The controls of one development cluster.
@@ -108,7 +108,7 @@ impl Controls {
         deadline: Deadline,
     ) -> Result<Report, Error> {
         let report: BoxFuture<'_, Result<Report, Error>> = match command {
-            Command::Reset {} => reported(self.reset(chaos)),
+            Command::Reset {} => Box::pin(self.reset(chaos)),
             Command::Clear { topics, .. } => Box::pin(self.clear(topics, deadline)),
             Command::Produce { topic, records, base64 } => {
                 Box::pin(records::produce(client, topic, records, *base64))

@@ -9,7 +9,7 @@ use client::text::plural;
 use protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use raft::TopicImage;
 
-use crate::file::DeclaredTopic;
+use crate::file::{DeclaredTopic, may_delete_records};
 
 /// Adds partitions and changes settings. Returns a sentence for each difference that remains.
 pub async fn apply(
@@ -81,41 +81,8 @@ async fn apply_settings(client: &TestClient, declared: &DeclaredTopic) -> Result
     Ok(kept)
 }
 
-/// Whether the new value lets the brokers delete records that the old one keeps.
-fn may_delete_records(key: &str, old: &str, new: &str) -> bool {
-    // A negative limit is no limit.
-    let limit = |value: &str| value.trim().parse().unwrap_or(u64::MAX);
-    match key {
-        "cleanup.policy" => new.split(',').any(|policy| !old.contains(policy.trim())),
-        "retention.ms" | "retention.bytes" | "delete.retention.ms" | "min.compaction.lag.ms" => {
-            limit(new) < limit(old)
-        }
-        _ => false,
-    }
-}
-
 async fn has_records(client: &TestClient, topic: &str) -> Result<bool> {
     let partitions = client.partitions_of(topic)?;
     let starts = client.offsets(&partitions, OffsetSpec::Earliest).await?;
     Ok(starts != client.offsets(&partitions, OffsetSpec::Latest(Isolation::Uncommitted)).await?)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_new_policy_or_a_lower_limit_may_delete_records() {
-        for (key, old, new, expected) in [
-            ("cleanup.policy", "delete", "compact", true),
-            ("cleanup.policy", "compact", "compact,delete", true),
-            ("cleanup.policy", "compact,delete", "compact", false),
-            ("retention.ms", "-1", "1000", true),
-            ("retention.ms", "1000", "-1", false),
-            ("retention.bytes", "1000", "999", true),
-            ("max.message.bytes", "1000", "999", false),
-        ] {
-            assert_eq!(may_delete_records(key, old, new), expected, "{key}: {old} to {new}");
-        }
-    }
 }

@@ -30,6 +30,8 @@ pub struct TopicEntry {
     pub topic_id: String,
     /// The fingerprints of the records. Equal records appear as often as they were written.
     pub seeded: Vec<u64>,
+    /// How the first keys and values were encoded, such as `plain keys and AVRO values`.
+    pub encoding: String,
     pub pending: Vec<PendingWrite>,
 }
 

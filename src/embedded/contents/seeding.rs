@@ -31,9 +31,6 @@ pub async fn seed(
     registered: &BTreeMap<String, Version>,
     ledger_path: Option<&Path>,
 ) -> Result<Vec<String>> {
-    if topics.iter().all(|declared| declared.place.is_none()) {
-        return Ok(Vec::new());
-    }
     let mut ledger = Ledger::load(ledger_path).await?;
     ledger.recover(client).await?;
     let (writes, warnings) = plan(&*client.image()?, topics, registered, &mut ledger)?;
@@ -84,7 +81,16 @@ fn plan(
         let (new, removed) = compare(&declared.records, &entry.seeded);
         if removed > 0 {
             let records = plural(removed, "record");
-            warnings.push(format!("topic {name} was seeded with {records} that the file lacks"));
+            warnings.push(format!(
+                "topic {name} was seeded with {records} that the file no longer has, and \
+                 consumers can still read the old content"
+            ));
+        }
+        if entry.seeded.is_empty() {
+            entry.encoding = encoding(declared);
+        } else if entry.encoding != encoding(declared) {
+            let (old, new) = (&entry.encoding, encoding(declared));
+            warnings.push(format!("topic {name} was seeded with {old}, not with {new}"));
         }
         let mut schemas = declared.key_schema.iter().chain(&declared.value_schema);
         if !new.is_empty() && schemas.any(|schema| !registered.contains_key(&schema.subject)) {
@@ -103,6 +109,12 @@ fn plan(
         }
     }
     Ok((writes, warnings))
+}
+
+fn encoding(topic: &DeclaredTopic) -> String {
+    let [keys, values] = [&topic.key_schema, &topic.value_schema]
+        .map(|part| part.as_ref().map_or("plain", |part| part.schema.format().name()));
+    format!("{keys} keys and {values} values")
 }
 
 /// The records that were not seeded yet, and the number of seeded ones that are not declared.

@@ -1,10 +1,12 @@
 //! Where in a file something was declared, and the errors that point there.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::SystemTime;
 
 /// Declared files stay in memory, because each reset needs them again.
 const FILE_BYTES_MAX: u64 = 64 << 20;
@@ -46,6 +48,31 @@ impl fmt::Display for Place {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}", self.file.display(), self.line)
     }
+}
+
+/// The files that a declaration was read from, with the times of their last changes.
+#[derive(Debug, Clone)]
+pub struct Sources(BTreeMap<Arc<Path>, Option<SystemTime>>);
+
+impl Sources {
+    pub(super) fn of<'a>(places: impl Iterator<Item = &'a Place>) -> Sources {
+        let mut files = BTreeMap::new();
+        for Place { file, .. } in places {
+            files.entry(Arc::clone(file)).or_insert_with(|| modified(file));
+        }
+        Sources(files)
+    }
+
+    /// A warning for each file that has been edited since it was read. Blocks on the disk.
+    pub fn edit_warnings(&self) -> Vec<String> {
+        let edited = self.0.iter().filter(|(file, read)| modified(file) > **read);
+        let advice = "has changed since the start: restart the cluster to apply that";
+        edited.map(|(file, _)| format!("{} {advice}", file.display())).collect()
+    }
+}
+
+fn modified(file: &Path) -> Option<SystemTime> {
+    file.metadata().ok()?.modified().ok()
 }
 
 /// Reads a file without the byte order mark that some editors add.

@@ -59,10 +59,13 @@ impl ClusterFile {
         let scratch_path = scratch.as_ref().map_or(Path::new("data"), DataDirectory::path);
         let mut trial = DevSpec { dir: scratch_path.to_owned(), ..spec.clone() };
         self.security.apply(&mut trial)?;
-        let warnings = self.check_settings(&trial, strict)?;
+        let mut warnings = self.check_settings(&trial, strict)?;
         self.check_topics(spec.nodes)?;
         let directory = DataDirectory::open(dir, command)?;
         directory.path().clone_into(&mut spec.dir);
+        if let Some(dir) = dir {
+            warnings.extend(self.keep_retention(dir, spec)?);
+        }
         let security = self.security.apply(spec)?;
         Ok((directory, security, warnings))
     }
@@ -151,6 +154,10 @@ impl ClusterFile {
 
 /// Why a setting cannot be given for `node`, or for all nodes.
 fn misplaced(spec: &DevSpec, node: Option<NodeId>, key: &str) -> Option<String> {
+    if let Some(variable) = key.strip_prefix("KAFKA_") {
+        let name = variable.to_lowercase().replace('_', ".");
+        return Some(format!("'{key}' is a container's variable: write it as {name}"));
+    }
     if PER_NODE.contains(&key) {
         return Some(format!(
             "'{key}' cannot be set: each node gets its own (see dev's --nodes, --port, --listen, \

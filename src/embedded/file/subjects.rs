@@ -22,7 +22,7 @@ pub(crate) struct Subject {
     format: Format,
     text: String,
     /// The start of the schema's own file, if it has one.
-    source: Option<Place>,
+    pub(super) source: Option<Place>,
     /// The subject for each name that the schema refers to.
     references: Vec<(String, String)>,
     message: Option<String>,

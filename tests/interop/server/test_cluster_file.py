@@ -4,6 +4,7 @@ import json
 import os
 import signal
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from confluent_kafka import TopicPartition
@@ -106,6 +107,56 @@ def test_restart_adds_what_is_new_and_names_what_would_cost_data(tmp_path):
         cluster.chaos("reset")
         assert records.values(cluster, "typed")[0].endswith("one")
         assert restart(cluster) == ""
+
+
+def test_edited_broker_settings_delete_nothing_unless_an_option_repeats_them(tmp_path):
+    topics = "topics: {orders: {records: [value: a]}}\n"
+    (tmp_path / "kafka.yaml").write_text(topics + "settings: {log.retention.hours: 1000}")
+    with with_file(tmp_path) as cluster:
+        for settings in ["", "settings: {log.retention.ms: 1}"]:
+            (tmp_path / "kafka.yaml").write_text(topics + settings)
+            assert "keep log.retention.ms=3600000000" in restart(cluster)
+            cluster.chaos("run-retention")
+            assert records.values(cluster, "orders") == ["a"]
+        for overrides in [{"log.retention.ms": 1}, {}]:
+            cluster.overrides = overrides
+            assert restart(cluster) == ""
+            assert setting(cluster, "orders", "retention.ms") == "1"
+
+
+def test_removed_user_loses_the_credentials_and_only_that_changes_the_token(tmp_path):
+    (tmp_path / "kafka.yaml").write_text("users: {admin: a, bob: b}")
+    with with_file(tmp_path) as cluster:
+        token = cluster.token
+        for users, has_bob in [("admin: a, bob: b", True), ("admin: a", False)]:
+            (tmp_path / "kafka.yaml").write_text(f"users: {{{users}}}")
+            restart(cluster)
+            listed = servers.run("kafka-configs", "--bootstrap-server", cluster.bootstrap,
+                                 "--command-config", cluster.ready["client_config"]["java"],
+                                 "--describe", "--entity-type", "users").stdout
+            assert "admin" in listed and ("bob" in listed) == has_bob
+            assert (cluster.token == token) == has_bob
+
+
+def test_reset_keeps_ids_and_order_whatever_clients_and_other_runs_do(tmp_path):
+    def register(name):
+        registry = SchemaRegistryClient({"url": cluster.ready["schema_registry"]})
+        return registry.register_schema("orders-value", Schema(f'"{name}"', "AVRO"))
+
+    declare(tmp_path, orders={"value_schema": {"type": "avro", "text": '"int"'}})
+    with with_file(tmp_path, "--schema-registry-port", 0) as cluster, ThreadPoolExecutor() as pool:
+        resets = pool.submit(lambda: [cluster.chaos("reset") for _ in range(5)])
+        while not resets.done():
+            assert register("long") == 2
+        assert resets.result() and register("long") == 2
+        assert "keeps version 2 as its latest" in restart(cluster)
+        declare(tmp_path)
+        assert "kafka.yaml has changed" in cluster.report("reset")["warnings"][0]
+        for arguments in [[], ["--schema-registry-port", 0]]:
+            cluster.arguments = arguments
+            restart(cluster)
+            cluster.chaos("reset")
+        assert register("string") == 3
 
 
 @pytest.mark.skipif(not FAILPOINTS, reason="HELIOGRAPH_FAILPOINTS_BIN is not set")

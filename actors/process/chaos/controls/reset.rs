@@ -4,7 +4,7 @@
 //! deleted last, so that no member can commit an old offset for a new topic. Transactional ids
 //! stay, so that idle producers can continue.
 
-use chaos::Error;
+use chaos::{Error, Report};
 use coordinator::GroupCommand;
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicId;
@@ -31,7 +31,7 @@ const DELETE_SETTING: i8 = 1;
 
 impl Controls {
     /// Resets the cluster. Returns the topics, groups, transactions and mirrors that it removed.
-    pub async fn reset(&self, chaos: &Chaos) -> Result<Vec<String>, Error> {
+    pub async fn reset(&self, chaos: &Chaos) -> Result<Report, Error> {
         let _lock = self.command_lock.lock().await;
         // Waiting for recovery takes a heartbeat from each node, so a timeout of zero skips the
         // wait if nothing was broken.
@@ -51,10 +51,11 @@ impl Controls {
         retry(|| self.replace_topics()).await?;
         self.remove_from_groups(&GroupCommand::DeleteAll).await?;
         chaos.journal().into_iter().for_each(|journal| journal.clear());
+        let mut report = Report::from([topics, groups, transactions, mirrors].concat());
         if let Some(state) = self.initial_state() {
-            state.refill(chaos).await?;
+            report.warnings = state.refill(chaos).await?;
         }
-        Ok([topics, groups, transactions, mirrors].concat())
+        Ok(report)
     }
 
     /// Deletes all topics and mirrors, and recreates the initial topics. Fails with a temporary

@@ -1,0 +1,80 @@
+//! Registers the declared schemas, and names what the registry has from earlier runs instead.
+
+use std::collections::BTreeMap;
+
+use registry::{Error, NewSchema, Registry, State, Version};
+
+use crate::file::Subject;
+
+/// The HTTP status for an incompatible schema.
+const CONFLICT: u16 = 409;
+/// From this HTTP status on, the fault is not the schema's.
+const SERVER_ERROR: u16 = 500;
+
+/// The outcome for all subjects of a file.
+#[derive(Debug, Default)]
+pub struct Registration {
+    /// By subject. Those that were refused are missing.
+    pub versions: BTreeMap<String, Version>,
+    /// A sentence for each difference that remains.
+    pub differences: Vec<String>,
+}
+
+pub async fn register(registry: &Registry, subjects: &[Subject]) -> Result<Registration, Error> {
+    let Registration { mut versions, mut differences } = Registration::default();
+    for subject @ Subject { name, place, .. } in subjects {
+        let why = match subject.new_schema(&versions) {
+            Err(missing) => format!("it refers to '{missing}'"),
+            Ok(schema) => match register_one(registry, subject, schema).await {
+                Ok(version) => {
+                    versions.insert(name.clone(), version);
+                    continue;
+                }
+                Err(refusal) if refusal.status() == CONFLICT => {
+                    format!("{} In the file, that is 'compatibility: NONE'.", refusal.message)
+                }
+                Err(refusal) if refusal.status() < SERVER_ERROR => refusal.message,
+                Err(failure) => return Err(failure),
+            },
+        };
+        differences.push(format!("{place}: the schema of '{name}' was not registered: {why}"));
+    }
+    let subjects = subjects.to_vec();
+    let compare = move |state: &State| {
+        for subject in &subjects {
+            differences.extend(leftovers(state, subject, versions.get(&subject.name)));
+        }
+        Ok(Registration { versions, differences })
+    };
+    registry.read(compare).await
+}
+
+async fn register_one(
+    registry: &Registry,
+    subject: &Subject,
+    schema: NewSchema,
+) -> Result<Version, Error> {
+    if let Some(level) = subject.compatibility.clone() {
+        let name = subject.name.clone();
+        registry.change(move |state| state.decide_compatibility(Some(&name), &level)).await?;
+    }
+    let name = subject.name.clone();
+    registry.change(move |state| state.decide_register(&name, &schema)).await
+}
+
+/// What a subject has beyond its declaration.
+fn leftovers(state: &State, subject: &Subject, declared: Option<&Version>) -> Vec<String> {
+    let (Subject { name, place, .. }, mut kept) = (subject, Vec::new());
+    if let (Some(declared), Some(latest)) = (declared, state.versions(name).pop())
+        && latest.version > declared.version
+    {
+        let (latest, declared) = (latest.version, declared.version);
+        kept.push(format!(
+            "version {latest} as its latest, while the file has version {declared}"
+        ));
+    }
+    if let Some(level) = state.own_level(name).filter(|_| subject.compatibility.is_none()) {
+        kept.push(format!("the compatibility {level}, which the file does not have"));
+    }
+    kept.iter().map(|what| format!("{place}: subject '{name}' keeps {what}")).collect()
+}
