@@ -207,7 +207,9 @@ impl<'a> Encoder<'a> {
             "double" => Datum::Double(floating_point(value)?),
             "string" => Datum::String(value.as_str()?.to_owned()),
             "bytes" if matches!(schema, Schema::Decimal(_)) => {
-                Datum::Decimal(Decimal::new(self.bytes(schema, value)?).ok()?)
+                // Schemas often give zero as an empty default, which the library refuses.
+                let bytes = self.bytes(schema, value)?;
+                Datum::Decimal(Decimal::new(if bytes.is_empty() { vec![0] } else { bytes }).ok()?)
             }
             "bytes" => Datum::Bytes(self.bytes(schema, value)?),
             "fixed" => {

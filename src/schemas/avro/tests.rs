@@ -139,6 +139,11 @@ fn compatibility_follows_schema_resolution() {
         (&logical("int", "time-millis"), &logical("int", "date"), "the writer's date"),
         (&logical("long", "time-micros"), &logical("int", "time-millis"), "Breaking"),
         (&of(&["'string','default':null"]), &of(&[]), "default does not fit"),
+        (
+            &of(&["{'type':'bytes','logicalType':'decimal','precision':4},'default':''"]),
+            &of(&[]),
+            "",
+        ),
         (&of(&["'string','default':null"]), &of(&["'string'"]), ""),
         (&of(&[&format!("{has_int},'default':{{}}")]), &of(&[]), "default does not fit"),
         (&array("'int'"), &array("'string'"), "the writer's string"),
