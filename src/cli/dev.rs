@@ -235,7 +235,7 @@ fn parse_container_listener(text: &str) -> Result<HostPort, String> {
 pub fn run(arguments: &Arguments, started: Instant) -> Result<()> {
     logging::start("warn", logging::LogFormat::Text);
     ready_file::remove(arguments.ready_file.as_deref())?;
-    let file = declaration(arguments)?;
+    let mut file = declaration(arguments)?;
     let mirror = arguments.mirror_from.as_ref().zip(arguments.topics.as_ref());
     let mirror = mirror.map(|(source, topics)| MirrorSpec::new(source, topics, arguments, &file));
     let mirror = mirror.transpose()?;

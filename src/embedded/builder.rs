@@ -165,7 +165,7 @@ impl ClusterBuilder {
     /// [`Error::Start`], or [`Error::Refused`] for an invalid topic. Nothing is left running.
     pub fn start(self) -> Result<Cluster> {
         cluster::outside_runtime(|| {
-            let file = self.declaration()?;
+            let mut file = self.declaration()?;
             let mut spec = self.spec(&file).map_err(Error::start)?;
             // A setting without effect is an error, unless it may be in a file that dev accepts.
             let strict = self.file.is_none();

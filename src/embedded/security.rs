@@ -10,6 +10,7 @@ use actors::host::peers::Plane;
 use actors::process::dev::{ClientAccess, DevCluster, DevSpec};
 use actors::runtime::entropy::Entropy;
 use anyhow::{Context, Result, ensure};
+use chaos::{Command, Endpoint, NodeRef};
 use config::{
     Credentials, HostPort, KeyStore, SCRAM_ITERATIONS_MIN, SaltedPassword, SaslConfig,
     ScramMechanism, Secret, SecurityProtocol, SourceSecurity, Store, TlsConfig,
@@ -234,6 +235,12 @@ impl Security {
         let first = cluster.brokers().values().next().filter(|_| !self.users.is_empty());
         let Some(host) = first.map(|broker| &broker.host) else { return Ok(()) };
         let link = host.peers.link(host.node_id(), Plane::Data);
+        if !self.former_users.is_empty() {
+            // One of them may have logged in already, and a connection outlives its credentials.
+            let (from, to) = (Endpoint::Node(NodeRef::All), Endpoint::Clients);
+            let cut = Command::Cut { from, to, one_way: false, reset: true, dial: false };
+            cluster.chaos().execute(cut).await?;
+        }
         // A request may name a user only once.
         for mechanism in ScramMechanism::ALL {
             let users = self.users.clone();
@@ -255,11 +262,18 @@ impl Security {
             let has_users = broker.host.wait_for_image(TIMEOUT, |own| own.scram == image.scram);
             ensure!(has_users.await, "node {id} did not get the users within {TIMEOUT:?}");
         }
-        // Last, because after a crash these files show whom to revoke.
+        if self.former_users.is_empty() {
+            return Ok(());
+        }
+        // Only now, because after a crash these files show whom to revoke.
         let files = self.former_users.iter().map(|name| ClientFiles::named(&self.directory, name));
         let files = Vec::from_iter(files);
         let remove = move || files.iter().try_for_each(ClientFiles::remove);
-        tokio::task::spawn_blocking(remove).await?.context("cannot remove a former user's files")
+        tokio::task::spawn_blocking(remove)
+            .await?
+            .context("cannot remove a former user's files")?;
+        cluster.chaos().execute(Command::UndoAll { timeout_ms: None }).await?;
+        Ok(())
     }
 }
 

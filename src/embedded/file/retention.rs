@@ -25,10 +25,18 @@ const SETTINGS: [&str; 5] = [
     "min.compaction.lag.ms",
 ];
 
+/// The broker settings that delete data and that topics do not have, with their defaults.
+const BROKER_SETTINGS: [(&[&str], &str); 2] =
+    [(&["offsets.retention.minutes"], "10080"), (&["log.cleaner.enable"], "true")];
+
 impl ClusterFile {
-    /// Keeps the earlier value of each default that the file would make stricter, and returns a
-    /// warning for it. An option is obeyed, and so is the file for a node without data.
-    pub(super) fn keep_retention(&self, dir: &Path, spec: &mut DevSpec) -> Result<Vec<String>> {
+    /// Keeps the earlier value of each default that would become stricter, and returns a warning
+    /// for it. An option is obeyed, and so is the file for a node or a topic without data.
+    pub(super) fn keep_retention(
+        &mut self,
+        dir: &Path,
+        spec: &mut DevSpec,
+    ) -> Result<Vec<String>> {
         let path = dir.join(FILE);
         let failed = || format!("cannot use {}", path.display());
         let earlier = match std::fs::read_to_string(&path) {
@@ -36,20 +44,25 @@ impl ClusterFile {
             text => config::parse_properties(&text.with_context(failed)?).with_context(failed)?,
         };
         let (mut current, mut warnings) = (Properties::new(), Vec::new());
-        for key in config::topic_keys().iter().filter(|key| SETTINGS.contains(&key.name)) {
-            let (default, name) = (key.default.unwrap_or_default(), key.synonyms[0]);
+        let of_topics = config::topic_keys().iter().filter(|key| SETTINGS.contains(&key.name));
+        let of_topics = of_topics.map(|key| (key.name, key.synonyms, key.default.unwrap_or("")));
+        let of_brokers = BROKER_SETTINGS.map(|(names, default)| (names[0], names, default));
+        for (key, broker_names, default) in of_topics.chain(of_brokers) {
+            let name = broker_names[0];
             for node in spec.node_ids() {
                 let entry = format!("{node}.{name}");
                 let old = earlier.get(&entry).map_or(default, String::as_str);
-                let given = key.synonyms.iter().find_map(|name| self.setting_of(node, name));
-                let (mut new, is_from_file) =
-                    given.unwrap_or((default.to_owned(), self.sources.is_some()));
+                let given = self.setting_of(node, broker_names);
+                let (mut new, is_option) = given.unwrap_or((default.to_owned(), false));
                 let has_data = || dir.join(format!("node-{node}")).exists();
-                if is_from_file && may_delete_records(key.name, old, &new) && has_data() {
+                if !is_option && may_delete_records(key, old, &new) && has_data() {
                     warnings.push(format!(
                         "the brokers keep {name}={old}, because {new} could delete records: to \
                          apply it, start once with --override {name}={new}"
                     ));
+                    for declared in self.topics.iter_mut().filter(|_| SETTINGS.contains(&key)) {
+                        declared.topic.settings.entry(key.to_owned()).or_insert(new.clone());
+                    }
                     old.clone_into(&mut new);
                     spec.node_overrides.entry(node).or_default().insert(name.into(), old.into());
                 }
@@ -65,21 +78,27 @@ impl ClusterFile {
         Ok(warnings)
     }
 
-    /// A node's setting in the units of the topics' setting, and whether the file gives it.
-    fn setting_of(&self, node: NodeId, name: &str) -> Option<(String, bool)> {
-        let own = self.node_settings.get(&node).and_then(|settings| settings.get(name));
-        let value = config::in_topic_units(name, own.or(self.settings.get(name))?);
-        let is_from_file = self.setting_places.contains_key(&(own.map(|_| node), name.to_owned()));
-        Some((value, is_from_file))
+    /// A node's value under any of its `names`, in the units of the first, and whether an option
+    /// gives it.
+    fn setting_of(&self, node: NodeId, names: &[&str]) -> Option<(String, bool)> {
+        names.iter().find_map(|&name| {
+            let own = self.node_settings.get(&node).and_then(|settings| settings.get(name));
+            let raw = own.or(self.settings.get(name))?;
+            let value =
+                if name == names[0] { raw.clone() } else { config::in_topic_units(name, raw) };
+            Some((value, !self.setting_places.contains_key(&(own.map(|_| node), name.to_owned()))))
+        })
     }
 }
 
-/// Whether a topic setting's new value lets the brokers delete records that the old one keeps.
+/// Whether a setting's new value lets the brokers delete records that the old one keeps.
 pub(crate) fn may_delete_records(key: &str, old: &str, new: &str) -> bool {
     // A negative limit is no limit.
     let limit = |value: &str| value.trim().parse().unwrap_or(u64::MAX);
     match key {
         "cleanup.policy" => new.split(',').any(|policy| !old.contains(policy.trim())),
+        "log.cleaner.enable" => !old.eq_ignore_ascii_case(new) && new.eq_ignore_ascii_case("true"),
+        "offsets.retention.minutes" => limit(new) < limit(old),
         _ => SETTINGS.contains(&key) && limit(new) < limit(old),
     }
 }
@@ -97,6 +116,9 @@ mod tests {
             ("retention.ms", "-1", "1000", true),
             ("retention.ms", "1000", "-1", false),
             ("retention.bytes", "1000", "999", true),
+            ("log.cleaner.enable", "false", "true", true),
+            ("log.cleaner.enable", "true", "false", false),
+            ("offsets.retention.minutes", "10080", "1", true),
             ("max.message.bytes", "1000", "999", false),
         ] {
             assert_eq!(may_delete_records(key, old, new), expected, "{key}: {old} to {new}");

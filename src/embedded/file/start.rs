@@ -45,7 +45,7 @@ impl ClusterFile {
     /// One line for each invalid setting, or if `strict` for each without effect. Otherwise the
     /// first topic or record that the cluster would refuse.
     pub fn prepare(
-        &self,
+        &mut self,
         spec: &mut DevSpec,
         (dir, command): (Option<&Path>, &str),
         strict: bool,

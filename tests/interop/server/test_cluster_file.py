@@ -7,7 +7,7 @@ import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from confluent_kafka import TopicPartition
+from confluent_kafka import KafkaException, TopicPartition
 from confluent_kafka.admin import ConfigResource
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
 from confluent_kafka.schema_registry.avro import AvroDeserializer
@@ -118,6 +118,10 @@ def test_edited_broker_settings_delete_nothing_unless_an_option_repeats_them(tmp
             assert "keep log.retention.ms=3600000000" in restart(cluster)
             cluster.chaos("run-retention")
             assert records.values(cluster, "orders") == ["a"]
+        arguments, cluster.arguments = cluster.arguments, ["--topic", "new"]
+        assert "keep log.retention.ms=3600000000" in restart(cluster)
+        assert setting(cluster, "new", "retention.ms") == "604800000"
+        cluster.arguments = arguments
         for overrides in [{"log.retention.ms": 1}, {}]:
             cluster.overrides = overrides
             assert restart(cluster) == ""
@@ -136,6 +140,23 @@ def test_removed_user_loses_the_credentials_and_only_that_changes_the_token(tmp_
                                  "--describe", "--entity-type", "users").stdout
             assert "admin" in listed and ("bob" in listed) == has_bob
             assert (cluster.token == token) == has_bob
+
+
+@pytest.mark.long
+def test_removed_user_who_reconnects_during_the_start_does_not_stay_connected(tmp_path):
+    (tmp_path / "kafka.yaml").write_text("users: {admin: a, bob: b}")
+    with with_file(tmp_path) as cluster:
+        login = {
+            "security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "SCRAM-SHA-512",
+            "sasl.username": "bob", "sasl.password": "b", "enable.sparse.connections": False,
+            "reconnect.backoff.ms": 1, "reconnect.backoff.max.ms": 1, "log_level": 0}
+        clients = [confluent.producer(cluster, **login) for _ in range(10)]
+        assert all(client.list_topics(timeout=30).brokers for client in clients)
+        (tmp_path / "kafka.yaml").write_text("users: {admin: a}")
+        restart(cluster)
+        for client in clients:
+            with pytest.raises(KafkaException):
+                client.list_topics(timeout=1)
 
 
 def test_reset_keeps_ids_and_order_whatever_clients_and_other_runs_do(tmp_path):
