@@ -18,8 +18,7 @@ Examples:
   heliograph chaos test --input orders --output invoices -- ./bill {bootstrap}
   heliograph chaos test --input orders=samples.txt --results ./rows.sh -- ./bill
   heliograph chaos test --input orders --verify ./total.sh -- ./bill
-  heliograph chaos test --file kafka.yaml --input orders=samples.txt \\
-      --output invoices -- ./bill {bootstrap} {schema_registry}
+  heliograph chaos test --file kafka.yaml --input a=a.txt --output b -- ./bill
 
 It starts a cluster of its own, runs your application, and writes its input.
 Each input record carries an id, which your application must copy to its result.

@@ -333,7 +333,7 @@ def test_auditor_sees_a_failover_by_the_tool_after_a_restart_but_has_no_controls
         link(page, "Topics").click()
         link(page, "audited").click()
         expect(page.get_by_label("Sections").get_by_role("link")).to_have_text(
-            ["Partitions", "Settings"])
+            ["Partitions", "Consumers", "Settings"])
         link(page, "Actors").click()
         expect(card(page, "Node 1")).to_contain_text("log-manager")
         expect(page.get_by_role("main").get_by_role("button")).to_have_count(0)
