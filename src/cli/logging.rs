@@ -12,8 +12,8 @@ use tracing_subscriber::{EnvFilter, reload};
 /// Set just before an immediate exit: an installed subscriber cannot be removed.
 static SILENT: AtomicBool = AtomicBool::new(false);
 
-/// Libraries that warn about events that are normal here, such as an election.
-const NOISY: [&str; 2] = ["openraft", "sled"];
+/// Libraries that warn about what is normal here, such as an election or a union of one type.
+const NOISY: [&str; 3] = ["openraft", "sled", "apache_avro"];
 
 /// How log lines are written.
 #[derive(clap::ValueEnum, Clone, Copy, Debug)]
@@ -91,9 +91,13 @@ mod tests {
 
     #[test]
     fn libraries_stay_quiet_unless_they_are_named() {
-        assert_eq!(directives("", "warn"), "warn,openraft=off,sled=off,ractor=error");
-        assert_eq!(directives("error", "info"), "error,openraft=off,sled=off");
-        assert_eq!(directives("info", "warn"), "info,openraft=warn,sled=warn");
-        assert_eq!(directives("warn,openraft=debug", "error"), "warn,openraft=debug,sled=warn");
+        for (rust_log, level, expected) in [
+            ("", "warn", "warn,openraft=off,sled=off,apache_avro=off,ractor=error"),
+            ("error", "info", "error,openraft=off,sled=off,apache_avro=off"),
+            ("info", "warn", "info,openraft=warn,sled=warn,apache_avro=warn"),
+            ("warn,openraft=debug", "error", "warn,openraft=debug,sled=warn,apache_avro=warn"),
+        ] {
+            assert_eq!(directives(rust_log, level), expected);
+        }
     }
 }
