@@ -59,7 +59,8 @@ pub fn text(facts: &Facts) -> String {
     let registry = registry.map(|url| format!("Schema registry: {url}\n")).unwrap_or_default();
     format!(
         "{}\n\nConsole: {}\n{registry}\nTry:\n  \
-         {program} kafka-topics --bootstrap-server {broker} --list{login}\n  \
+         {program} kafka-topics --bootstrap-server {broker} \\\n    \
+         --create --if-not-exists --topic greetings{login}\n  \
          echo hello | {program} kafka-console-producer \\\n    \
          --bootstrap-server {broker} --topic greetings{login}\n  \
          {program} kafka-console-consumer --bootstrap-server {broker} \\\n    \
@@ -153,7 +154,7 @@ mod tests {
             "2  127.0.0.1:9093  ",
             "87 ms",
             "(temporary)",
-            "kafka-topics --bootstrap-server 127.0.0.1:9092 --list\n",
+            "kafka-topics --bootstrap-server 127.0.0.1:9092 \\\n    --create --if-not-exists",
             "kafka-console-producer \\\n    --bootstrap-server 127.0.0.1:9092 --topic ",
             "http://127.0.0.1:59092/api/chaos",
             "Console: http://127.0.0.1:59092/\n",

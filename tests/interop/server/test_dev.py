@@ -377,7 +377,9 @@ def test_default_ports_match_kafka(tmp_path):
 
 
 def test_banner_lists_the_nodes_and_its_suggested_commands_work(tmp_path):
-    with running(tmp_path, "--port", "0") as (ready, process):
+    """They also work where topics must be declared, as with the sample of a cluster file."""
+    declared = ["--override", "auto.create.topics.enable=false"]
+    with running(tmp_path, "--port", "0", *declared) as (ready, process):
         printed = output_with_banner(process)
         for node in ready["nodes"]:
             assert f" {node['id']}  {node['address']} " in printed
