@@ -14,9 +14,11 @@ mod rewrite;
 mod tests;
 
 use std::collections::HashMap;
+use std::io::Read;
 
 use apache_avro::Schema;
 use apache_avro::schema::{DecimalSchema, InnerDecimalSchema, Name, ResolvedSchema, UuidSchema};
+use json_comments::CommentSettings;
 use serde_json::Value;
 
 use self::rewrite::rewrite;
@@ -66,7 +68,7 @@ struct Types<'a> {
 
 impl AvroSchema {
     pub fn parse(text: &str, dependencies: &[Dependency]) -> Result<Self, Error> {
-        let mut rewritten = rewrite(text, dependencies, false)?;
+        let mut rewritten = rewrite(&without_comments(text), dependencies, false)?;
         let Schema::Record(all) = Schema::parse(rewritten.layouts).map_err(Error::schema)? else {
             unreachable!("the layouts are the fields of a record");
         };
@@ -152,6 +154,21 @@ impl<'a> Types<'a> {
             None => base_type(schema),
         }
     }
+}
+
+/// Replaces comments with spaces. They are not JSON, but Java's parser allows them, so schema files
+/// often have some. A text that this cannot read is returned as it is, for the parser's error.
+fn without_comments(text: &str) -> String {
+    let mut stripped = String::new();
+    let mut reader = CommentSettings::c_style().strip_comments(text.as_bytes());
+    if reader.read_to_string(&mut stripped).is_err() {
+        return text.to_owned();
+    }
+    // The library also replaces the line breaks within a comment, and errors name lines.
+    for (at, line_break) in text.match_indices('\n') {
+        stripped.replace_range(at..=at, line_break);
+    }
+    stripped
 }
 
 /// The name of a type, disregarding its logical type.

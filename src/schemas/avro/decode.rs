@@ -94,7 +94,8 @@ impl<'a> Decoder<'a> {
         Ok(value)
     }
 
-    /// Names the branch only if the plain value could be taken for another branch.
+    /// Names the branch only if the plain value could be taken for another branch. Among several
+    /// records, that is always so for a reader: their types often say which event has happened.
     fn union(
         &mut self,
         branches: &'a [Schema],
@@ -105,7 +106,11 @@ impl<'a> Decoder<'a> {
         let value = self.convert(&branches[index], datum)?;
         let mut earlier =
             branches[..index].iter().filter(|branch| !matches!(branch, Schema::Null));
-        let is_ambiguous = self.encoder.named_branch(branches, &value).is_some()
+        let is_record =
+            |branch: &'a Schema| matches!(self.types.resolve(branch), Schema::Record(_));
+        let records = branches.iter().filter(|branch| is_record(branch)).count();
+        let is_ambiguous = (records > 1 && is_record(&branches[index]))
+            || self.encoder.named_branch(branches, &value).is_some()
             || earlier.any(|branch| self.encoder.convert(branch, &value).is_ok());
         let label = self.types.label(&branches[index]);
         self.encoder.spend(label.len())?;

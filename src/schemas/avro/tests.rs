@@ -60,6 +60,14 @@ fn text_is_what_java_prints() {
 }
 
 #[test]
+fn comments_are_ignored_and_keep_the_lines_of_errors() {
+    let commented = parse("/* Zoë\n licence */ {'type':'int', // why\n'url':'http://a/*'}");
+    assert_eq!(commented.unwrap().text(), r#"{"type":"int","url":"http://a/*"}"#);
+    assert_error(parse("/* one\n two */\n{'type':}"), "line 3");
+    assert_error(parse("'int' /* without an end"), "not valid JSON");
+}
+
+#[test]
 fn identity_ignores_only_notation() {
     // Each row has two fields, and whether they are the same without and with normalization.
     for (left, right, expected) in [
@@ -172,6 +180,7 @@ fn compatibility_follows_schema_resolution() {
 fn values_have_the_specified_bytes_and_decode_readably() {
     let defaults =
         record("R", &["['null','int'],'default':null", &format!("{DECIMAL},'default':'d'")]);
+    let events = format!("[{},{}]", record("Created", &["'int'"]), record("Deleted", &["'int'"]));
     // Each row has a schema, a value, its bytes, and the decoded value if that differs.
     let cases: &[(&str, &str, &[u8], &str)] = &[
         ("'float'", "0.1", &[0xcd, 0xcc, 0xcc, 0x3d], ""),
@@ -182,6 +191,9 @@ fn values_have_the_specified_bytes_and_decode_readably() {
         ("['int','long']", "1", &[0, 2], ""),
         ("['int','long']", "{'long':1}", &[2, 2], ""),
         ("['int',{'type':'map','values':'int'}]", "{'map':{'int':0}}", b"\x02\x02\x06int\0\0", ""),
+        (&events, "{'a':1}", &[0, 2], "{'Created':{'a':1}}"),
+        (&events, "{'Deleted':{'a':1}}", &[2, 2], ""),
+        (&format!("['null',{}]", record("R", &["'int'"])), "{'a':1}", &[2, 2], ""),
         (&defaults, "{}", &[0, 2, 100], "{'a':null,'b':'1.00'}"),
         (DECIMAL, "1.5", &[4, 0, 150], "'1.50'"),
         (&record("R", &[MONEY, "'M'"]), "{'a':'-2','b':'1'}", &[255, 255, 254, 0, 0, 1], ""),
