@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result};
 use embedded::cluster::Cluster;
 use embedded::file::TopicSchema;
 use protocol::record::Record;
@@ -37,15 +37,13 @@ impl Encoder {
 
     /// Encodes JSON. If the schema is that of a string, the text needs no quotes.
     pub fn encode(&self, text: &str) -> Result<Vec<u8>> {
-        let encode = |value: Value| self.schema.encode(self.id, self.message.as_deref(), &value);
-        let parsed =
-            serde_json::from_str(text).map_err(|error| anyhow!("it is not JSON: {error}"));
-        let encoded = parsed.and_then(|value| Ok(encode(value)?));
+        let encode = |json: &str| self.schema.encode_text(self.id, self.message.as_deref(), json);
+        let encoded = encode(text).map_err(anyhow::Error::from);
         // A schema without a type would accept a faulty object as a string.
         if text.trim_start().starts_with(['{', '[']) {
             return encoded;
         }
-        encoded.or_else(|error| encode(text.into()).map_err(|_| error))
+        encoded.or_else(|error| encode(&Value::from(text).to_string()).map_err(|_| error))
     }
 }
 

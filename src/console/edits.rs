@@ -183,10 +183,10 @@ impl Encoder {
     fn encode(&self, text: &str) -> Result<String, Error> {
         let Some((id, schema)) = &self.schema else { return Ok(STANDARD.encode(text)) };
         let invalid = |why| ErrorKind::Invalid.because(format!("the {} {why}", self.part));
-        let value = serde_json::from_str(text).map_err(|error| {
+        serde_json::from_str::<serde_json::Value>(text).map_err(|error| {
             invalid(format!("must be JSON, with strings in double quotes: {error}"))
         })?;
-        let bytes = schema.encode(*id, self.message.as_deref(), &value);
+        let bytes = schema.encode_text(*id, self.message.as_deref(), text);
         Ok(STANDARD
             .encode(bytes.map_err(|error| invalid(format!("does not fit its schema: {error}")))?))
     }

@@ -9,6 +9,7 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 
 use crate::Error;
+use crate::numbers::parse_literal;
 
 const MAX_DEPTH: usize = 128;
 const MAX_QUOTED_CHARS: usize = 80;
@@ -29,6 +30,14 @@ impl Document {
             line: Some(error.line()),
         })?;
         Self::from_raw(raw, 0).map_err(Error::schema)
+    }
+
+    /// Parses the JSON of a record.
+    pub fn parse_value(text: &str) -> Result<Self, Error> {
+        // This comes first because its errors have the right position, and mention no schema.
+        serde_json::from_str::<Value>(text)
+            .and_then(|_| Self::from_raw(serde_json::from_str(text)?, 0))
+            .map_err(|error| Error::InvalidValue(format!("it is not JSON: {error}")))
     }
 
     fn from_raw(raw: &RawValue, depth: usize) -> serde_json::Result<Self> {
@@ -94,12 +103,17 @@ impl Document {
     }
 
     pub fn to_value(&self) -> Value {
+        self.to_value_with(parse_literal)
+    }
+
+    pub fn to_value_with(&self, literal: fn(&str) -> Value) -> Value {
+        let convert = |part: &Self| part.to_value_with(literal);
         match self {
-            Self::Literal(text) => text.parse().expect("the literal was parsed before"),
+            Self::Literal(text) => literal(text),
             Self::String(text) => text.as_str().into(),
-            Self::Array(items) => items.iter().map(Self::to_value).collect(),
+            Self::Array(items) => items.iter().map(convert).collect(),
             Self::Object(entries) => {
-                entries.iter().map(|(key, value)| (key.clone(), value.to_value())).collect()
+                entries.iter().map(|(key, value)| (key.clone(), convert(value))).collect()
             }
         }
     }

@@ -7,6 +7,7 @@
 mod avro;
 mod document;
 mod json;
+mod numbers;
 mod protobuf;
 #[cfg(test)]
 mod testing;
@@ -17,10 +18,13 @@ use std::str::FromStr;
 use serde_json::Value;
 
 use crate::avro::AvroSchema;
+use crate::document::Document;
 use crate::json::JsonSchema;
 use crate::protobuf::ProtobufSchema;
 
 const MAGIC_BYTE: u8 = 0;
+/// The magic byte and the id.
+const HEADER_BYTES: usize = 5;
 
 /// A valid schema, with its references resolved.
 pub struct Schema(Parsed);
@@ -156,7 +160,34 @@ impl Schema {
         }
     }
 
-    /// Encodes a whole record. `message` names a Protobuf message; the default is the first one.
+    /// Encodes JSON text as a whole record. Only a float or a double rounds a number.
+    /// `message` names a Protobuf message; the default is the first one.
+    pub fn encode_text(
+        &self,
+        id: i32,
+        message: Option<&str>,
+        text: &str,
+    ) -> Result<Vec<u8>, Error> {
+        let mut document = Document::parse_value(text)?;
+        let value = document.to_value();
+        let mut record = self.encode(id, message, &value)?;
+        if self.format() == Format::Json {
+            document.sort_keys();
+            record.truncate(HEADER_BYTES);
+            record.extend(document.to_string().into_bytes());
+            return Ok(record);
+        }
+        let probe = document.to_value_with(numbers::probe_literal);
+        if probe != value && self.encode(id, message, &probe).is_err() {
+            return Err(Error::InvalidValue(format!(
+                "a number with more than {} digits could be rounded: put it in quotes",
+                numbers::EXACT_DIGITS
+            )));
+        }
+        Ok(record)
+    }
+
+    /// For text, use [`Self::encode_text`], because parsing it into a [`Value`] rounds numbers.
     pub fn encode(&self, id: i32, message: Option<&str>, value: &Value) -> Result<Vec<u8>, Error> {
         let data = match (&self.0, message) {
             (Parsed::Protobuf(schema), _) => schema.encode(message, value)?,

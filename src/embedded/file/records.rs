@@ -74,7 +74,7 @@ fn encode(text: &str, schema: Option<&TopicSchema>) -> anyhow::Result<(Value, Op
     let bytes = match schema {
         _ if value.is_null() => None,
         Some(TopicSchema { schema, message, .. }) => {
-            Some(schema.encode(0, message.as_deref(), &value)?)
+            Some(schema.encode_text(0, message.as_deref(), text)?)
         }
         None => Some(value.as_str().unwrap_or(text).into()),
     };

@@ -10,6 +10,7 @@ fn directory_with(text: &str) -> tempfile::TempDir {
     for (name, text) in [
         ("kafka.yaml", text),
         ("order.avsc", ORDER),
+        ("price.avsc", r#"{"type":"bytes","logicalType":"decimal","precision":38,"scale":18}"#),
         ("bad.proto", "syntax = \"proto3\";\n\nmessage {}"),
         ("lines.jsonl", "{\"value\": {\"id\": 1}}\n\n{\"value\": {\"id\": \"two\"}}\n"),
         ("array.json", "[\n{\"value\": \"\\ud83d\\ude00\"},\n{\"value\": null}]"),
@@ -48,6 +49,7 @@ fn mistake_names_its_line_before_the_directory_is_created() {
         (topic("value_schema: bad.proto"), "bad.proto:3: "),
         (topic("value_schema: {file: order.avsc, references: {A: a}}"), "yaml:3: expected the"),
         (topic("value_schema: order.avsc\nrecords: lines.jsonl"), "jsonl:3: cannot encode"),
+        (topic("value_schema: price.avsc\nrecords: [value: 1234567890123456.78]"), "in quotes"),
         (topic("records:\n- {id: 1}"), "yaml:4: expected a record such as"),
         (topic("records:\n- {value: 1, partition: 1}"), "yaml:4: expected a 'partition' below 1"),
         (topic("settings: {cleanup.policy: compact}\nrecords: array.json"), "json:2: expected a"),

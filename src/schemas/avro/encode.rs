@@ -15,6 +15,7 @@ use serde_json::{Map, Value};
 use super::logical::{Temporal, parse_decimal};
 use super::{MAX_DEPTH, MAX_VALUE_BYTES, Member, Types, base_type, fixed_size, split_name};
 use crate::document::{describe, shorten};
+use crate::numbers::{EXACT_DIGITS, significant_digits};
 
 const MAX_LISTED_NAMES: usize = 12;
 
@@ -229,7 +230,9 @@ impl<'a> Encoder<'a> {
         let size = fixed_size(schema);
         match (schema, value) {
             (Schema::Decimal(decimal), Value::Number(number)) => {
-                parse_decimal(&number.to_string(), decimal, size)
+                let text = number.to_string();
+                let is_exact = !number.is_f64() || significant_digits(&text) <= EXACT_DIGITS;
+                parse_decimal(&text, decimal, size).filter(|_| is_exact)
             }
             (Schema::Decimal(decimal), Value::String(text)) if !self.is_in_default => {
                 parse_decimal(text, decimal, size)
@@ -254,8 +257,14 @@ impl<'a> Encoder<'a> {
             Schema::Bytes => BYTES.to_owned(),
             Schema::Fixed(fixed) => format!("{} {BYTES}", fixed.size),
             Schema::Uuid(_) => "a UUID".to_owned(),
-            Schema::Decimal(decimal) => format!(
+            Schema::Decimal(decimal) if decimal.precision.get() <= EXACT_DIGITS => format!(
                 "a number with at most {} digits before the point and {} after it",
+                decimal.precision.get() - decimal.scale,
+                decimal.scale
+            ),
+            Schema::Decimal(decimal) => format!(
+                "a number with at most {} digits before the point and {} after it (in quotes if \
+                 it has more than {EXACT_DIGITS} digits)",
                 decimal.precision.get() - decimal.scale,
                 decimal.scale
             ),

@@ -171,10 +171,10 @@ impl Encoder {
 impl PartEncoder {
     fn encode(&self, text: &[u8]) -> Result<Bytes> {
         let PartEncoder { part, id, schema, message } = self;
-        let json = serde_json::from_slice(text).map_err(|error| {
+        serde_json::from_slice::<Value>(text).map_err(|error| {
             anyhow::anyhow!("the {part} is not valid JSON at its column {}", error.column())
         })?;
-        let encoded = schema.encode(*id, message.as_deref(), &json);
+        let encoded = schema.encode_text(*id, message.as_deref(), str::from_utf8(text)?);
         Ok(encoded.with_context(|| format!("the {part} does not match schema {id}"))?.into())
     }
 }
