@@ -93,8 +93,10 @@ impl ClusterFile {
 
 /// Whether a setting's new value lets the brokers delete records that the old one keeps.
 pub(crate) fn may_delete_records(key: &str, old: &str, new: &str) -> bool {
-    // A negative limit is no limit.
-    let limit = |value: &str| value.trim().parse().unwrap_or(u64::MAX);
+    // A negative limit is no limit, but brokers read "-0" as zero.
+    let limit = |value: &str| {
+        value.trim().parse::<i64>().ok().filter(|limit| *limit >= 0).unwrap_or(i64::MAX)
+    };
     match key {
         "cleanup.policy" => new.split(',').any(|policy| !old.contains(policy.trim())),
         "log.cleaner.enable" => !old.eq_ignore_ascii_case(new) && new.eq_ignore_ascii_case("true"),
@@ -115,6 +117,8 @@ mod tests {
             ("cleanup.policy", "compact,delete", "compact", false),
             ("retention.ms", "-1", "1000", true),
             ("retention.ms", "1000", "-1", false),
+            ("retention.ms", "1000", "-0", true),
+            ("retention.ms", "-0", "1000", false),
             ("retention.bytes", "1000", "999", true),
             ("log.cleaner.enable", "false", "true", true),
             ("log.cleaner.enable", "true", "false", false),
