@@ -17,6 +17,7 @@ use protocol::messages::create_topics_request::CreatableTopic;
 use registry::Registry;
 use tokio::task::spawn_blocking;
 
+use self::ledger::Ledger;
 use self::registration::{Registration, register};
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
@@ -108,6 +109,7 @@ impl Contents {
     /// Returns the differences that remain.
     async fn add_schemas_and_records(&self, client: &TestClient) -> anyhow::Result<Vec<String>> {
         if self.sources.is_none() {
+            Box::pin(Ledger::settle(client, self.ledger.as_deref())).await?;
             return Ok(Vec::new());
         }
         let Registration { versions, mut differences } = match &self.registry {

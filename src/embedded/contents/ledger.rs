@@ -65,6 +65,17 @@ impl Ledger {
         written.with_context(|| format!("cannot write {}", path.display()))
     }
 
+    /// For a start without a file: records the outcome of pending writes while their batches
+    /// still exist.
+    pub async fn settle(client: &TestClient, path: Option<&Path>) -> Result<()> {
+        let mut ledger = Ledger::load(path).await?;
+        if ledger.topics.values().all(|entry| entry.pending.is_empty()) {
+            return Ok(());
+        }
+        ledger.recover(client).await?;
+        ledger.save(path).await
+    }
+
     /// Forgets deleted topics, and finds out what became of the pending writes.
     pub async fn recover(&mut self, client: &TestClient) -> Result<()> {
         let image = client.image()?;

@@ -196,6 +196,22 @@ def test_crashes_in_the_middle_of_seeding_lose_and_repeat_nothing(tmp_path):
         assert records.values(cluster, "orders") == values
 
 
+@pytest.mark.skipif(not FAILPOINTS, reason="HELIOGRAPH_FAILPOINTS_BIN is not set")
+def test_start_without_the_file_after_a_crash_remembers_what_was_seeded(tmp_path):
+    declare(tmp_path, orders={"records": seeds("a")})
+    cluster = with_file(tmp_path, directory=tmp_path, binary=FAILPOINTS)
+    crashed = subprocess.run(cluster.command(tmp_path / "ready.json"), timeout=60,
+                             env={**os.environ, "FAILPOINTS": "seeding-written=return"})
+    assert crashed.returncode == -signal.SIGKILL
+    arguments, cluster.arguments = cluster.arguments, []
+    with cluster:
+        assert records.values(cluster, "orders") == ["a"]
+        cluster.chaos("clear", topics=["orders"])
+        cluster.arguments = arguments
+        restart(cluster)
+        assert records.values(cluster, "orders") == []
+
+
 def test_mistake_ends_the_start_with_its_line(tmp_path):
     (tmp_path / "kafka.yaml").write_text("topics:\n  orders:\n    partitions: six\n")
     done = dev("--port", 0, "--file", tmp_path / "kafka.yaml", "--dir", tmp_path / "data")
