@@ -199,3 +199,13 @@ fn large_patterns_are_not_matched_against_long_texts() {
     assert_error(old.encode(1, None, &json!({text: 1})), "too complex");
     old.encode(1, None, &json!({"short": 1})).unwrap();
 }
+
+#[test]
+fn formats_with_quadratic_cost_refuse_long_texts() {
+    let schema = parse("{'items':{'format':'regex'}}").unwrap();
+    schema.encode(1, None, &json!([r"^\d{4}-\w+$"])).unwrap();
+    assert_error(schema.encode(1, None, &json!([r"\d".repeat(5_000)])), "too complex");
+    assert_error(schema.encode(1, None, &json!(vec![r"\d".repeat(200); 100])), "too complex");
+    let schema = parse("{'format':'idn-hostname'}").unwrap();
+    assert_error(schema.encode(1, None, &json!("é".repeat(50_000))), "too complex");
+}

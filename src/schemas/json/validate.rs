@@ -152,6 +152,11 @@ fn estimate(
     if let (Some(pattern), Some(text)) = (node.assertion("pattern").as_str(), value.as_str()) {
         *steps += graph.match_steps(pattern, text);
     }
+    if let (Some(format), Some(text)) = (node.assertion("format").as_str(), value.as_str())
+        && graph.draft <= Draft::V7
+    {
+        *steps += format_steps(format, text).min(MAX_STEPS);
+    }
     for (name, _) in value.as_object().into_iter().flatten() {
         *steps += 1 + graph.property_steps(node, name);
         if *steps > MAX_STEPS {
@@ -184,6 +189,16 @@ fn estimate(
         }
     }
     Ok(())
+}
+
+/// The work of those formats that take quadratic time.
+fn format_steps(format: &str, text: &str) -> usize {
+    match format {
+        // The library parses the whole text again for each escape that it translates.
+        "regex" => text.len().saturating_mul(1 + text.matches('\\').count()),
+        "idn-hostname" | "idn-email" => text.len().saturating_pow(2) / STEP_BYTES,
+        _ => 0,
+    }
 }
 
 /// Of several alternatives that failed, the one that got furthest was probably intended.
