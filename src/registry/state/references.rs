@@ -13,10 +13,15 @@ const DEPTH_MAX: usize = 100;
 const DEPENDENCIES_MAX: usize = 1000;
 const DEPENDENCY_MEGABYTES_MAX: usize = 16;
 
+/// The version that each name stands for.
+type Targets<'a> = BTreeMap<&'a str, &'a Version>;
+
 /// A depth-first walk over the schemas that one schema depends on.
 struct Walk<'a> {
     state: &'a State,
     format: Format,
+    /// For a name that this lacks, the first use counts.
+    targets: Targets<'a>,
     names: BTreeSet<String>,
     bytes: usize,
     dependencies: Vec<Dependency>,
@@ -27,15 +32,57 @@ impl State {
         let parse = || {
             let Version { subject, format, text, references, .. } = version;
             let (text, references) = (text.to_string(), references.clone());
-            self.parse(subject, &NewSchema { format: *format, text, references }).map(Arc::new)
+            let schema = NewSchema { format: *format, text, references };
+            // Another registry may have accepted it only because the first use of a name counted.
+            let by_first_use =
+                |error: Error| self.parse_with(subject, &schema, Targets::new()).or(Err(error));
+            self.parse(subject, &schema).or_else(by_first_use).map(Arc::new)
         };
         self.parsed.lock().entry(version.key()).or_insert_with(parse).clone()
     }
 
     pub(super) fn parse(&self, subject: &str, schema: &NewSchema) -> Result<Schema, Error> {
-        let format = schema.format;
+        self.parse_with(subject, schema, self.nearest_targets(subject, &schema.references))
+    }
+
+    /// If a name leads to several versions, the one that is reached in the fewest steps wins, and
+    /// then the highest. The order of the references therefore does not matter.
+    fn nearest_targets<'a>(&'a self, subject: &'a str, direct: &'a [Reference]) -> Targets<'a> {
+        let mut targets = Targets::new();
+        let mut users = vec![(subject, direct)];
+        while !users.is_empty() && targets.len() <= DEPENDENCIES_MAX {
+            let mut level = Targets::new();
+            for (user, references) in users {
+                for reference in references {
+                    let name = reference.name.as_str();
+                    if !targets.contains_key(name)
+                        && let Ok(target) = self.target(user, reference)
+                    {
+                        let best = level.entry(name).or_insert(target);
+                        if (target.version, target.id) > (best.version, best.id) {
+                            *best = target;
+                        }
+                    }
+                }
+            }
+            users = Vec::new();
+            for (name, target) in level {
+                users.push((target.subject.as_str(), target.references.as_slice()));
+                targets.insert(name, target);
+            }
+        }
+        targets
+    }
+
+    fn parse_with<'a>(
+        &'a self,
+        subject: &str,
+        schema: &NewSchema,
+        targets: Targets<'a>,
+    ) -> Result<Schema, Error> {
+        let (format, names) = (schema.format, BTreeSet::new());
         let mut walk =
-            Walk { state: self, format, names: BTreeSet::new(), bytes: 0, dependencies: vec![] };
+            Walk { state: self, format, targets, names, bytes: 0, dependencies: vec![] };
         walk.visit(subject, &schema.references, 1)?;
         Schema::parse(format, &schema.text, &walk.dependencies).map_err(|error| {
             Error::new(INVALID_SCHEMA, format!("Invalid {} schema: {error}", format.name()))
@@ -90,11 +137,14 @@ impl Walk<'_> {
         depth: usize,
     ) -> Result<(), Error> {
         for reference in references {
-            // The first use of a name counts, as it does in clients. This also ends a cycle.
+            // Each name is visited once, which also ends a cycle.
             if !self.names.insert(reference.name.clone()) {
                 continue;
             }
-            let target = self.state.target(subject, reference)?;
+            let target = match self.targets.get(reference.name.as_str()) {
+                Some(target) => *target,
+                None => self.state.target(subject, reference)?,
+            };
             if target.format != self.format {
                 let (name, found) = (&reference.name, target.format.name());
                 let expected = self.format.name();
