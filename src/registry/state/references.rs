@@ -85,7 +85,8 @@ impl State {
             Walk { state: self, format, targets, names, bytes: 0, dependencies: vec![] };
         walk.visit(subject, &schema.references, 1)?;
         Schema::parse(format, &schema.text, &walk.dependencies).map_err(|error| {
-            Error::new(INVALID_SCHEMA, format!("Invalid {} schema: {error}", format.name()))
+            let message = format!("Invalid schema of type {}: {error}", format.name());
+            Error::new(INVALID_SCHEMA, message)
         })
     }
 
