@@ -24,7 +24,7 @@ pub(super) struct Encoder<'a> {
     depth: usize,
     /// Includes the union branches that did not fit, so it limits the time as well.
     spent_bytes: usize,
-    /// Defaults never wrap unions, and give decimals as bytes.
+    /// Defaults never wrap unions, and give logical types as their base types.
     is_in_default: bool,
 }
 
@@ -194,7 +194,8 @@ impl<'a> Encoder<'a> {
     }
 
     fn scalar(&self, schema: &Schema, value: &Value) -> Option<Datum> {
-        let integer = || value.as_i64().or_else(|| Temporal::of(schema)?.parse(value.as_str()?));
+        let temporal = Temporal::of(schema).filter(|_| !self.is_in_default);
+        let integer = || value.as_i64().or_else(|| temporal.as_ref()?.parse(value.as_str()?));
         Some(match base_type(schema) {
             "null" if value.is_null() => Datum::Null,
             "boolean" => Datum::Boolean(value.as_bool()?),
@@ -229,7 +230,7 @@ impl<'a> Encoder<'a> {
     fn bytes(&self, schema: &Schema, value: &Value) -> Option<Vec<u8>> {
         let size = fixed_size(schema);
         match (schema, value) {
-            (Schema::Decimal(decimal), Value::Number(number)) => {
+            (Schema::Decimal(decimal), Value::Number(number)) if !self.is_in_default => {
                 let text = number.to_string();
                 let is_exact = !number.is_f64() || significant_digits(&text) <= EXACT_DIGITS;
                 parse_decimal(&text, decimal, size).filter(|_| is_exact)
@@ -248,13 +249,15 @@ impl<'a> Encoder<'a> {
     fn expectation(&self, schema: &Schema) -> String {
         const BYTES: &str = "bytes, as a string of the characters \\u0000 to \\u00ff";
         if let Some(temporal) = Temporal::of(schema) {
-            return temporal.example().to_owned();
+            let expected = if self.is_in_default { "a whole number" } else { temporal.example() };
+            return expected.to_owned();
         }
         match schema {
             Schema::Null => "null".to_owned(),
             Schema::Int => "a whole number of 32 bits".to_owned(),
             Schema::Long => "a whole number".to_owned(),
             Schema::Bytes => BYTES.to_owned(),
+            Schema::Decimal(_) | Schema::Uuid(_) if self.is_in_default => BYTES.to_owned(),
             Schema::Fixed(fixed) => format!("{} {BYTES}", fixed.size),
             Schema::Uuid(_) => "a UUID".to_owned(),
             Schema::Decimal(decimal) if decimal.precision.get() <= EXACT_DIGITS => format!(

@@ -279,3 +279,17 @@ fn deepest_schemas_fit_the_stack() {
         assert_eq!(schema.decode(&schema.encode(7, None, &value).unwrap()), Ok(value));
     }
 }
+
+#[test]
+fn default_of_a_logical_type_must_fit_its_base_type() {
+    let (date, timestamp) = (logical("int", "date"), logical("long", "timestamp-millis"));
+    for (kind, default, expected) in [
+        (&*date, "'2025-01-31'", "default does not fit"),
+        (&timestamp, "'2025-01-31T14:30:00Z'", "default does not fit"),
+        (DECIMAL, "1.5", "default does not fit"),
+        (&timestamp, "0", ""),
+    ] {
+        let reader = parse(&record("R", &[&format!("{kind},'default':{default}")])).unwrap();
+        assert_verdict(&reader, &parse(&record("R", &[])).unwrap(), expected);
+    }
+}
