@@ -36,6 +36,8 @@ pub(crate) struct AvroSchema {
     dependencies: Vec<Dependency>,
     /// The layouts of the dependencies, followed by that of the schema itself.
     layouts: Vec<Schema>,
+    /// For comparisons: the same with the logical types that we do not convert, if there are any.
+    declared_layouts: Option<Vec<Schema>>,
     /// The named types, by their generated names.
     definitions: HashMap<String, Definition>,
 }
@@ -69,11 +71,10 @@ struct Types<'a> {
 impl AvroSchema {
     pub fn parse(text: &str, dependencies: &[Dependency]) -> Result<Self, Error> {
         let mut rewritten = rewrite(&without_comments(text), dependencies, false)?;
-        let Schema::Record(all) = Schema::parse(rewritten.layouts).map_err(Error::schema)? else {
-            unreachable!("the layouts are the fields of a record");
-        };
-        let layouts: Vec<_> = all.fields.into_iter().map(|field| field.schema).collect();
-        ResolvedSchema::new_with_schemata(layouts.iter().collect()).map_err(Error::schema)?;
+        let mut converted = rewritten.layouts.clone();
+        logical::remove_unconverted(&mut converted);
+        let declared = Some(rewritten.layouts).filter(|declared| *declared != converted);
+        let layouts = parse_layouts(converted)?;
         let text = rewritten.document.to_string();
         rewritten.document.sort_keys();
         Ok(Self {
@@ -81,6 +82,7 @@ impl AvroSchema {
             identity: rewritten.document.to_string(),
             dependencies: dependencies.to_vec(),
             layouts,
+            declared_layouts: declared.and_then(|declared| parse_layouts(declared).ok()),
             definitions: rewritten.definitions,
         })
     }
@@ -115,7 +117,10 @@ impl AvroSchema {
     }
 
     pub fn check_reads(&self, writer: &Self) -> Vec<Incompatibility> {
-        compatibility::check(&self.types(), &writer.types())
+        let [reader, writer] = [self, writer].map(|schema| {
+            schema.types_of(schema.declared_layouts.as_ref().unwrap_or(&schema.layouts))
+        });
+        compatibility::check(&reader, &writer)
     }
 
     pub fn encode(&self, value: &Value) -> Result<Vec<u8>, Error> {
@@ -129,9 +134,13 @@ impl AvroSchema {
     }
 
     fn types(&self) -> Types<'_> {
+        self.types_of(&self.layouts)
+    }
+
+    fn types_of<'a>(&'a self, layouts: &'a [Schema]) -> Types<'a> {
         Types {
-            root: self.layouts.last().expect("the schema has a layout"),
-            resolved: ResolvedSchema::new_with_schemata(self.layouts.iter().collect())
+            root: layouts.last().expect("the schema has a layout"),
+            resolved: ResolvedSchema::new_with_schemata(layouts.iter().collect())
                 .expect("the names were resolved when the schema was parsed"),
             definitions: &self.definitions,
         }
@@ -154,6 +163,15 @@ impl<'a> Types<'a> {
             None => base_type(schema),
         }
     }
+}
+
+fn parse_layouts(all: Value) -> Result<Vec<Schema>, Error> {
+    let Schema::Record(all) = Schema::parse(all).map_err(Error::schema)? else {
+        unreachable!("the layouts are the fields of a record");
+    };
+    let layouts: Vec<_> = all.fields.into_iter().map(|field| field.schema).collect();
+    ResolvedSchema::new_with_schemata(layouts.iter().collect()).map_err(Error::schema)?;
+    Ok(layouts)
 }
 
 /// Replaces comments with spaces. They are not JSON, but Java's parser allows them, so schema files

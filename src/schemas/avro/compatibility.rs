@@ -220,6 +220,8 @@ fn logical_type(schema: &Schema) -> Option<&'static str> {
         Schema::LocalTimestampMicros => "local-timestamp-micros",
         Schema::LocalTimestampNanos => "local-timestamp-nanos",
         Schema::Decimal(_) => "decimal",
+        Schema::BigDecimal => "big-decimal",
+        Schema::Duration(_) => "duration",
         Schema::Uuid(_) => "uuid",
         _ => return None,
     })

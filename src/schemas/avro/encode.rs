@@ -82,7 +82,9 @@ impl<'a> Encoder<'a> {
                 .ok_or_else(|| Mismatch::expected(&self.expectation(schema), value)),
         };
         self.depth -= 1;
-        if let Schema::Decimal(decimal) = schema {
+        if let Schema::Decimal(decimal) = schema
+            && !self.is_in_default
+        {
             // A short decimal can take many bytes.
             self.spend(decimal.precision.get() + fixed_size(schema).unwrap_or(0))?;
         }

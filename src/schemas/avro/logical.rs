@@ -7,6 +7,7 @@ use serde_json::Value;
 
 use crate::document::Document;
 
+const ATTRIBUTES: [&str; 3] = ["logicalType", "precision", "scale"];
 /// Limits decimals, because converting their digits takes quadratic time.
 const MAX_DIGITS: u16 = 1000;
 const MILLISECOND_NS: i128 = 1_000_000;
@@ -83,27 +84,38 @@ impl Temporal {
     }
 }
 
-/// Copies a logical type to the layout, unless its values are to be treated as the base type's.
+/// Copies a logical type to the layout.
 pub(super) fn annotate(mut layout: Value, source: &Document) -> Value {
-    let is_small = |key| {
-        let number = source.get(key).and_then(|value| value.to_value().as_u64());
-        number <= Some(MAX_DIGITS.into())
-    };
-    let is_converted = match source.get_str("logicalType") {
-        None | Some("big-decimal" | "duration") => false,
-        Some("decimal") => is_small("precision") && is_small("size"),
+    let is_copied = match source.get_str("logicalType") {
+        None => false,
         // Java writes any string as a UUID, and the library would refuse such a record.
         Some("uuid") => layout["type"] == "fixed",
         Some(_) => true,
     };
-    if is_converted {
-        for key in ["logicalType", "precision", "scale"] {
+    if is_copied {
+        for key in ATTRIBUTES {
             if let Some(value) = source.get(key) {
                 layout[key] = value.to_value();
             }
         }
     }
     layout
+}
+
+/// Removes the logical types whose values are to be treated as their base types'.
+pub(super) fn remove_unconverted(layout: &mut Value) {
+    let is_small = |key: &str| layout[key].as_u64() <= Some(MAX_DIGITS.into());
+    let is_converted = match layout["logicalType"].as_str() {
+        Some("big-decimal" | "duration") => false,
+        Some("decimal") => is_small("precision") && is_small("size"),
+        Some(_) | None => true,
+    };
+    if let Value::Object(entries) = layout {
+        entries.retain(|key, _| is_converted || !ATTRIBUTES.contains(&key.as_str()));
+        entries.values_mut().for_each(remove_unconverted);
+    } else if let Value::Array(items) = layout {
+        items.iter_mut().for_each(remove_unconverted);
+    }
 }
 
 /// Returns the unscaled number in two's complement, if it fits without rounding.

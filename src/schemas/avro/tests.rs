@@ -293,3 +293,28 @@ fn default_of_a_logical_type_must_fit_its_base_type() {
         assert_verdict(&reader, &parse(&record("R", &[])).unwrap(), expected);
     }
 }
+
+#[test]
+fn logical_types_that_stay_bytes_are_still_compared() {
+    let (big, long) = (logical("bytes", "big-decimal"), DECIMAL.replace('4', "1001"));
+    let fixed = MONEY.replace('3', "12");
+    let duration = fixed.replace("decimal", "duration");
+    let huge = MONEY.replace('4', "18446744073709551615").replace('3', "2000000000");
+    for (reader, writer, expected) in [
+        (&*big, DECIMAL, "big-decimal would misread"),
+        (DECIMAL, &big, "the writer's big-decimal"),
+        (&long.replace('2', "5"), DECIMAL, "decimal(1001, 5)"),
+        (DECIMAL, &long, "decimal(1001, 2)"),
+        (&long, DECIMAL, ""),
+        (&big, &big, ""),
+        (&huge, &huge, ""),
+        (&duration, &fixed, "duration would misread"),
+        (&duration, &duration.replace("'M'", "'N'"), "aliases"),
+        (&record("R", &[&duration, "'M'"]), &record("R", &[&duration, "'M'"]), ""),
+    ] {
+        assert_verdict(&parse(reader).unwrap(), &parse(writer).unwrap(), expected);
+    }
+    for text in [big, long] {
+        assert_eq!(parse(&text).unwrap().decode(&framed(&[2, b'x'])), Ok(json!("x")));
+    }
+}
