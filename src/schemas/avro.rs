@@ -107,11 +107,18 @@ impl AvroSchema {
 
     pub fn check_names(&self) -> Result<(), Error> {
         let names = self.definitions.values().map(|named| &named.full_name);
-        match names.filter(|name| Name::new(*name).is_err()).min() {
-            None => Ok(()),
-            Some(name) => Err(Error::schema(format!(
+        if let Some(name) = names.filter(|name| Name::new(*name).is_err()).min() {
+            return Err(Error::schema(format!(
                 "{name} is not a valid Avro name: use only letters, digits and underscores \
                  between the dots, and do not begin with a digit"
+            )));
+        }
+        let members = self.definitions.values().flat_map(|named| &named.members);
+        match members.map(|member| &member.name).filter(|name| !is_member_name(name)).min() {
+            None => Ok(()),
+            Some(name) => Err(Error::schema(format!(
+                "{name} is not a valid name for an Avro field or symbol: use only letters, \
+                 digits and underscores, and do not begin with a digit"
             ))),
         }
     }
@@ -163,6 +170,11 @@ impl<'a> Types<'a> {
             None => base_type(schema),
         }
     }
+}
+
+/// Like Java, this allows the letters of any script.
+fn is_member_name(name: &str) -> bool {
+    !name.starts_with(char::is_numeric) && name.chars().all(|it| it.is_alphanumeric() || it == '_')
 }
 
 fn parse_layouts(all: Value) -> Result<Vec<Schema>, Error> {

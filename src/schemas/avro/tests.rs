@@ -318,3 +318,12 @@ fn logical_types_that_stay_bytes_are_still_compared() {
         assert_eq!(parse(&text).unwrap().decode(&framed(&[2, b'x'])), Ok(json!("x")));
     }
 }
+
+#[test]
+fn new_schema_needs_valid_symbols_and_field_names() {
+    assert_error(parse(COLOR).unwrap().check_new(), "SEA-GREEN is not a valid name");
+    let with_field = |name| parse(&record("R", &["'int'"]).replace("'a'", name)).unwrap();
+    assert_error(with_field("'a.b'").check_new(), "a.b is not a valid name");
+    assert_error(with_field("'1st'").check_new(), "1st is not a valid name");
+    with_field("'_größe2'").check_new().unwrap();
+}
