@@ -188,6 +188,8 @@ impl Source {
 }
 
 const NO_EDITIONS: &str = "Protobuf editions are not supported: use syntax = \"proto3\"";
+const INVALID_IMPORT: &str = "the path of an import must be relative, without backslashes, \
+                              repeated slashes, or the parts \".\" and \"..\"";
 
 fn parse_text(text: &str) -> Result<FileDescriptorProto, Error> {
     let text = text.trim_start_matches('\u{feff}');
@@ -201,10 +203,15 @@ fn parse_text(text: &str) -> Result<FileDescriptorProto, Error> {
         let parts = error.span().and_then(|span| text.split_at_checked(span.start));
         let (before, after) = parts.unwrap_or((text.trim_end(), ""));
         let is_edition = after.split([' ', '=']).next() == Some("edition");
-        Error::InvalidSchema {
-            message: if is_edition { NO_EDITIONS.to_owned() } else { error.to_string() },
-            line: Some(before.matches('\n').count() + 1),
-        }
+        let message = match error.to_string() {
+            _ if is_edition => NO_EDITIONS.to_owned(),
+            // The library gives a bad import the message that belongs to another mistake.
+            text if text == "invalid group name" && after.starts_with(['"', '\'']) => {
+                INVALID_IMPORT.to_owned()
+            }
+            text => text,
+        };
+        Error::InvalidSchema { message, line: Some(before.matches('\n').count() + 1) }
     })
 }
 

@@ -287,3 +287,10 @@ fn long_enum_symbols_count_towards_the_size_of_a_record() {
     assert_eq!(decode(1), Ok(json!({"e": [symbol]})));
     assert_refused(decode(300_000), "too many");
 }
+
+#[test]
+fn invalid_import_path_is_explained() {
+    assert_refused(with_files("import './c.proto';", &[]), "the path of an import");
+    let group = "syntax = 'proto2'; message M { optional group lower = 1 {} }";
+    assert_refused(with_files(group, &[]), "invalid group name");
+}
