@@ -2,6 +2,7 @@
 
 mod compatibility;
 mod graph;
+mod overlap;
 mod references;
 mod rules;
 #[cfg(test)]

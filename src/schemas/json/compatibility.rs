@@ -1,7 +1,7 @@
 //! Decides whether one JSON schema accepts every value that another one accepts.
 //!
 //! Each type of value is considered separately. This file takes combinations of schemas apart, and
-//! `rules` compares their keywords. Like Confluent's registry, it assumes that the alternatives of
+//! `rules` compares their keywords. Like Confluent's registry, it assumes that the objects in
 //! a `oneOf` do not overlap, unless they clearly do.
 
 use std::collections::{HashMap, HashSet};
@@ -167,7 +167,7 @@ impl<'a> Comparison<'a> {
                  then refuses it; use anyOf"
             )));
         }
-        Ok(())
+        self.check_disjoint(read, written, kind)
     }
 
     /// A writer meets a condition by itself, through one member of its `allOf`, or through all

@@ -219,7 +219,7 @@ impl Comparison<'_> {
 }
 
 /// A keyword's exact number, with 1 for `true`, or nothing if the keyword restricts nothing.
-fn limit(node: &Node, keyword: &str) -> Option<BigDecimal> {
+pub(super) fn limit(node: &Node, keyword: &str) -> Option<BigDecimal> {
     match (keyword, node.assertion(keyword)) {
         ("minLength" | "minItems" | "minProperties", value) if value == 0 => None,
         (_, Value::Number(number)) => number.to_string().parse().ok(),
@@ -230,7 +230,7 @@ fn limit(node: &Node, keyword: &str) -> Option<BigDecimal> {
 }
 
 /// True if the writer's values stay within a limit of the reader.
-fn guarantees(writer: &Node, keyword: &str, wanted: &BigDecimal) -> bool {
+pub(super) fn guarantees(writer: &Node, keyword: &str, wanted: &BigDecimal) -> bool {
     let is = |keyword, relation: fn(&BigDecimal, &BigDecimal) -> bool| {
         limit(writer, keyword).is_some_and(|given| relation(&given, wanted))
     };

@@ -209,3 +209,35 @@ fn formats_with_quadratic_cost_refuse_long_texts() {
     let schema = parse("{'format':'idn-hostname'}").unwrap();
     assert_error(schema.encode(1, None, &json!("é".repeat(50_000))), "too complex");
 }
+
+#[test]
+fn changed_choices_of_one_of_must_be_disjoint_unless_they_are_objects() {
+    let one_of = |kind, choices: &str| format!("{{'type':'{kind}','oneOf':[{choices}]}}");
+    let ranges = |low| one_of("integer", &format!("{{'maximum':{low}}},{{'minimum':6}}"));
+    let patterns = "{'pattern':'a','maxLength':3},{'pattern':'b','maxLength':3}";
+    let events = |names: &[&str]| {
+        let choices = Vec::from_iter(names.iter().map(|it| format!("{{'$ref':'#/$defs/{it}'}}")));
+        let event = |name| format!("'{name}':{{'type':'object','required':['{name}']}}");
+        let events = ["a", "b", "c"].map(event).join(",");
+        format!("{{'oneOf':[{}],'$defs':{{{events}}}}}", choices.join(","))
+    };
+    for (reader, writer, expected) in [
+        (ranges(9), ranges(5), "CannotJudge"),
+        (ranges(6), ranges(5), "CannotJudge"),
+        (ranges(5), ranges(4), ""),
+        (
+            one_of("string", "{'enum':['a','b']},{'enum':['b','c']}"),
+            "{'enum':['a','b']}".into(),
+            "CannotJudge",
+        ),
+        (one_of("string", "{'enum':['a','b']},{'const':'c'}"), "{'enum':['a','b']}".into(), ""),
+        (
+            one_of("string", &format!("{patterns},{{'minLength':4}}")),
+            one_of("string", patterns),
+            "",
+        ),
+        (events(&["a", "b", "c"]), events(&["a", "b"]), ""),
+    ] {
+        assert_verdict(&parse(&reader).unwrap(), &parse(&writer).unwrap(), expected);
+    }
+}
