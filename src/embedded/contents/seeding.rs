@@ -6,7 +6,7 @@ use std::path::Path;
 use actors::process::chaos::test_client::TestClient;
 use actors::runtime::clock::Clock;
 use actors::runtime::crash_point::crash_point;
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use client::producer::partitioner::partition_of_key;
 use client::text::plural;
@@ -99,8 +99,14 @@ fn plan(
             continue;
         }
         for (seed, fingerprint) in new {
+            let count = topic.partitions.len();
+            if seed.partition.is_some_and(|index| usize::from(index) >= count) {
+                bail!(seed.place.error(format!(
+                    "expected a 'partition' below {count}, or more 'partitions' for topic {name}"
+                )));
+            }
             let record = record(seed, declared, registered);
-            let by_key = |key| partition_of_key(key, topic.partitions.len());
+            let by_key = |key| partition_of_key(key, count);
             let index = seed.partition.map(usize::from).or(record.key.as_deref().map(by_key));
             let partition = TopicPartition::new(name, index.unwrap_or(0).try_into()?);
             let (records, fingerprints) = writes.entry(partition).or_default();

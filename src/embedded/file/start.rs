@@ -60,7 +60,7 @@ impl ClusterFile {
         let mut trial = DevSpec { dir: scratch_path.to_owned(), ..spec.clone() };
         self.security.apply(&mut trial)?;
         let mut warnings = self.check_settings(&trial, strict)?;
-        self.check_topics(spec.nodes)?;
+        self.check_topics(spec)?;
         let directory = DataDirectory::open(dir, command)?;
         directory.path().clone_into(&mut spec.dir);
         if let Some(dir) = dir {
@@ -97,7 +97,8 @@ impl ClusterFile {
         }
     }
 
-    fn check_topics(&self, nodes: usize) -> Result<()> {
+    fn check_topics(&self, spec: &DevSpec) -> Result<()> {
+        let nodes = spec.nodes;
         let mut metric_names = BTreeMap::new();
         for declared @ DeclaredTopic { topic, place, replicas_place, .. } in &self.topics {
             let name = &topic.name;
@@ -120,15 +121,21 @@ impl ClusterFile {
                 let most = plural(nodes, "replica");
                 bail!(place.error(format!("expected at most {most}, one for each node")));
             }
-            self.check_records(declared)?;
+            // Any node may lead a partition, and applies its own defaults then.
+            for node in spec.node_ids() {
+                self.check_records(declared, node)?;
+            }
         }
         Ok(())
     }
 
-    fn check_records(&self, declared: &DeclaredTopic) -> Result<(), Error> {
+    fn check_records(&self, declared: &DeclaredTopic, node: NodeId) -> Result<(), Error> {
         let setting = |name: &str| {
             let key = config::topic_keys().iter().find(|key| key.name == name)?;
-            let of_broker = key.synonyms.iter().find_map(|name| self.settings.get(*name));
+            let of_broker = key.synonyms.iter().find_map(|name| {
+                let own = self.node_settings.get(&node).and_then(|own| own.get(*name));
+                own.or(self.settings.get(*name))
+            });
             declared.topic.settings.get(name).or(of_broker).map(String::as_str).or(key.default)
         };
         let needs_keys = setting("cleanup.policy").is_some_and(|list| list.contains("compact"));

@@ -27,7 +27,13 @@ fn read(text: &str) -> Result<ClusterFile, Error> {
 #[test]
 fn mistake_names_its_line_before_the_directory_is_created() {
     let topic = |lines: &str| format!("topics:\n  t:\n    {}", lines.replace('\n', "\n    "));
+    let seeded_with = |setting: &str| {
+        let records = topic(&format!("records: [value: {}]", "x".repeat(2000)));
+        format!("{records}\nnode_settings: {{2: {{{setting}}}}}")
+    };
     for (text, expected) in [
+        (seeded_with("log.cleanup.policy: compact"), "yaml:3: expected a 'key'"),
+        (seeded_with("message.max.bytes: 2000"), "yaml:3: expected a smaller record"),
         ("nodes: 1\ntopcs:".into(), "yaml:2: unknown key 'topcs': expected one of nodes,"),
         ("nodes: many".into(), "yaml:1: expected a number from 1 to 100 for 'nodes'"),
         ("nodes:\n\ntls: true".into(), "yaml:1: expected a number"),
@@ -60,6 +66,18 @@ fn mistake_names_its_line_before_the_directory_is_created() {
         assert!(error.contains(expected), "{text}\n{error}");
         assert!(!data.exists(), "{text}");
     }
+}
+
+#[test]
+fn record_for_a_partition_that_an_existing_topic_lacks_names_its_line() {
+    let directory = directory_with("nodes: 1\ntopics: {t: {}}");
+    let (file, data) = (directory.path().join("kafka.yaml"), directory.path().join("data"));
+    let start = || Cluster::builder().file(file.clone()).dir(&data).start();
+    drop(start().unwrap());
+    let topics = "topics: {t: {records: [{value: a, partition: 2}]}}";
+    std::fs::write(&file, format!("settings: {{num.partitions: 3}}\n{topics}")).unwrap();
+    let error = start().unwrap_err().to_string();
+    assert!(error.contains("yaml:2: expected a 'partition' below 1"), "{error}");
 }
 
 #[test]
