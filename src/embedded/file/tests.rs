@@ -72,7 +72,7 @@ fn mistake_names_its_line_before_the_directory_is_created() {
 fn record_for_a_partition_that_an_existing_topic_lacks_names_its_line() {
     let directory = directory_with("nodes: 1\ntopics: {t: {}}");
     let (file, data) = (directory.path().join("kafka.yaml"), directory.path().join("data"));
-    let start = || Cluster::builder().file(file.clone()).dir(&data).start();
+    let start = || Cluster::builder().file(&file).dir(&data).start();
     drop(start().unwrap());
     let topics = "topics: {t: {records: [{value: a, partition: 2}]}}";
     std::fs::write(&file, format!("settings: {{num.partitions: 3}}\n{topics}")).unwrap();
