@@ -2,6 +2,7 @@
 //! one makes the decisions while this node leads, the other publishes committed metadata.
 
 mod bootstrap;
+mod callers;
 mod catch_up;
 pub(crate) mod decide;
 pub(crate) mod formats;

@@ -16,6 +16,7 @@ use raft::consensus::{self, Consensus, LogIndex, ProposeError};
 use raft::{Decision, MetadataRecord, WorkingImage};
 use tokio::time::Instant;
 
+use super::callers::{Callers, lead_while_reachable};
 use super::decide::{self, IncomingRequest, Inputs};
 use super::mutation_quotas::MutationQuotas;
 use super::pattern_work::PatternWork;
@@ -26,8 +27,6 @@ use super::survivors::Survivors;
 use crate::error::{ActorRefusal, Error};
 use crate::host::Host;
 use crate::host::directory::random_cluster_id;
-use crate::host::peers::Plane;
-use crate::host::reachability;
 use crate::limits::admission::LongWork;
 use crate::runtime::mailbox::{self, NoReply, respond};
 use crate::runtime::runtimes::{AbortOnDrop, run_slow};
@@ -38,9 +37,6 @@ use crate::supervision::worker::{Worker, WorkerActor};
 /// Maximum requests waiting for a commit. Those that each broker sends one at a time are admitted
 /// beyond it.
 const IN_FLIGHT_MAX: usize = 10_000;
-
-/// The longest pause between two checks that the other voters can call this one.
-const PROBE_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
 /// Maximum number of threads that work on the patterns of requests at a time.
 const PATTERN_THREADS_MAX: usize = 2;
@@ -76,7 +72,7 @@ pub enum ControllerLeaderMsg {
     },
     /// Time to check the brokers' sessions.
     Tick,
-    /// A check that began at this time gave no reason to hand over.
+    /// A check has found no reason to hand over as of this time.
     Reachable(Instant),
 }
 
@@ -138,6 +134,7 @@ pub struct ControllerLeaderState {
     proposed: u64,
     committed: u64,
     sessions: Sessions,
+    callers: Callers,
     survivors: Survivors,
     staging_leases: StagingLeases,
     mutation_quotas: MutationQuotas,
@@ -195,7 +192,10 @@ impl Worker for ControllerLeaderState {
         let sessions = Sessions::new(session, brokers, now);
         let newest = image.cluster.brokers.values().map(|broker| broker.epoch).max();
         myself.send_interval(session / 10, || ControllerLeaderMsg::Tick);
-        let probes = lead_while_reachable(Arc::clone(&host), consensus.clone(), myself.clone());
+        let (callers, leader) = (Callers::default(), myself.clone());
+        let report = move |at: Instant| leader.cast(ControllerLeaderMsg::Reachable(at)).is_ok();
+        let probes =
+            lead_while_reachable(Arc::clone(&host), consensus.clone(), callers.clone(), report);
         let defaults = config::DynamicConfig::at_start(&host.config).topic_defaults;
         Ok(ControllerLeaderState {
             _probes: AbortOnDrop::new(tokio::spawn(probes)),
@@ -214,6 +214,7 @@ impl Worker for ControllerLeaderState {
             proposed: 0,
             committed: 0,
             sessions,
+            callers,
             survivors: Survivors::new(session),
             staging_leases: StagingLeases::default(),
             last_broker_epoch: newest.unwrap_or(BrokerEpoch(-1)),
@@ -328,7 +329,11 @@ impl ControllerLeaderState {
         if let Request::BrokerHeartbeat(heartbeat) = request {
             let (broker, epoch) =
                 (NodeId(heartbeat.broker_id), BrokerEpoch(heartbeat.broker_epoch));
-            self.sessions.on_heartbeat(broker, epoch, Instant::now());
+            let now = Instant::now();
+            self.sessions.on_heartbeat(broker, epoch, now);
+            if self.host.voters().contains(&broker) {
+                self.callers.on_heartbeat(broker, now);
+            }
         }
     }
 
@@ -504,35 +509,6 @@ impl ControllerLeaderState {
         let preferred = records.len() - unclean;
         tracing::info!(preferred, unclean, "electing leaders");
         self.propose(records, None)
-    }
-}
-
-/// Hands over the leadership once the majority of the voters cannot call this node. Raft would
-/// never notice, because all its calls start at the leader, while those of brokers go to it.
-async fn lead_while_reachable(
-    host: Arc<Host>,
-    consensus: Consensus,
-    leader: ActorRef<ControllerLeaderMsg>,
-) {
-    let node = host.node_id();
-    let interval = (host.config.timing.broker_session / 4).min(PROBE_INTERVAL_MAX);
-    loop {
-        tokio::time::sleep(interval).await;
-        let (started, mut others) = (Instant::now(), host.voters());
-        let needed = others.len() / 2;
-        others.retain(|voter| *voter != node);
-        // Without a successor it carries on: the brokers that reach it still need a controller.
-        if let Some(failures) =
-            reachability::failures(&host, Plane::Control, &others, needed).await
-            && let Some(successor) = consensus.resign(&[]).await
-        {
-            tracing::warn!(
-                %node, %successor,
-                "handing over, because the majority cannot call this controller ({failures})"
-            );
-        } else if leader.cast(ControllerLeaderMsg::Reachable(started)).is_err() {
-            return;
-        }
     }
 }
 
