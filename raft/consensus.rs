@@ -227,9 +227,14 @@ impl Consensus {
     /// Whether this member leads with a quorum, or a leader has called it recently.
     #[must_use]
     pub fn has_leader(&self) -> bool {
-        let Shared { leadership, server, election_max, .. } = &*self.shared;
-        leadership.borrow().ready
-            || server.last_leader_call().is_some_and(|at| at.elapsed() <= *election_max)
+        self.shared.leadership.borrow().ready || self.leader_contact_left().is_some()
+    }
+
+    /// For how much longer the last call of a leader counts as recent; `None` if it does not.
+    #[must_use]
+    pub fn leader_contact_left(&self) -> Option<Duration> {
+        let silence = self.shared.server.last_leader_call()?.elapsed();
+        self.shared.election_max.checked_sub(silence)
     }
 
     /// Serves the request of an [`Observer`]. Only a leader does, so that a node never starts from

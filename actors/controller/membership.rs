@@ -66,10 +66,13 @@ impl Membership {
                 if std::mem::replace(&mut checked, host.voters()) != checked {
                     warn_of_outdated_settings(host);
                 }
-                // Nothing reports that a follower's leader has fallen silent.
+                // Nothing reports that a follower's leader has fallen silent, so the follower
+                // checks that shortly after the leader's last call has ceased to count.
+                let left = self.consensus.leader_contact_left().filter(|_| is_done);
+                let pause = left.map_or(interval / 2, |left| left + interval / 4);
                 match is_done && self.consensus.leadership().borrow().ready {
                     true => self.changed.notified().await,
-                    false => self.wait_for_change(interval / 2).await,
+                    false => self.wait_for_change(pause).await,
                 }
                 continue;
             }
