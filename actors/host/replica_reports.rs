@@ -124,6 +124,11 @@ impl ReplicaReports {
         reports.collect()
     }
 
+    /// Has the next heartbeat sent at once, as if there were a new report.
+    pub(crate) fn request_heartbeat(&self) {
+        self.added.notify_one();
+    }
+
     /// Waits for a new report, which should not wait for the next regular heartbeat.
     pub(crate) async fn added(&self) {
         self.added.notified().await;

@@ -20,7 +20,7 @@ impl Profile {
             Profile::Dev => &[
                 ("chaos.enable", "true"),
                 ("controller.quorum.election.timeout.ms", "150"),
-                ("broker.heartbeat.interval.ms", "100"),
+                ("broker.heartbeat.interval.ms", "200"),
                 ("broker.session.timeout.ms", "1000"),
                 ("leader.imbalance.check.interval.seconds", "1"),
                 ("unclean.leader.election.interval.ms", "1000"),
@@ -90,7 +90,7 @@ impl Timing {
             raft_heartbeat: Duration::from_millis(50),
             raft_election_min: Duration::from_millis(150),
             raft_election_max: Duration::from_millis(300),
-            broker_heartbeat: Duration::from_millis(100),
+            broker_heartbeat: Duration::from_millis(200),
             broker_session: Duration::from_secs(1),
             replica_lag_time_max: Duration::from_secs(1),
         }

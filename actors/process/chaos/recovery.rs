@@ -50,6 +50,11 @@ pub async fn wait(cluster: &ClusterHandle, nodes: &Nodes, timeout: Duration) -> 
             let why = format!("the faults are removed, but after {timeout:?} {why}");
             return Err(ErrorKind::TimedOut.because(why));
         }
+        if matches!(why, Problem::NoHeartbeat(_)) {
+            for node in cluster.brokers().values() {
+                node.host.replica_reports.request_heartbeat();
+            }
+        }
         sleep(POLL).await;
         // A node may fail a moment after its fault was removed.
         if nodes.describe().await.iter().any(|node| node.failure.is_some()) {
