@@ -9,6 +9,17 @@ pub const NO_GROUPS: TimestampMs = TimestampMs(-2);
 /// How long a lag counts as known after a fetch response: then the source may have grown.
 pub(crate) const LAG_KNOWN_FOR_MS: i64 = 5_000;
 
+/// A description waits for stops a millisecond for this many partitions.
+const AWAITED_PARTITIONS_PER_MS: usize = 2;
+
+/// How long a description of this many partitions should wait for stops that are under way, in
+/// milliseconds. It takes time away from them, and both its cost and their duration grow with the
+/// partitions, so with a fixed wait the total would grow with their square.
+#[must_use]
+pub fn await_stops_ms(partitions: usize) -> i32 {
+    i32::try_from(partitions / AWAITED_PARTITIONS_PER_MS).unwrap_or(i32::MAX)
+}
+
 /// What the leader of a mirror partition has seen of the source since it became leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LagTracker {

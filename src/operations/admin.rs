@@ -44,8 +44,6 @@ const PREVIEW_TIMEOUT: Duration = Duration::from_secs(10);
 const PREVIEW_PAUSE: Duration = Duration::from_millis(500);
 /// How long a broker holds back a description while partitions are being stopped.
 const AWAIT_STOPS_MS: i32 = 1_000;
-/// The wait for a large mirror is a millisecond for this many partitions.
-const AWAITED_PARTITIONS_PER_MS: usize = 2;
 pub const STATE_TOPIC: &str = "__mirror_state";
 /// The code of a topic that cannot be compared with the source's at the moment.
 pub const NOT_COMPARABLE_NOW: ErrorCode = ErrorCode::LeaderNotAvailable;
@@ -371,8 +369,7 @@ impl MirrorAdmin {
         mirror: &str,
         partitions: usize,
     ) -> Result<Description> {
-        let wait_ms = i32::try_from(partitions / AWAITED_PARTITIONS_PER_MS).unwrap_or(i32::MAX);
-        let await_stops_ms = wait_ms.max(AWAIT_STOPS_MS);
+        let await_stops_ms = mirror::describe::await_stops_ms(partitions).max(AWAIT_STOPS_MS);
         let options = DescribeMirrorDetailsRequest { await_stops_ms, ..Default::default() };
         self.describe_with(Some(mirror), options).await
     }

@@ -60,7 +60,7 @@ pub async fn wait(
     let names: Vec<&str> = topics.iter().map(String::as_str).collect();
     let mut progress = CatchUp::default();
     let status = |rows: &[PartitionRow]| progress.status(&names, rows, Instant::now());
-    let rows = match wait::follow(admin, mirror, &names, options, status).await {
+    let rows = match wait::follow(admin, mirror, &names, 0, options, status).await {
         Ok(description) => description.rows,
         Err(WaitError::Cancelled | WaitError::TimedOut(_)) => return Ok(None),
         Err(WaitError::Refused(error)) => return Err(error),

@@ -114,14 +114,16 @@ async fn stop(
     if names.is_empty() {
         return Ok(Stopped { outcome, ..Stopped::default() });
     }
-    let mut description = match await_writable(admin, request.mirror, &names, options).await {
+    let running = running(&outcomes);
+    let partitions = before.iter().filter(|row| running.contains(row.topic.as_str())).count();
+    let waited = await_writable(admin, request.mirror, &names, partitions, options).await;
+    let mut description = match waited {
         Ok(description) => description,
         Err(cause) => {
             outcome.failures.push(OperationError::StopPending(cause));
             return Ok(Stopped { outcome, ..Stopped::default() });
         }
     };
-    let running = running(&outcomes);
     let earlier = names.iter().copied().filter(|name| !running.contains(name));
     let earlier = Vec::from_iter(earlier.map(str::to_owned));
     if !earlier.is_empty() {
@@ -230,14 +232,16 @@ fn running(outcomes: &[TopicOutcome]) -> BTreeSet<&str> {
     running.map(|outcome| outcome.topic.as_str()).collect()
 }
 
-/// Describes the topics once all their partitions are STOPPED.
+/// Describes the topics once all their partitions are STOPPED. `partitions` is the number of those
+/// that are being stopped, or 0 if the caller does not know it.
 pub async fn await_writable(
     admin: &MirrorAdmin,
     mirror: &str,
     topics: &[&str],
+    partitions: usize,
     options: WaitOptions<WaitStatus>,
 ) -> Result<Description, WaitError> {
     let is_stopped = |row: &PartitionRow| row.is(MirroringState::Stopped);
     let status = |rows: &[PartitionRow]| WaitStatus::of(rows, is_stopped);
-    wait::follow(admin, mirror, topics, options, status).await
+    wait::follow(admin, mirror, topics, partitions, options, status).await
 }

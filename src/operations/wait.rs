@@ -74,10 +74,12 @@ pub enum WaitError {
 }
 
 /// Polls the partitions of `topics` until the wait is over, and returns their description.
+/// `partitions` is their number, or 0 if the caller does not know it.
 pub(super) async fn follow(
     admin: &MirrorAdmin,
     mirror: &str,
     topics: &[&str],
+    mut partitions: usize,
     options: WaitOptions<WaitStatus>,
     mut status: impl FnMut(&[PartitionRow]) -> WaitStatus,
 ) -> Result<Description, WaitError> {
@@ -85,7 +87,7 @@ pub(super) async fn follow(
     let topics: BTreeSet<&str> = topics.iter().copied().collect();
     let mut pending = None;
     let poll = async {
-        let (wait, mut partitions) = (Wait::new(timeout, PAUSE), 0);
+        let wait = Wait::new(timeout, PAUSE);
         loop {
             let began = Instant::now();
             match admin.describe_after_stops(mirror, partitions).await {

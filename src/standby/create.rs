@@ -445,7 +445,7 @@ impl Plan {
         // The stop is recorded. If it takes longer than this, the status says what it waits for.
         let names = Vec::from_iter(self.leaving_topics.iter().map(String::as_str));
         let options = WaitOptions::silent(admin.admin.timeout());
-        await_writable(admin, &self.mirror, &names, options).await.ok();
+        await_writable(admin, &self.mirror, &names, 0, options).await.ok();
         Ok(())
     }
 

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mirror::backfill::BackfillPhase;
+use mirror::describe::await_stops_ms;
 use mirror::patterns::PatternSet;
 use mirror::protection::{Cause, Protection};
 use mirror::verdict::Readiness;
@@ -205,10 +206,12 @@ impl Watcher {
     }
 }
 
-/// The state of a mirror as a tool would see it now.
+/// The state of a mirror as a tool would see it. A large failover gets time to finish first.
 async fn protection(host: &Host, mirror: &str) -> Option<Protection> {
+    let partitions: usize = host.image().mirror_topics(mirror).map(|it| it.partitions.len()).sum();
     let request = DescribeMirrorDetailsRequest {
         mirror_names: vec![mirror.to_owned()],
+        await_stops_ms: await_stops_ms(partitions),
         only_protection: true,
         ..DescribeMirrorDetailsRequest::default()
     };

@@ -372,7 +372,8 @@ impl TopicImage {
 
     /// Whether the topic is in a mirror and one of its partitions is not STOPPED yet.
     pub fn is_read_only(&self) -> bool {
-        self.partitions.values().any(|partition| self.mirror_role(partition).is_read_only())
+        self.mirror.is_some()
+            && self.partitions.values().any(|one| !matches!(one.stop, StopState::Stopped(_)))
     }
 }
 
