@@ -296,7 +296,7 @@ impl ReplicasState {
             match resource.kind {
                 ResourceKind::Topic => {
                     if let Some(topic_id) = image.topics.id_of(&resource.name) {
-                        self.notify_topic(&image, topic_id);
+                        self.notify_topic(&image, delta, topic_id);
                     }
                 }
                 // Topics inherit what they have not set themselves.
@@ -306,7 +306,7 @@ impl ReplicasState {
                 // It says whether their retention applies.
                 ResourceKind::Mirror => {
                     for topic in image.mirror_topics(&resource.name) {
-                        self.notify_topic(&image, topic.id);
+                        self.notify_topic(&image, delta, topic.id);
                     }
                 }
                 ResourceKind::Group | ResourceKind::ClientMetrics => {}
@@ -334,16 +334,19 @@ impl ReplicasState {
         }
     }
 
-    fn notify_topic(&mut self, image: &MetadataImage, topic_id: TopicId) {
+    /// Notifies a topic's partitions, except those in `delta`, which have just been notified.
+    fn notify_topic(&mut self, image: &MetadataImage, delta: &MetadataDelta, topic_id: TopicId) {
         let Some(topic) = image.topics.by_id(topic_id) else {
             return;
         };
         if let Some(staging) = image.topics.staging_of(topic_id) {
-            self.notify_topic(image, staging.id);
+            self.notify_topic(image, delta, staging.id);
         }
         for partition in topic.partitions.keys() {
             let id = TopicIdPartition { topic_id, partition: *partition };
-            if let Some(handle) = self.partitions.get(&id) {
+            if !delta.partitions.contains(&id)
+                && let Some(handle) = self.partitions.get(&id)
+            {
                 handle.image_changed();
             }
         }

@@ -125,6 +125,10 @@ impl MirrorRunner {
     /// Reports `event` once the appends are committed, or else the first failure.
     fn report_after(&self, appends: Vec<PendingAppend>, event: StopEvent) {
         let (report, done) = (self.reporter(), self.reporter_once_committed());
+        // Most partitions have no open transaction, and need no task.
+        if appends.is_empty() {
+            return done(event.into());
+        }
         self.host.runtimes.spawn_data(async move {
             for append in appends {
                 if let Err(error) = committed(append).await {
