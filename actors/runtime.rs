@@ -5,6 +5,7 @@ pub mod clock;
 pub(crate) mod counter;
 pub mod crash_point;
 pub mod entropy;
+pub(crate) mod join;
 pub mod log_levels;
 pub(crate) mod login_threads;
 pub(crate) mod mailbox;

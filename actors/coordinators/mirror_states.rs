@@ -6,7 +6,6 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use mirror::stored::StoredState;
 use protocol::api::{Request, Response};
 use protocol::error_code::ErrorCode;
@@ -26,6 +25,7 @@ use super::locate::StateBatcher;
 use super::{ShardId, ShardKind, Shards, locate, served_states as served};
 use crate::host::leader_client;
 use crate::runtime::batcher::Batch;
+use crate::runtime::join::join_many;
 use crate::runtime::retries::Retries;
 
 /// Timeout for one request to one node. It is above that node's own timeout for a shard, so that
@@ -241,7 +241,7 @@ async fn run<O: Operation>(
     let results = rows
         .into_iter()
         .map(|(at, row)| async move { (at, run_row::<O>(shards, mirror, at, row, end).await) });
-    join_all(results).await.into_iter().collect()
+    join_many(Vec::from_iter(results)).await.into_iter().collect()
 }
 
 async fn run_row<O: Operation>(

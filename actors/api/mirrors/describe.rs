@@ -42,6 +42,7 @@ use crate::partition::min_isr::MinIsr;
 use crate::partition::mirror::services::SourcePartition;
 use crate::partition::mirror::{MirrorInput, MirrorReport, own_log};
 use crate::request::broker::Broker;
+use crate::runtime::join::join_many;
 
 /// Timeout for the report of one partition.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -209,7 +210,7 @@ pub async fn led_here(broker: &Arc<Broker>, image: &MetadataImage, mirrors: &[St
             }
         }
     }
-    with_losses(image, join_all(reports).await.into_iter().flatten().collect())
+    with_losses(image, join_many(reports).await.into_iter().flatten().collect())
 }
 
 fn with_losses(image: &MetadataImage, mut rows: Rows) -> Rows {

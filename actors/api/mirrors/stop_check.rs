@@ -25,6 +25,7 @@ use crate::api::merging;
 use crate::host::leader_client;
 use crate::partition::mirror::removal::MirrorLog;
 use crate::request::broker::Broker;
+use crate::runtime::join::join_many;
 
 /// How long a leader reads its logs for one request.
 const READ_TIME: Duration = Duration::from_secs(2);
@@ -129,7 +130,7 @@ async fn here(broker: &Broker, scan: ScanMirrorLogsRequest) -> StopRemovals {
         let partitions = topic.led_by(broker.host.node_id());
         led.extend(partitions.map(|(at, it)| led_partition(broker, at, topic.mirror_role(it))));
     }
-    let led = join_all(led).await;
+    let led = join_many(led).await;
     let read = move || {
         let (mut removals, mut sought) = (StopRemovals::default(), Sought::new());
         for transaction in &scan.transactions {
