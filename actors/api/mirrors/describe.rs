@@ -461,21 +461,22 @@ async fn complete(
     broker: &Arc<Broker>,
     image: &MetadataImage,
     mirrors: &[String],
-    reported: Rows,
+    mut rows: Rows,
     includes: impl Fn(Option<NodeId>) -> bool,
 ) -> Rows {
-    let mut rows = Rows::new();
+    // Another broker's image may have partitions that this one lacks.
+    rows.retain(|(mirror, topic, index), _| {
+        let Some(topic) = image.topics.by_name(topic) else { return false };
+        topic.mirror.as_ref().is_some_and(|held| *held.mirror == *mirror.as_str())
+            && topic.partitions.get(index).is_some_and(|it| includes(it.leader))
+    });
     for mirror in mirrors {
         let mut unreported = Vec::new();
         for topic in image.mirror_topics(mirror) {
             for (at, partition) in topic.partitions_by_id().filter(|(_, it)| includes(it.leader)) {
                 let key = (mirror.clone(), topic.name.to_string(), at.partition);
-                let row = reported.get(&key).cloned();
-                if row.as_ref().is_none_or(|row| !knows_its_row(row)) {
-                    unreported.push((key.clone(), at, topic.mirror_role(partition)));
-                }
-                if let Some(row) = row {
-                    rows.insert(key, row);
+                if rows.get(&key).is_none_or(|row| !knows_its_row(row)) {
+                    unreported.push((key, at, topic.mirror_role(partition)));
                 }
             }
         }
