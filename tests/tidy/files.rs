@@ -8,8 +8,9 @@ use wildmatch::WildMatch;
 use crate::{root, run};
 
 /// The project is below these. Anything else in the root belongs to whoever is trying it out.
-pub const ROOT_ENTRIES: [&str; 19] = [
+pub const ROOT_ENTRIES: [&str; 20] = [
     ".biome.jsonc",
+    ".cargo",
     ".ci",
     ".clippy.toml",
     ".github",
