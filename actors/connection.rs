@@ -26,7 +26,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use net::route::{RouteSlot, RoutedStream};
-use net::{BoxFuture, Frame, FrameReader};
+use net::{BoxFuture, Frame, FrameReader, when_woken};
 use protocol::api::{ApiKey, Request, RequestHeader, Response};
 use protocol::error_code::ErrorCode;
 use protocol::ids::NodeId;
@@ -229,21 +229,27 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
                 biased;
                 overdue = login_overdue => Err(overdue),
                 // `next_request` depends on the order of these two.
-                read = reads => read,
+                read = when_woken(reads) => read,
                 written = writes => written,
+            }
+        });
+        let interrupted = pin!(async {
+            tokio::select! {
+                biased;
                 held = holding.until_overdue() => {
                     Err(Error::HoldsMemory { for_ms: held.as_millis() })
                 }
                 idle = until_idle(&traffic, idle_max) => idle,
+                () = closed.cancelled() => Ok(()),
+                () = evicted => Ok(()),
+                () = broker.host.stopped.cancelled() => Ok(()),
             }
         });
         let timed = pin!(throttle.timed(serve));
         let ended = tokio::select! {
             biased;
             ended = pacing.run(&broker.budgets.time_slices, timed) => ended,
-            () = closed.cancelled() => Ok(()),
-            () = evicted => Ok(()),
-            () = broker.host.stopped.cancelled() => Ok(()),
+            ended = when_woken(interrupted) => ended,
         };
         if let Err(error) = ended {
             cost::report_oversized_request(&broker, &error);

@@ -40,7 +40,7 @@ pub(super) async fn serve<W: AsyncWrite + Unpin>(
             let has_room = others.len() + usize::from(!first.is_terminated()) < LINK_REQUESTS_MAX;
             let finished = tokio::select! {
                 biased;
-                _ = ticks.tick() => {
+                () = ticks.tick() => {
                     writer.write(vec![keepalive::frame()], &account).await?;
                     continue;
                 }

@@ -29,6 +29,7 @@ use crate::response_limits::ResponseLimits;
 use crate::sasl::{self, Sasl};
 use crate::span::rounded;
 use crate::versions::PeerVersions;
+use crate::wake_gate::when_woken;
 
 /// The default limit for requests in flight: this many partitions or groups share a round trip.
 pub const IN_FLIGHT_MAX: usize = 1024;
@@ -500,7 +501,7 @@ async fn write_requests<W: AsyncWrite + Unpin>(
                 count = queue.recv_many(&mut batch, WRITE_BATCH) => if count == 0 {
                     break;
                 },
-                _ = ticks.tick(), if link.is_between_nodes => {
+                () = ticks.tick(), if link.is_between_nodes => {
                     let is_due = link.has_keepalives.load(Ordering::Relaxed);
                     chunks.extend(is_due.then(keepalive::frame));
                 }
@@ -532,14 +533,15 @@ async fn read_responses<R: AsyncRead + Unpin>(
 ) {
     let closed = link.closed.clone();
     let reads = async {
-        let mut hang = pin!(wait_for_hang(&link, hang_timeout));
+        let hang = pin!(wait_for_hang(&link, hang_timeout));
+        let mut hang = when_woken(hang);
         let (mut ticks, mut silence) = (keepalive::ticks(), Silence::default());
         loop {
             let frame = tokio::select! {
                 biased;
                 frame = reader.next() => frame,
                 () = &mut hang => return "the peer stopped answering".to_owned(),
-                _ = ticks.tick(), if link.is_between_nodes => {
+                () = ticks.tick(), if link.is_between_nodes => {
                     if !link.has_keepalives.load(Ordering::Relaxed)
                         || silence.on_tick(reader.received()) < SILENCE_MAX
                     {

@@ -3,10 +3,13 @@
 //! TCP takes minutes to give up on a peer that has vanished, and never notices one that is frozen.
 //! Timeouts of requests do not help either, because a healthy peer may hold a long poll.
 
+use std::future::poll_fn;
 use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
+
+use crate::wake_gate::WakeGate;
 
 /// The time between two keepalives.
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -20,10 +23,24 @@ pub fn frame() -> Bytes {
 }
 
 /// Ticks whenever a keepalive is due.
-pub fn ticks() -> Interval {
-    let mut ticks = interval_at(Instant::now() + INTERVAL, INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    ticks
+pub fn ticks() -> Ticks {
+    let mut interval = interval_at(Instant::now() + INTERVAL, INTERVAL);
+    interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    Ticks { interval, gate: WakeGate::new() }
+}
+
+/// The timer of [`ticks`], which is cheap to poll beside each request.
+#[derive(Debug)]
+pub struct Ticks {
+    interval: Interval,
+    gate: WakeGate,
+}
+
+impl Ticks {
+    /// Waits for the next tick. Safe to cancel.
+    pub async fn tick(&mut self) {
+        poll_fn(|context| self.gate.poll(context, |own| self.interval.poll_tick(own))).await;
+    }
 }
 
 /// Measures how long a peer has been silent. It counts [`ticks`] instead of reading the clock, so

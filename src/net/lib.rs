@@ -34,6 +34,7 @@ mod span;
 mod tcp_link;
 mod tls;
 mod versions;
+mod wake_gate;
 
 pub use batcher::Batcher;
 pub use budget::{Account, Budget, Grant, Owner};
@@ -66,3 +67,4 @@ pub use tls::authority::CertificateAuthority;
 pub use tls::context::TlsContext;
 pub use tls::validity::Validity;
 pub use versions::{Dialect, PeerVersions, last_version_without_mirroring, versions_request};
+pub use wake_gate::when_woken;
