@@ -379,8 +379,12 @@ impl Host {
         timeout: Duration,
         wanted: impl Fn(&MetadataImage) -> bool,
     ) -> bool {
-        let wait = wait_until(&self.image_changed, || wanted(&self.image()));
-        tokio::time::timeout(timeout, wait).await.is_ok()
+        tokio::time::timeout(timeout, self.until_image(wanted)).await.is_ok()
+    }
+
+    /// Waits until the image satisfies `wanted`, for callers that have a timeout already.
+    pub(crate) async fn until_image(&self, wanted: impl Fn(&MetadataImage) -> bool) {
+        wait_until(&self.image_changed, || wanted(&self.image())).await;
     }
 
     /// This node's member of the quorum; `None` before it has started, and on a mere broker.

@@ -31,7 +31,7 @@ pub async fn call(
         result = link.call(request, timeout) => {
             result.map_err(|error| unreachable(error.to_string()))
         }
-        true = host.wait_for_image(timeout, |image| !leads(image)) => {
+        () = host.until_image(|image| !leads(image)) => {
             Err(unreachable("it lost its leadership before it answered".to_owned()))
         }
     }

@@ -179,13 +179,17 @@ impl Neighbours {
 struct PublicAddresses {
     /// From `controller.quorum.voters`, and from the lists of voters that this node has seen.
     controllers: BTreeMap<NodeId, HostPort>,
-    /// The inter-broker listeners, from the brokers' registrations.
-    brokers: BTreeMap<NodeId, HostPort>,
+    /// The inter-broker listeners, from the brokers' registrations. They are kept as text, because
+    /// a link compares its peer's address at every call.
+    brokers: BTreeMap<NodeId, String>,
 }
 
 impl PublicAddresses {
-    fn get(&self, node: NodeId, plane: Plane) -> Option<&HostPort> {
-        if plane == Plane::Control { self.controllers.get(&node) } else { self.brokers.get(&node) }
+    fn get(&self, node: NodeId, plane: Plane) -> Option<String> {
+        match plane {
+            Plane::Control => self.controllers.get(&node).map(ToString::to_string),
+            Plane::Data => self.brokers.get(&node).cloned(),
+        }
     }
 }
 
@@ -285,7 +289,7 @@ impl Peers {
     pub(crate) fn set_broker_address(&self, broker: NodeId, address: Option<HostPort>) {
         let brokers = &mut self.addresses.lock().brokers;
         match address {
-            Some(address) => brokers.insert(broker, address),
+            Some(address) => brokers.insert(broker, address.to_string()),
             None => brokers.remove(&broker),
         };
     }
@@ -311,7 +315,7 @@ impl Peers {
             let addresses = Arc::clone(&self.addresses);
             let book: AddressBook = Arc::new(move || match is_hosted {
                 true => neighbours.address(to, plane).map(|address| address.to_string()),
-                false => addresses.lock().get(to, plane).map(ToString::to_string),
+                false => addresses.lock().get(to, plane),
             });
             Arc::new(TcpLink::new(to, &book, &options))
         };

@@ -9,7 +9,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 /// The length before every frame, in bytes.
 pub const PREFIX_BYTES: usize = 4;
 
-/// Enough for the fields around the records of a few partitions.
+/// Enough for most small messages, and for the fields around the records of a few partitions.
 const SMALL_CHUNK_BYTES: usize = 512;
 
 /// The longest frame a length prefix can announce.
@@ -121,7 +121,7 @@ pub fn request_frame(
     client_id: Option<&str>,
 ) -> Result<Bytes, Error> {
     let header = request_header(request, version, correlation_id, client_id);
-    let mut out = BytesMut::new();
+    let mut out = BytesMut::with_capacity(SMALL_CHUNK_BYTES);
     put_frame(&mut out, |out| {
         header.encode(out)?;
         request.encode(version, out)
@@ -174,7 +174,7 @@ pub fn response_frame(
     version: i16,
     correlation_id: i32,
 ) -> Result<Bytes, Error> {
-    let mut out = BytesMut::new();
+    let mut out = BytesMut::with_capacity(SMALL_CHUNK_BYTES);
     put_frame(&mut out, |out| {
         ResponseHeader { correlation_id }.encode(response.api_key(), version, out);
         response.encode(version, out)
