@@ -134,6 +134,13 @@ impl<'a> Scan<'a> {
         Ok(None)
     }
 
+    /// What has been read ahead, from the start of the batch that `next` returned.
+    pub(crate) fn into_read_ahead(mut self, found: &FoundBatch) -> Vec<u8> {
+        let before = self.window.len() - self.at(found.position).len();
+        self.window.drain(..before);
+        self.window
+    }
+
     fn at(&self, position: u64) -> &[u8] {
         let start = usize::try_from(position - self.window_at).expect("the window fits memory");
         &self.window[start..]

@@ -5,6 +5,7 @@ use protocol::batch::BatchHeader;
 use protocol::ids::Offset;
 
 use super::ReadView;
+use super::read::Located;
 use crate::disk::ReadMode;
 use crate::error::Error;
 use crate::scan::Scan;
@@ -32,7 +33,9 @@ impl ReadView {
                 return Ok(headers);
             }
             let segments = self.segments();
-            let Some((segment, first)) = self.locate(&segments, offset, truncations, mode)? else {
+            let Some(Located { segment, first, .. }) =
+                self.locate(&segments, offset, truncations, mode)?
+            else {
                 return Ok(headers);
             };
             let (position, bytes) = (first.position, segment.bytes());

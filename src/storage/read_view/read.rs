@@ -86,6 +86,14 @@ struct ReadRequest {
     mode: ReadMode,
 }
 
+/// The batch at which a read begins.
+pub(super) struct Located {
+    pub(super) segment: Arc<Segment>,
+    pub(super) first: FoundBatch,
+    /// The bytes from its start on that were read with its header.
+    read_ahead: Vec<u8>,
+}
+
 impl ReadView {
     /// Reads at most `bytes_max` bytes of whole batches from one segment, starting with the batch
     /// that contains `offset`. With `at_least_one`, the first batch is returned even if it is
@@ -192,14 +200,14 @@ impl ReadView {
             return Ok(batches);
         }
         let segments = self.segments();
-        let Some((segment, found)) =
-            self.locate(&segments, request.offset, truncations, request.mode)?
+        let Some(located) = self.locate(&segments, request.offset, truncations, request.mode)?
         else {
             // The log was truncated inside a gap left by compaction, and ends there for now.
             return Ok(batches);
         };
+        let Located { segment, first: found, .. } = &located;
         if found.header.base_offset > request.offset {
-            self.check_gap(&segments, request.offset, &segment, request.mode)?;
+            self.check_gap(&segments, request.offset, segment, request.mode)?;
         }
         let next_offset = found.header.next_offset();
         if next_offset > batches.log_end && next_offset > self.written_end() {
@@ -212,17 +220,17 @@ impl ReadView {
             batches.oversized_bytes = Some(first_bytes);
             return Ok(batches);
         }
-        let (mut bytes, whole) = self.read_from(&segment, &found, request, bound)?;
+        let (mut bytes, whole) = self.read_from(&located, request, bound)?;
         batches.buffer_bytes = bytes.len();
         bytes.truncate(whole.bytes);
         if whole.has_gap {
-            self.check_order(&segments, &segment, request.mode)?;
+            self.check_order(&segments, segment, request.mode)?;
         }
         if let Some(next_offset) = whole.next_offset {
             let read = u64::try_from(bytes.len()).expect("a length fits");
             let position = found.position + read;
             let positions = found.position..position;
-            self.check_old(&segments, &segment, positions, next_offset, request.mode)?;
+            self.check_old(&segments, segment, positions, next_offset, request.mode)?;
             let hint =
                 Hint { offset: next_offset, segment: segment.serial, position, truncations };
             self.hints.note(request.offset, hint);
@@ -243,7 +251,7 @@ impl ReadView {
         offset: Offset,
         truncations: u64,
         mode: ReadMode,
-    ) -> Result<Option<(Arc<Segment>, FoundBatch)>, Error> {
+    ) -> Result<Option<Located>, Error> {
         let after = segments.partition_point(|segment| segment.base <= offset);
         let Some(first) = after.checked_sub(1) else { return Ok(None) };
         for segment in &segments[first..] {
@@ -255,8 +263,9 @@ impl ReadView {
             };
             let end = segment.bytes();
             let mut scan = Scan::headers(segment, &self.files, position, end, mode);
-            if let Some(found) = scan.seek(offset)? {
-                return Ok(Some((Arc::clone(segment), found)));
+            if let Some(first) = scan.seek(offset)? {
+                let read_ahead = scan.into_read_ahead(&first);
+                return Ok(Some(Located { segment: Arc::clone(segment), first, read_ahead }));
             }
         }
         Ok(None)
@@ -265,8 +274,7 @@ impl ReadView {
     /// Reads batches from `first` on. Other bytes may follow them in the buffer.
     fn read_from(
         &self,
-        segment: &Segment,
-        first: &FoundBatch,
+        Located { segment, first, read_ahead }: &Located,
         request: ReadRequest,
         bound: Offset,
     ) -> Result<(Bytes, WholeBatches), Error> {
@@ -278,9 +286,13 @@ impl ReadView {
         if bytes < first_bytes || first.header.next_offset() > bound {
             return Ok((Bytes::new(), WholeBatches::default()));
         }
-        let buffer = BUFFERS.fill(bytes, |buffer| {
-            segment.read_at(&self.files, first.position, buffer, request.mode)
-        })?;
+        let buffer = match read_ahead.get(..bytes) {
+            // A reader at the end of the log often needs no second system call.
+            Some(known) => Bytes::copy_from_slice(known),
+            None => BUFFERS.fill(bytes, |buffer| {
+                segment.read_at(&self.files, first.position, buffer, request.mode)
+            })?,
+        };
         let whole = whole_batches(self, segment, &buffer, bound)?;
         if whole.next_offset.is_none() {
             // Less than the first batch was cached, or the file was truncated meanwhile.
