@@ -22,6 +22,8 @@ pub struct Waiters {
 #[derive(Debug, Default)]
 struct Waiting {
     next_ticket: u64,
+    /// See [`Waiters::generation`].
+    generation: u64,
     by_ticket: BTreeMap<u64, Waiter>,
 }
 
@@ -104,10 +106,18 @@ impl Waiters {
 
     /// Wakes all waiters: the partition changed its role, or its actor is gone.
     pub(crate) fn wake_all(&self) {
-        for mut waiter in std::mem::take(&mut self.waiting.lock().by_ticket).into_values() {
+        let mut waiting = self.waiting.lock();
+        waiting.generation += 1;
+        for mut waiter in std::mem::take(&mut waiting.by_ticket).into_values() {
             waiter.note();
             waiter.target.moved.readable.notify_one();
         }
+    }
+
+    /// Increases with each [`Waiters::wake_all`]. The partition's actor may then have forgotten
+    /// what followers have reported.
+    pub(crate) fn generation(&self) -> u64 {
+        self.waiting.lock().generation
     }
 }
 

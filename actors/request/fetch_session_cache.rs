@@ -12,8 +12,8 @@ use protocol::ids::{
 };
 use storage::ReadUpTo;
 
-use crate::partition::FollowerSession;
 use crate::partition::waiters::{MovedPartitions, Subscription, Waiters};
+use crate::partition::{ComparedLog, FollowerSession};
 use crate::runtime::clock::SharedMoment;
 
 /// A session unused for this long is stale, and any other may evict it. One that has been in use
@@ -92,6 +92,14 @@ pub struct SessionPartition {
     pub last_reported: Option<LastReported>,
 }
 
+/// The leader that a follower's position was sent to. It is sent again if any of this changes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct PositionRecipient {
+    /// See [`Waiters::generation`].
+    pub(crate) generation: u64,
+    pub(crate) compared: ComparedLog,
+}
+
 /// A partition's state in a session.
 #[derive(Debug)]
 struct Entry {
@@ -102,6 +110,8 @@ struct Entry {
     subscription: Option<Subscription>,
     /// Dropped with the entry: leaders learn from it that a follower stopped fetching.
     membership: Arc<()>,
+    /// `None` until a follower's current position has been sent to the leader.
+    position_sent_to: Option<PositionRecipient>,
 }
 
 /// A partition that may have new data or offsets to report.
@@ -115,6 +125,8 @@ pub struct DuePartition {
     pub partition: SessionPartition,
     /// Shows the partition's leader whether this follower still fetches.
     pub session: FollowerSession,
+    /// The leader that already has the follower's position.
+    pub(crate) position_sent_to: Option<PositionRecipient>,
 }
 
 /// The outcome of reading a partition.
@@ -167,6 +179,7 @@ impl Session {
         if let Some(number) = self.numbers.get(&partition.partition) {
             if let Some(entry) = self.entries.get_mut(number) {
                 entry.partition.spec = partition.spec;
+                entry.position_sent_to = None;
                 self.due.insert(entry.turn, *number);
             }
             return;
@@ -177,7 +190,13 @@ impl Session {
         let (number, turn) = (self.last_number, self.last_turn);
         self.numbers.insert(partition.partition.clone(), number);
         self.due.insert(turn, number);
-        let entry = Entry { partition, turn, subscription: None, membership: Arc::default() };
+        let entry = Entry {
+            partition,
+            turn,
+            subscription: None,
+            membership: Arc::default(),
+            position_sent_to: None,
+        };
         self.entries.insert(number, entry);
     }
 
@@ -216,7 +235,8 @@ impl Session {
         let entry = self.entries.get(&number)?;
         let session = FollowerSession::new(&self.last_request, &entry.membership);
         let (turn, partition) = (entry.turn, entry.partition.clone());
-        Some(DuePartition { number, turn, partition, session })
+        let position_sent_to = entry.position_sent_to;
+        Some(DuePartition { number, turn, partition, session, position_sent_to })
     }
 
     /// Subscribes to changes of a partition. Call it before reading, so that no change is missed.
@@ -230,6 +250,16 @@ impl Session {
         entry.subscription = Some(current);
     }
 
+    /// Notes that a follower's position has been sent to the leader, unless a later request has
+    /// changed it. The partition is read again at each append and commit, without a new position.
+    pub(crate) fn on_position_sent(&mut self, due: &DuePartition, recipient: PositionRecipient) {
+        if let Some(entry) = self.entries.get_mut(&due.number)
+            && entry.partition.spec == due.partition.spec
+        {
+            entry.position_sent_to = Some(recipient);
+        }
+    }
+
     /// Records the outcome of reading a partition. One that returned records moves to the end.
     pub fn on_read(&mut self, due: &DuePartition, outcome: ReadOutcome) {
         let Some(entry) = self.entries.get_mut(&due.number) else { return };
@@ -240,6 +270,10 @@ impl Session {
         if outcome.had_records {
             self.last_turn += 1;
             entry.turn = self.last_turn;
+        }
+        if outcome.has_more {
+            // A follower that cannot advance, for example under a throttle, keeps reporting.
+            entry.position_sent_to = None;
         }
         if outcome.has_more || (was_due && !is_current) {
             self.due.insert(entry.turn, due.number);

@@ -477,6 +477,9 @@ async fn read_all(
                 Read::refused(context, id.unwrap_or(unknown), code)
             }
         };
+        if let Some(recipient) = read.position_sent_to {
+            session.lock().on_position_sent(&due, recipient);
+        }
         reads.insert(due, read);
     }
 }

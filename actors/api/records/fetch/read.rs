@@ -20,7 +20,9 @@ use crate::host::replication_throttle::Throttle;
 use crate::partition::reads::{FetchRead, read_cached_first};
 use crate::partition::{ComparedLog, FollowerFetch, PartitionHandle};
 use crate::request::context::RequestContext;
-use crate::request::fetch_session_cache::{DuePartition, FetchSpec, LastReported, ReadOutcome};
+use crate::request::fetch_session_cache::{
+    DuePartition, FetchSpec, LastReported, PositionRecipient, ReadOutcome,
+};
 
 /// First version whose response can name a partition's leader.
 const LEADERS_FROM: i16 = 12;
@@ -59,6 +61,8 @@ pub(super) struct Read {
     pub(super) awaits_commit: bool,
     /// Whether it has a new high watermark for a follower that serves consumers.
     commits: bool,
+    /// The leader that has the position of the fetcher, if that is a follower.
+    pub(super) position_sent_to: Option<PositionRecipient>,
 }
 
 /// How much a partition may add to the response.
@@ -96,17 +100,18 @@ pub(super) async fn read_partition(
     let from = read_start(context, options, id, &view, spec).await.map_err(code_of)?;
     let mut has_more = from < view.bound(options.up_to);
     // Until its last records have been compared, a follower may have less than its position says.
-    if let Some(replica) = options.replica.filter(|_| from == spec.offset) {
+    let follower = options.replica.filter(|_| from == spec.offset);
+    let position_sent_to = follower.and_then(|replica| {
         let named = Some(spec.leader_epoch).filter(|epoch| *epoch >= LeaderEpoch(0));
         let leader_epoch = named.unwrap_or(serving.leader_epoch);
-        let compared = ComparedLog { leader_epoch, truncations };
-        // Otherwise the next fetch reports the position.
-        has_more |= !report_position(context, &handle, due, replica, compared);
         if options.serves_consumers {
             let offsets = spec.log_start..=spec.offset;
             handle.shared().follower_ranges.record(replica.0, leader_epoch, offsets);
         }
-    }
+        report_position(context, &handle, due, replica, ComparedLog { leader_epoch, truncations })
+    });
+    // The next fetch reports a position that the leader has not taken.
+    has_more |= follower.is_some() && position_sent_to.is_none();
     let has_records = from < view.bound(options.up_to);
     let throttle = options.replica.filter(|_| has_records).and_then(|(follower, _)| {
         Throttle::of_leader(&context.broker.host, handle.shared().id(), follower)
@@ -146,6 +151,7 @@ pub(super) async fn read_partition(
         lacks_room,
         awaits_commit,
         commits,
+        position_sent_to,
     })
 }
 
@@ -288,17 +294,20 @@ fn may_differ(
     was_mirrored && replica.is_none_or(|(replica, _)| !partition.isr.contains(&replica))
 }
 
-/// Reports a follower's position to the leader. Returns whether that took it.
-fn report_position(
+/// Sends a follower's position to the leader, unless that has it already. Returns `None` if the
+/// leader did not take it.
+pub(super) fn report_position(
     context: &RequestContext,
     handle: &PartitionHandle,
     due: &DuePartition,
     (replica, broker_epoch): (NodeId, BrokerEpoch),
     compared: ComparedLog,
-) -> bool {
+) -> Option<PositionRecipient> {
     let spec = &due.partition.spec;
-    is_registered(context, replica, broker_epoch)
-        && handle.follower_fetched(FollowerFetch {
+    let generation = handle.shared().waiters.generation();
+    let recipient = PositionRecipient { generation, compared };
+    let send = || {
+        handle.follower_fetched(FollowerFetch {
             compared,
             replica,
             broker_epoch,
@@ -306,6 +315,10 @@ fn report_position(
             log_start: spec.log_start,
             session: due.session.clone(),
         })
+    };
+    let has_position = is_registered(context, replica, broker_epoch)
+        && (due.position_sent_to == Some(recipient) || send());
+    has_position.then_some(recipient)
 }
 
 /// Adds what a follower needs to notice that its own copy of a compacted log is outdated.
@@ -408,6 +421,7 @@ impl Read {
             lacks_room: false,
             awaits_commit: false,
             commits: false,
+            position_sent_to: None,
         }
     }
 

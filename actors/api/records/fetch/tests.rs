@@ -14,11 +14,11 @@ use protocol::messages::{
 use raft::{MetadataRecord, PartitionChange};
 use storage::{Follows, Lease, Serving, ServingRole};
 
-use super::read::{FetchStart, start_of};
+use super::read::{FetchStart, report_position, start_of};
 use super::*;
-use crate::partition::PartitionShared;
+use crate::partition::{ComparedLog, PartitionHandle, PartitionMsg, PartitionShared};
 use crate::request::listener_purpose::ListenerPurpose;
-use crate::test_nodes::{TestNodes, WAIT_TIMEOUT, at, stored};
+use crate::test_nodes::{TestNodes, WAIT_TIMEOUT, at, record, stored};
 
 const OUT_OF_RANGE: i16 = 1;
 const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
@@ -265,4 +265,40 @@ async fn leader_returns_its_mirror_leader_epoch_only_to_a_fetcher_that_sends_one
         let response: FetchResponse = nodes.call(1, 19, request).await;
         assert_eq!(response.responses[0].partitions[0].mirror_leader_epoch, expected);
     }
+}
+
+#[tokio::test]
+async fn follower_position_is_sent_again_only_if_it_is_new_or_the_leader_may_have_forgotten_it() {
+    let nodes = TestNodes::start(2, "").await;
+    let context = RequestContext::of_peer(Arc::clone(nodes.node(1)), NodeId(2), 18);
+    let (actor, mut messages) = record::<PartitionMsg>().await;
+    let (name, index) = (TopicName::from("t"), PartitionIndex(0));
+    let incarnation = MirrorIncarnation::NONE;
+    let shared = PartitionShared::new(name, TopicId::ZERO, index, incarnation, Arc::default());
+    let leader = PartitionHandle::new(actor, Arc::new(shared));
+    let position = partitions_of(full(TopicId::ZERO, 0), true).remove(0);
+    let mut session = Session::new(true, [position.clone()]);
+    let mut reports_after_two_reads = async |session: &mut Session, truncations| {
+        for _ in 0..2 {
+            let due = session.find(&position.partition).unwrap();
+            let compared = ComparedLog { leader_epoch: LeaderEpoch(0), truncations };
+            let follower = (NodeId(2), BrokerEpoch(1));
+            let recipient = report_position(&context, &leader, &due, follower, compared);
+            session.on_position_sent(&due, recipient.unwrap());
+        }
+        // This message marks the end of the reports.
+        leader.image_changed();
+        let mut reports = 0;
+        while let Some(PartitionMsg::FollowerFetched(_)) = messages.recv().await {
+            reports += 1;
+        }
+        reports
+    };
+    assert_eq!(reports_after_two_reads(&mut session, 0).await, 1);
+    assert_eq!(reports_after_two_reads(&mut session, 0).await, 0);
+    session.set(position.clone());
+    assert_eq!(reports_after_two_reads(&mut session, 0).await, 1, "the follower has named it");
+    leader.shared().waiters.wake_all();
+    assert_eq!(reports_after_two_reads(&mut session, 0).await, 1, "the role has changed");
+    assert_eq!(reports_after_two_reads(&mut session, 1).await, 1, "the log was truncated");
 }
