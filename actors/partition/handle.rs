@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use mirror::MirrorEvent;
 use parking_lot::RwLock;
 use protocol::batch::BatchHeader;
@@ -376,16 +377,21 @@ impl PartitionHandle {
         self.call(timeout, PartitionMsg::Position).await
     }
 
-    /// Appends batches of the leader to this follower.
+    /// Sends batches of the leader to this follower now, and returns the result later.
     ///
     /// # Errors
     /// The partition refused (a newer leader epoch, a closed log), or did not reply in time.
-    pub(crate) async fn replica_append(
+    pub(crate) fn replica_append(
         &self,
         append: ReplicaAppend,
         timeout: Duration,
-    ) -> Result<FollowerPosition, Error> {
-        self.call(timeout, |reply| PartitionMsg::ReplicaAppend(append, reply)).await
+    ) -> impl Future<Output = Result<FollowerPosition, Error>> + Send + use<> {
+        let (sender, receiver) = oneshot::channel();
+        self.send(PartitionMsg::ReplicaAppend(append, RpcReplyPort::from(sender)));
+        tokio::time::timeout(timeout, receiver).map(|reply| match reply {
+            Ok(Ok(position)) => position,
+            Ok(Err(_)) | Err(_) => Err(Error::NoReply { what: WHAT }),
+        })
     }
 
     /// Truncates this follower's log where it diverges from the leader's.

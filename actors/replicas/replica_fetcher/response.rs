@@ -1,8 +1,6 @@
 //! Applies a leader's response to this node's followers: appends its records, or truncates a log
 //! that diverges.
 
-use std::panic::AssertUnwindSafe;
-
 use bytes::Bytes;
 use futures_util::FutureExt;
 use imbl::OrdMap;
@@ -31,52 +29,100 @@ pub(super) async fn apply(
     if code != ErrorCode::None {
         return RoundOutcome::Refused(code);
     }
-    // One append runs here. It is often the only one, and its task would wake another thread.
-    let (mut first, mut appends) = (None, JoinSet::new());
+    let (mut applied, mut appends, mut comparisons) = (Vec::new(), Vec::new(), JoinSet::new());
     for topic in response.responses {
         let topic_id = TopicId(topic.topic_id);
         for data in topic.partitions {
             let id =
                 TopicIdPartition { topic_id, partition: PartitionIndex(data.partition_index) };
-            if let Some(follower) = followers.get(&id) {
-                let (follower, running) = (follower.clone(), partitions.get(&id));
-                let append = async move { (id, apply_partition(running, &follower, data).await) };
-                if first.is_none() {
-                    first = Some(Box::pin(append));
-                } else {
-                    appends.spawn(append);
-                }
+            let Some(follower) = followers.get(&id) else { continue };
+            // After a swap, the partition that runs has another log than the one fetched for.
+            let is_same_log =
+                |it: &PartitionHandle| it.shared().incarnation == follower.shared.incarnation;
+            let Some(partition) = partitions.get(&id).filter(is_same_log) else {
+                applied.push((id, Err(Error::NoReply { what: "the follower" })));
+                continue;
+            };
+            let fetched = Fetched::new(data, follower);
+            if fetched.only_continues_log() {
+                // This is one message, which is sent now. It needs no task of its own.
+                appends.push((id, append(&partition, fetched)));
+            } else {
+                comparisons.spawn(async move { (id, compare(&partition, fetched).await) });
             }
         }
     }
-    let mut applied = Vec::new();
-    if let Some(first) = first {
-        match AssertUnwindSafe(first).catch_unwind().await {
-            Ok(result) => applied.push(result),
-            Err(_panic) => tracing::error!("an append panicked"),
-        }
+    for (id, append) in appends {
+        applied.push((id, append.await));
     }
-    while let Some(joined) = appends.join_next().await {
+    while let Some(joined) = comparisons.join_next().await {
         match joined {
             Ok(result) => applied.push(result),
-            Err(error) => tracing::error!(%error, "an append task failed"),
+            Err(error) => tracing::error!(%error, "a comparison with the leader's log failed"),
         }
     }
     RoundOutcome::Responded { session_id: response.session_id, applied }
 }
 
-async fn apply_partition(
-    running: Option<PartitionHandle>,
-    follower: &Follower,
+/// One partition's part of a response.
+struct Fetched {
+    /// The leader epoch and the offset of the request.
+    leader_epoch: LeaderEpoch,
+    from: Offset,
+    /// The batches that this log should have already.
+    known: Bytes,
+    new: Bytes,
+    /// Everything but the batches.
     data: PartitionData,
-) -> Result<Applied, Error> {
-    let leader_epoch = follower.leader_epoch;
-    let gone = Error::NoReply { what: "the follower" };
-    // After a swap, the partition that runs has another log than the one that was fetched for.
-    let running = running.filter(|it| it.shared().incarnation == follower.shared.incarnation);
-    let partition = running.ok_or(gone)?;
-    let start = same_epochs::log_start(&data);
-    match ErrorCode::from_code(data.error_code) {
+}
+
+impl Fetched {
+    fn new(mut data: PartitionData, follower: &Follower) -> Fetched {
+        let records = data.records.take().unwrap_or_default();
+        let (known, new) = same_epochs::split_at(&records, follower.log_end);
+        Fetched { leader_epoch: follower.leader_epoch, from: follower.log_end, known, new, data }
+    }
+
+    /// Where the leader says that the logs diverge.
+    fn divergence(&self) -> Option<EpochEnd> {
+        let diverging = &self.data.diverging_epoch;
+        (diverging.epoch >= 0 || diverging.end_offset >= 0).then_some(EpochEnd {
+            epoch: LeaderEpoch(diverging.epoch),
+            end_offset: Offset(diverging.end_offset),
+        })
+    }
+
+    /// Whether there is no error, and nothing to compare.
+    fn only_continues_log(&self) -> bool {
+        self.data.error_code == ErrorCode::None.code()
+            && self.divergence().is_none()
+            && self.known.is_empty()
+    }
+}
+
+/// Sends the new batches and the leader's offsets to the partition, and returns the result later.
+fn append(
+    partition: &PartitionHandle,
+    Fetched { leader_epoch, from, new, data, .. }: Fetched,
+) -> impl Future<Output = Result<Applied, Error>> + use<> {
+    let applied = if new.is_empty() { Applied::Nothing } else { Applied::Continued };
+    let append = ReplicaAppend {
+        fetched_from: from,
+        leader_epoch,
+        batches: new,
+        high_watermark: Offset(data.high_watermark),
+        log_start: Offset(data.log_start_offset),
+        newer_epochs: data.newer_epochs.iter().map(epoch_start).collect(),
+        compacted: data.compaction_reaches.iter().map(compaction_reach).collect(),
+    };
+    partition.replica_append(append, APPEND_TIMEOUT).map(move |position| position.map(|_| applied))
+}
+
+/// Finds out whether this log continues in the leader's. If so, appends to it, and otherwise
+/// truncates it.
+async fn compare(partition: &PartitionHandle, fetched: Fetched) -> Result<Applied, Error> {
+    let (leader_epoch, start) = (fetched.leader_epoch, same_epochs::log_start(&fetched.data));
+    match ErrorCode::from_code(fetched.data.error_code) {
         ErrorCode::None => {}
         ErrorCode::OffsetOutOfRange => {
             let reset = partition.out_of_range(leader_epoch, start, APPEND_TIMEOUT).await;
@@ -84,18 +130,13 @@ async fn apply_partition(
         }
         code => return Err(Error::from_code(code)),
     }
-    let (known, batches) =
-        same_epochs::split_at(&data.records.unwrap_or_default(), follower.log_end);
-    let diverging = match data.diverging_epoch {
-        diverging if diverging.epoch >= 0 || diverging.end_offset >= 0 => Some(EpochEnd {
-            epoch: LeaderEpoch(diverging.epoch),
-            end_offset: Offset(diverging.end_offset),
-        }),
-        _ => divergence_in(&partition, known.clone()).await?,
+    let diverging = match fetched.divergence() {
+        Some(common) => Some(common),
+        None => divergence_in(partition, fetched.known.clone()).await?,
     };
     if let Some(common) = diverging {
-        let divergence =
-            Divergence { leader_epoch, common, committed: Offset(data.high_watermark) };
+        let committed = Offset(fetched.data.high_watermark);
+        let divergence = Divergence { leader_epoch, common, committed };
         let before = partition.shared().view().map(|view| FollowerPosition::of(&view));
         let after = partition.diverged(divergence, APPEND_TIMEOUT).await?;
         if before == Some(after) {
@@ -104,20 +145,10 @@ async fn apply_partition(
         }
         return Ok(Applied::Truncated);
     }
-    if batches.is_empty() && !known.is_empty() {
+    if fetched.new.is_empty() {
         return Ok(Applied::Continued);
     }
-    let applied = if batches.is_empty() { Applied::Nothing } else { Applied::Continued };
-    let append = ReplicaAppend {
-        fetched_from: follower.log_end,
-        leader_epoch,
-        batches,
-        high_watermark: Offset(data.high_watermark),
-        log_start: Offset(data.log_start_offset),
-        newer_epochs: data.newer_epochs.iter().map(epoch_start).collect(),
-        compacted: data.compaction_reaches.iter().map(compaction_reach).collect(),
-    };
-    partition.replica_append(append, APPEND_TIMEOUT).await.map(|_| applied)
+    append(partition, fetched).await
 }
 
 /// Where this log diverges from the leader's, according to records that both should have.
