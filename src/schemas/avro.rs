@@ -188,7 +188,7 @@ fn parse_layouts(all: Value) -> Result<Vec<Schema>, Error> {
 
 /// Replaces comments with spaces. They are not JSON, but Java's parser allows them, so schema
 /// files often have some. A text that this cannot read is returned as is, for the parser's error.
-fn without_comments(text: &str) -> String {
+pub fn without_comments(text: &str) -> String {
     let mut stripped = String::new();
     let mut reader = CommentSettings::c_style().strip_comments(text.as_bytes());
     if reader.read_to_string(&mut stripped).is_err() {

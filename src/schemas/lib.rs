@@ -18,6 +18,7 @@ use std::str::FromStr;
 use serde_json::Value;
 
 use crate::avro::AvroSchema;
+pub use crate::avro::without_comments;
 use crate::document::Document;
 use crate::json::JsonSchema;
 use crate::protobuf::ProtobufSchema;

@@ -1,6 +1,7 @@
 //! A client of a schema registry's REST API, for the console producer and the console consumer.
 
-use std::collections::BTreeSet;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -106,8 +107,8 @@ impl SchemaRegistry {
 
     /// Fetches the references of a schema, and lists each before those that use it.
     async fn dependencies(&self, schema: &Value) -> Result<Vec<Dependency>> {
-        let references = |it: &Value| it["references"].as_array().cloned().unwrap_or_default();
-        let (mut dependencies, mut seen) = (Vec::new(), BTreeSet::new());
+        let mut targets = self.nearest_targets(schema).await?;
+        let mut dependencies = Vec::new();
         // Each schema on the way from the first one, with the references that are left of it.
         let mut trail = vec![(None, references(schema).into_iter())];
         while let Some((user, remaining)) = trail.last_mut() {
@@ -116,20 +117,41 @@ impl SchemaRegistry {
                 trail.pop();
                 continue;
             };
-            if !seen.insert(reference.to_string()) {
-                continue;
+            if let Some((name, found)) = targets.remove_entry(text(&reference, "name")?) {
+                let dependency = Dependency { name, text: text(&found, "schema")?.to_owned() };
+                trail.push((Some(dependency), references(&found).into_iter()));
             }
-            ensure!(seen.len() <= REFERENCES_MAX, "A schema has over {REFERENCES_MAX} references");
-            let (subject, version) = (text(&reference, "subject")?, &reference["version"]);
-            let path = format!("{}/versions/{version}?deleted=true", subject_path(subject));
-            let found = self.request(&path, None).await?.with_context(|| {
-                format!("A schema refers to version {version} of {subject}, which does not exist")
-            })?;
-            let name = text(&reference, "name")?.to_owned();
-            let dependency = Dependency { name, text: text(&found, "schema")?.to_owned() };
-            trail.push((Some(dependency), references(&found).into_iter()));
         }
         Ok(dependencies)
+    }
+
+    /// Fetches the schema that each name stands for. Of several versions, that is the one that is
+    /// reached in the fewest steps, and then the highest, as in our registry.
+    async fn nearest_targets(&self, schema: &Value) -> Result<BTreeMap<String, Value>> {
+        let (mut targets, mut level) = (BTreeMap::new(), references(schema));
+        while !level.is_empty() {
+            level.sort_by_key(|reference| Reverse(reference["version"].as_i64()));
+            for reference in std::mem::take(&mut level) {
+                let name = text(&reference, "name")?;
+                if targets.contains_key(name) {
+                    continue;
+                }
+                ensure!(
+                    targets.len() < REFERENCES_MAX,
+                    "A schema has over {REFERENCES_MAX} references"
+                );
+                let (subject, version) = (text(&reference, "subject")?, &reference["version"]);
+                let path = format!("{}/versions/{version}?deleted=true", subject_path(subject));
+                let found = self.request(&path, None).await?.with_context(|| {
+                    format!(
+                        "A schema refers to version {version} of {subject}, which does not exist"
+                    )
+                })?;
+                level.extend(references(&found));
+                targets.insert(name.to_owned(), found);
+            }
+        }
+        Ok(targets)
     }
 
     async fn request_id(
@@ -165,6 +187,10 @@ impl SchemaRegistry {
             (_, None) => bail!("{api} does not respond like a schema registry (HTTP {status})"),
         }
     }
+}
+
+fn references(schema: &Value) -> Vec<Value> {
+    schema["references"].as_array().cloned().unwrap_or_default()
 }
 
 /// Whether a password can be sent there without others on the network reading it.

@@ -134,7 +134,7 @@ fn guess_format(text: &str) -> Format {
     let json: Value = serde_json::from_str(text).unwrap_or_default();
     if json["type"] == "object" || json["$schema"].is_string() {
         Format::Json
-    } else if text.trim_start().starts_with(['{', '[', '"']) {
+    } else if schemas::without_comments(text).trim_start().starts_with(['{', '[', '"']) {
         Format::Avro
     } else {
         Format::Protobuf

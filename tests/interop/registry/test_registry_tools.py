@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 from confluent_kafka import TopicPartition
-from confluent_kafka.schema_registry import SchemaRegistryClient
+from confluent_kafka.schema_registry import Schema, SchemaReference, SchemaRegistryClient
 from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerializer
 from confluent_kafka.schema_registry.json_schema import JSONDeserializer, JSONSerializer
 from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, ProtobufSerializer
@@ -100,6 +100,26 @@ def test_producer_registers_schemas_that_clients_find(cluster, tmp_path):
     serializer = ProtobufSerializer(order, registry, {"auto.register.schemas": False})
     data = serializer(order(), SerializationContext(topic, MessageField.VALUE))
     assert int.from_bytes(data[1:5], "big") == stored["id"]
+
+
+def test_tools_take_a_commented_schema_and_the_nearest_version_of_a_reference(cluster, tmp_path):
+    def record(name, **types):
+        fields = [{"name": field, "type": kind} for field, kind in types.items()]
+        return json.dumps({"type": "record", "name": name, "fields": fields})
+
+    registry = SchemaRegistryClient({"url": cluster.ready["schema_registry"]})
+    registry.register_schema("leaf", Schema(record("Leaf", x="int"), "AVRO"))
+    registry.register_schema("leaf", Schema(record("Leaf", x="long"), "AVRO"))
+    older = [SchemaReference("Leaf", "leaf", 1)]
+    registry.register_schema("middle", Schema(record("Middle", leaf="Leaf"), "AVRO", older))
+    references = [{"name": "Middle", "subject": "middle", "version": 1},
+                  {"name": "Leaf", "subject": "leaf", "version": 2}]
+    topic, file = harness.create_topic(cluster, "nearest", 1), tmp_path / "top.avsc"
+    file.write_text("/* A licence */\n" + record("Top", middle="Middle"))
+    given = properties(f"value.schema.file={file}", f"value.refs={json.dumps(references)}")
+    line = '{"middle":{"leaf":{"x":5000000000}}}\n'
+    run(cluster, "producer", topic, *given, lines=line)
+    assert consume(cluster, topic, 1) == line
 
 
 def test_mistakes_stop_the_tools(cluster):
