@@ -7,7 +7,9 @@ use protocol::Reader;
 use protocol::api::RequestHeader;
 use protocol::frame::response_frame;
 use protocol::messages::api_versions_response::ApiVersion;
-use protocol::messages::{DescribeClusterRequest, DescribeClusterResponse, MetadataRequest};
+use protocol::messages::{
+    ApiVersionsResponse, DescribeClusterRequest, DescribeClusterResponse, MetadataRequest,
+};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
 use super::*;
@@ -190,7 +192,7 @@ async fn request_is_resent_in_the_version_of_an_older_peer() {
     let responding = async {
         let (first, _) = peer.read().await.unwrap();
         let mut refusal = versions(&[(ApiKey::ApiVersions, 0, 2)]);
-        refusal.error_code = UNSUPPORTED_VERSION;
+        refusal.error_code = ErrorCode::UnsupportedVersion.code();
         peer.respond(&RequestHeader { api_version: 0, ..first }, refusal).await;
         let (second, _) = peer.read().await.unwrap();
         assert_eq!(second.api_version, 2);
