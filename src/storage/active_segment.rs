@@ -193,6 +193,11 @@ impl ActiveSegment {
         self.staged.push(chunk);
     }
 
+    /// The staged bytes; none if some of them were handed to another thread.
+    pub(crate) fn whole_write(&self) -> &[Chunk] {
+        if self.pending.is_some() { &[] } else { &self.staged }
+    }
+
     /// Writes everything staged at once; readers see it after [`Self::publish`].
     pub(crate) fn write_staged(&mut self, files: &Files) -> Result<(), Error> {
         let position = self.staged_position();

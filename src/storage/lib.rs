@@ -62,7 +62,8 @@ pub use open_files::OpenFiles;
 pub use origin::Origin;
 pub use partition_log::append::has_records_of;
 pub use read_view::{
-    LogListener, Loss, ReadBatches, ReadUpTo, ReadView, Serving, ServingRole, TimestampedOffset,
+    LogListener, Loss, ReadBatches, ReadUpTo, ReadView, Serving, ServingRole, Tail, TailBudget,
+    TimestampedOffset,
 };
 
 /// By default, proptest keeps the seeds of past failures beside the crate's directory.

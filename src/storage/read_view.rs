@@ -10,8 +10,8 @@
 
 use std::fmt;
 use std::ops::Range;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
@@ -33,6 +33,7 @@ use crate::segment::Segment;
 
 pub(crate) use self::change::LogState;
 pub use self::lookup::TimestampedOffset;
+pub use self::tail::{Tail, TailBudget};
 
 mod buffers;
 mod change;
@@ -42,6 +43,7 @@ mod headers;
 mod lookup;
 mod read;
 mod retention;
+mod tail;
 
 /// This node's role for a partition, as connections see it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -170,6 +172,7 @@ pub struct ReadView {
     compaction: RwLock<Vec<CompactionReach>>,
     producers: Mutex<ProducerStates>,
     hints: Hints,
+    tail: Mutex<Weak<Tail>>,
 }
 
 impl ReadView {
@@ -199,6 +202,7 @@ impl ReadView {
             compaction: RwLock::default(),
             producers: Mutex::new(ProducerStates::new(Offset::ZERO)),
             hints: Hints::default(),
+            tail: Mutex::default(),
         }
     }
 
@@ -291,6 +295,7 @@ impl ReadView {
             self.refresh_unstable();
         }
         drop(guard);
+        self.trim_tail(wanted);
         self.notify();
         true
     }
