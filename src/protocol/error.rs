@@ -56,6 +56,9 @@ pub enum Error {
     /// A frame above the limit.
     #[error("frame length {length} is above the limit of {length_max}")]
     FrameTooLong { length: usize, length_max: usize },
+    /// A frame of a replication stream begins with a byte that names no message.
+    #[error("a replication stream has no message of kind {kind}")]
+    UnknownStreamMessage { kind: i8 },
     /// Kafka's UnregisterController, which shares key 94 with CreateMirror; not served.
     #[error("key 94 carries UnregisterController, which is not served")]
     UnregisterController,

@@ -25,6 +25,7 @@ pub mod offset_origin;
 pub mod queries;
 pub mod reader;
 pub mod record;
+pub mod replication_stream;
 mod single_item;
 pub mod transaction;
 pub mod writer;
