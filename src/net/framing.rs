@@ -97,7 +97,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     }
 
     /// The bytes read so far, including those of an incomplete frame.
-    pub(crate) fn received(&self) -> u64 {
+    pub fn received(&self) -> u64 {
         self.received.load(Ordering::Relaxed)
     }
 
@@ -117,16 +117,8 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     /// and call again.
     pub async fn next(&mut self) -> Result<Option<Frame>, Error> {
         loop {
-            if let Some(bytes) = self.decoder.decode(&mut self.buffer).map_err(Error::Frame)? {
-                self.trusted = self.trusted.max(bytes.len().min(TRUST_BYTES_MAX));
-                self.probes = !(PROBE_BYTES..=FLOOR_BYTES).contains(&(PREFIX_BYTES + bytes.len()));
-                let next = self.grant.account().clone().grant();
-                let grant = std::mem::replace(&mut self.grant, next);
-                // The reserved memory belongs to the frame: the next one starts in its own.
-                if !grant.is_none() {
-                    self.buffer = BytesMut::from(self.buffer.as_ref());
-                }
-                return Ok(Some(Frame { bytes, grant }));
+            if let Some(frame) = self.next_buffered()? {
+                return Ok(Some(frame));
             }
             self.grow().await?;
             let read = if self.buffer.is_empty() {
@@ -148,6 +140,30 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
                 return Err(Error::Overdue { after: self.stall_timeout });
             }
         }
+    }
+
+    /// The next frame, if it has been read already.
+    ///
+    /// # Errors
+    /// Its length is invalid.
+    pub fn next_buffered(&mut self) -> Result<Option<Frame>, Error> {
+        let Some(bytes) = self.decoder.decode(&mut self.buffer).map_err(Error::Frame)? else {
+            return Ok(None);
+        };
+        self.trusted = self.trusted.max(bytes.len().min(TRUST_BYTES_MAX));
+        self.probes = !(PROBE_BYTES..=FLOOR_BYTES).contains(&(PREFIX_BYTES + bytes.len()));
+        let next = self.grant.account().clone().grant();
+        let grant = std::mem::replace(&mut self.grant, next);
+        // The reserved memory belongs to the frame: the next one starts in its own.
+        if !grant.is_none() {
+            self.buffer = BytesMut::from(self.buffer.as_ref());
+        }
+        Ok(Some(Frame { bytes, grant }))
+    }
+
+    /// Returns the stream, unless bytes were read from it that no frame has had yet.
+    pub fn into_stream(self) -> Option<R> {
+        self.buffer.is_empty().then_some(self.stream)
     }
 
     /// Grows the buffer for a frame above the floor, by as much as the received part justifies.

@@ -25,6 +25,7 @@ mod faulty_link;
 mod http;
 mod http_client;
 mod jitter;
+mod outbox;
 mod peer_link;
 mod reconnecting;
 mod response_limits;
@@ -53,6 +54,7 @@ pub use jitter::Jitter;
 pub use listener::{
     AcceptLimits, Accepted, BoundListener, BoundSocket, Room, host_name, host_name_blocking,
 };
+pub use outbox::Outbox;
 pub use peer_link::{BoxFuture, LinkError, PeerLink};
 pub use reconnecting::Reconnecting;
 pub use response_limits::ResponseLimits;
