@@ -26,7 +26,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use net::route::{RouteSlot, RoutedStream};
-use net::{BoxFuture, Frame, FrameReader, when_woken};
+use net::{BoxFuture, BoxedStream, Frame, FrameReader, when_woken};
 use protocol::api::{ApiKey, Request, RequestHeader, Response};
 use protocol::error_code::ErrorCode;
 use protocol::ids::NodeId;
@@ -41,6 +41,7 @@ use tokio_util::sync::CancellationToken;
 use crate::api;
 use crate::api::cluster::api_versions;
 use crate::api::groups::offsets;
+use crate::api::records::replication_stream;
 use crate::host::peers::PeerService;
 use crate::limits::admission::with_grant;
 use crate::limits::log_limit::Shortened;
@@ -198,63 +199,79 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
         let traffic = Arc::<Traffic>::default();
         let (stream, route) = RoutedStream::new(Box::new(stream));
         let stream = Counted { inner: stream, traffic: Arc::clone(&traffic) };
-        let (reading, writing) = tokio::io::split(stream);
-        let (queue, waiting) = mpsc::channel(CONNECTION_REQUESTS_MAX);
+        let (reading, mut writing) = tokio::io::split(stream);
         let node = Arc::clone(&broker);
         let mut context = RequestContext::of_client(node, listener, listener_name, peer.ip());
         context.session = Arc::new(session);
-        let evicted = pin!(until_evicted(&broker, &context, &traffic));
         let frame_bytes_max = cost::frame_bytes_max(&context);
         let mut frames =
             FrameReader::new(reading, frame_bytes_max, cost::request_account(&context));
-        // Futures are pinned where they are made: one that is moved takes its space twice, for as
-        // long as the connection lives.
-        let login_overdue = pin!(sasl::require_login(&mut context, &mut frames));
-        let idle_max = broker.host.config.network.connections_max_idle;
-        let (holding, throttle) = (Holding::default(), Throttle::default());
-        let pacing = Pacing::default();
-        let reads = pin!(read_requests(
-            frames,
-            context,
-            route,
-            queue,
-            holding.clone(),
-            &throttle,
-            &pacing
-        ));
-        let writer = ResponseWriter { writing, traffic: &traffic, broker: &broker };
-        let writes = pin!(write_responses(writer, waiting, &pacing));
-        let serve = pin!(async {
-            tokio::select! {
-                biased;
-                overdue = login_overdue => Err(overdue),
-                // `next_request` depends on the order of these two.
-                read = when_woken(reads) => read,
-                written = writes => written,
+        let writer = ResponseWriter { writing: &mut writing, traffic: &traffic, broker: &broker };
+        match serve_requests(&mut context, &mut frames, writer, route, &closed).await {
+            Ok(Served::Completely) => {}
+            Ok(Served::UntilStream) => {
+                // A caller that has not waited for the response does not speak the protocol.
+                let Some(reading) = frames.into_stream() else { return };
+                let stream = Box::new(reading.unsplit(writing).inner);
+                Box::pin(closed.run_until_cancelled(link::serve_stream(context, stream))).await;
             }
-        });
-        let interrupted = pin!(async {
-            tokio::select! {
-                biased;
-                held = holding.until_overdue() => {
-                    Err(Error::HoldsMemory { for_ms: held.as_millis() })
-                }
-                idle = until_idle(&traffic, idle_max) => idle,
-                () = closed.cancelled() => Ok(()),
-                () = evicted => Ok(()),
-                () = broker.host.stopped.cancelled() => Ok(()),
+            Err(error) => {
+                cost::report_oversized_request(&broker, &error);
+                tracing::debug!(%peer, %error, "connection closed");
             }
-        });
-        let timed = pin!(throttle.timed(serve));
-        let ended = tokio::select! {
-            biased;
-            ended = pacing.run(&broker.budgets.time_slices, timed) => ended,
-            ended = when_woken(interrupted) => ended,
-        };
-        if let Err(error) = ended {
-            cost::report_oversized_request(&broker, &error);
-            tracing::debug!(%peer, %error, "connection closed");
         }
+    }
+}
+
+/// How a connection's requests have ended.
+enum Served {
+    Completely,
+    /// The connection goes on as a replication stream.
+    UntilStream,
+}
+
+async fn serve_requests<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
+    context: &mut RequestContext,
+    frames: &mut FrameReader<R>,
+    writer: ResponseWriter<'_, W>,
+    route: Arc<RouteSlot>,
+    closed: &CancellationToken,
+) -> Result<Served, Error> {
+    let (broker, traffic) = (writer.broker, writer.traffic);
+    let (queue, waiting) = mpsc::channel(CONNECTION_REQUESTS_MAX);
+    // Futures are pinned where they are made: one that is moved takes its space twice, for as long
+    // as the connection lives.
+    let evicted = pin!(until_evicted(broker, context, traffic));
+    let login_overdue = pin!(sasl::require_login(context, frames));
+    let idle_max = broker.host.config.network.connections_max_idle;
+    let (holding, throttle, pacing) = (Holding::default(), Throttle::default(), Pacing::default());
+    let reads =
+        pin!(read_requests(frames, context, route, queue, holding.clone(), &throttle, &pacing));
+    let writes = pin!(write_responses(writer, waiting, &pacing));
+    let serve = pin!(async {
+        tokio::select! {
+            biased;
+            overdue = login_overdue => Err(overdue),
+            // `next_request` depends on the order of these two.
+            read = when_woken(reads) => read.map(|()| Served::Completely),
+            written = writes => written,
+        }
+    });
+    let interrupted = pin!(async {
+        tokio::select! {
+            biased;
+            held = holding.until_overdue() => Err(Error::HoldsMemory { for_ms: held.as_millis() }),
+            idle = until_idle(traffic, idle_max) => idle,
+            () = closed.cancelled() => Ok(()),
+            () = evicted => Ok(()),
+            () = broker.host.stopped.cancelled() => Ok(()),
+        }
+    });
+    let timed = pin!(throttle.timed(serve));
+    tokio::select! {
+        biased;
+        ended = pacing.run(&broker.budgets.time_slices, timed) => ended,
+        ended = when_woken(interrupted) => ended.map(|()| Served::Completely),
     }
 }
 
@@ -286,35 +303,39 @@ async fn write_responses<W: AsyncWrite + Unpin>(
     mut writer: ResponseWriter<'_, W>,
     mut requests: mpsc::Receiver<Box<InFlight>>,
     pacing: &Pacing,
-) -> Result<(), Error> {
+) -> Result<Served, Error> {
     while let Some(mut request) = next_request(&mut requests).await {
         if request.delivered.is_some() {
             let (finished, next) =
                 Box::pin(overlap::run(request, &mut requests, writer.broker)).await;
             for finished in finished {
                 if writer.respond(finished).await?.is_break() {
-                    return Ok(());
+                    return Ok(Served::Completely);
                 }
             }
             pacing.yield_if_due().await;
             let Some(next) = next else { continue };
             request = next;
         }
-        let key = request.key;
         let finished = request.finish(writer.broker).await;
-        let is_refused_link = matches!(
-            &finished.started,
-            Reply::Response(Response::OpenLink(response)) if response.error_code != 0
-        );
-        if writer.respond(finished).await?.is_break() || is_refused_link {
+        let opened = match &finished.started {
+            Reply::Response(Response::OpenLink(response)) => Some(response.clone()),
+            _ => None,
+        };
+        if writer.respond(finished).await?.is_break() {
             break;
         }
-        if key == ApiKey::OpenLink {
-            return Box::pin(link::serve(writer, requests)).await;
+        match opened {
+            None => pacing.yield_if_due().await,
+            Some(opened) if opened.error_code != 0 => break,
+            Some(opened) if opened.is_stream => return Ok(Served::UntilStream),
+            Some(_) => {
+                Box::pin(link::serve(writer, requests)).await?;
+                break;
+            }
         }
-        pacing.yield_if_due().await;
     }
-    Ok(())
+    Ok(Served::Completely)
 }
 
 /// Like `recv`, but registers no waker. Only the reading loop fills the queue, and the same task
@@ -339,8 +360,8 @@ async fn until_idle(traffic: &Traffic, idle_max: Option<Duration>) -> Result<(),
 /// Reads until the client closes its side, then waits a little so that pending responses are still
 /// written.
 async fn read_requests<R: AsyncRead + Unpin>(
-    mut frames: FrameReader<R>,
-    mut context: RequestContext,
+    frames: &mut FrameReader<R>,
+    context: &mut RequestContext,
     route: Arc<RouteSlot>,
     queue: mpsc::Sender<Box<InFlight>>,
     holding: Holding,
@@ -348,10 +369,10 @@ async fn read_requests<R: AsyncRead + Unpin>(
     pacing: &Pacing,
 ) -> Result<(), Error> {
     let connected = context.disconnected.get_or_insert_default().as_ref().clone().drop_guard();
-    let close_guard = moves::CloseGuard::new(&context);
+    let close_guard = moves::CloseGuard::new(context);
     let mut superseded = CancellationToken::new();
     let (mut is_link, mut is_closing, mut unset_route) = (false, false, Some(route));
-    let mut admitted = cost::admit_connection(&context, pacing, false)?;
+    let mut admitted = cost::admit_connection(context, pacing, false)?;
     while let Some(frame) = frames.next().await? {
         pacing.yield_if_due().await;
         let is_keepalive = is_link && frame.bytes.is_empty();
@@ -369,29 +390,28 @@ async fn read_requests<R: AsyncRead + Unpin>(
         let granted = if frame.grant.is_none() { 0 } else { frame.bytes.len() };
         let waiting = holding.hold(&frame.grant, granted);
         if let Some(route) = unset_route.take() {
-            Box::pin(injection::identify(&mut context, frame.bytes.clone(), &route)).await?;
+            Box::pin(injection::identify(context, frame.bytes.clone(), &route)).await?;
             drop(admitted);
-            admitted = cost::admit_connection(&context, pacing, true)?;
-            Box::pin(hold_until_unfenced(&context)).await?;
+            admitted = cost::admit_connection(context, pacing, true)?;
+            Box::pin(hold_until_unfenced(context)).await?;
         }
         if context.claimed_node.is_some() {
             // Its right to the memory for nodes may come later, with the ACLs.
-            frames.set_account(cost::request_account(&context));
+            frames.set_account(cost::request_account(context));
         }
-        if has_outdated_metadata(&context) && is_client(&context) {
+        if has_outdated_metadata(context) && is_client(context) {
             return Err(Error::OutdatedMetadata);
         }
         if context.connection.as_ref().is_some_and(|connection| connection.must_close()) {
             return Err(Error::Displaced);
         }
         if context.login.as_ref().is_some_and(|login| !login.admits(key)) {
-            let step =
-                Box::pin(sasl::on_frame(frame, key, &mut context, &mut frames, &queue, &holding));
+            let step = Box::pin(sasl::on_frame(frame, key, context, frames, &queue, &holding));
             if step.await?.is_break() {
                 break;
             }
             if admitted.is_none() {
-                admitted = cost::admit_connection(&context, pacing, true)?;
+                admitted = cost::admit_connection(context, pacing, true)?;
             }
             continue;
         }
@@ -557,5 +577,9 @@ impl PeerService for Broker {
                 Reply::Nothing | Reply::Close => None,
             }
         })
+    }
+
+    fn serve_stream(self: Arc<Self>, from: NodeId, stream: BoxedStream) -> BoxFuture<'static, ()> {
+        Box::pin(replication_stream::serve(RequestContext::of_peer(self, from, 0), stream))
     }
 }

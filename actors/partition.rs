@@ -55,6 +55,7 @@ use crate::runtime::mailbox::respond;
 use crate::runtime::runtimes::AbortOnDrop;
 use crate::supervision::supervisor::ActorResult;
 use crate::supervision::worker::{Worker, WorkerActor};
+pub(crate) use follower::PositionReply;
 pub(crate) use handle::{PartitionHandle, PartitionShared, Partitions, PendingLease};
 use isr_change::{IsrChanges, IsrUnchanged};
 use leader::LeaderState;
@@ -290,7 +291,7 @@ pub(crate) enum PartitionMsg {
     /// Report where this replica's log ends, once its earlier changes are done.
     Position(RpcReplyPort<Result<FollowerPosition, Error>>),
     /// Batches from the leader.
-    ReplicaAppend(ReplicaAppend, RpcReplyPort<Result<FollowerPosition, Error>>),
+    ReplicaAppend(ReplicaAppend, PositionReply),
     /// The leader's and this follower's logs differ from here on.
     Diverged(Divergence, RpcReplyPort<Result<FollowerPosition, Error>>),
     /// The follower's log end is outside the leader's log: start over at the leader's log start.
@@ -467,11 +468,13 @@ impl Worker for PartitionState {
             PartitionMsg::RecordsDeleted { leader_epoch, result, deletion } => {
                 self.on_records_deleted(leader_epoch, result, deletion);
             }
-            PartitionMsg::Position(reply) => self.on_position(reply),
+            PartitionMsg::Position(reply) => self.on_position(reply.into()),
             PartitionMsg::ReplicaAppend(append, reply) => self.on_replica_append(append, reply),
-            PartitionMsg::Diverged(divergence, reply) => self.on_diverged(divergence, reply),
+            PartitionMsg::Diverged(divergence, reply) => {
+                self.on_diverged(divergence, reply.into())
+            }
             PartitionMsg::OutOfRange { leader_epoch, leader_log_start, reply } => {
-                self.on_out_of_range(leader_epoch, leader_log_start, reply);
+                self.on_out_of_range(leader_epoch, leader_log_start, reply.into());
             }
             PartitionMsg::FollowerFetched(fetch) => {
                 if self.leading_epoch() == Some(fetch.compared.leader_epoch)
@@ -495,7 +498,7 @@ impl Worker for PartitionState {
             PartitionMsg::LogChanged => self.check_log()?,
             PartitionMsg::Rechecked => self.on_rechecked(),
             PartitionMsg::DropDamaged(epoch, from, reply) => {
-                self.on_drop_damaged(epoch, from, reply);
+                self.on_drop_damaged(epoch, from, reply.into());
             }
             PartitionMsg::Mirror(input) => self.on_mirror(input),
         }

@@ -6,4 +6,5 @@ pub(crate) mod epochs;
 pub(crate) mod fetch;
 pub(crate) mod list_offsets;
 pub(crate) mod produce;
+pub(crate) mod replication_stream;
 pub(crate) mod serving_replica;

@@ -8,13 +8,16 @@ use std::time::Duration;
 use futures_util::future::{Fuse, FusedFuture, FutureExt};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use net::keepalive::{self, Silence};
-use net::{LINK_REQUESTS_MAX, Owner};
+use net::{BoxedStream, LINK_REQUESTS_MAX, Owner};
 use tokio::io::AsyncWrite;
 use tokio::sync::mpsc;
 
+use super::pacing::Pacing;
 use super::response_writer::ResponseWriter;
 use super::traffic::Traffic;
-use super::{Error, InFlight, next_request};
+use super::{Error, InFlight, cost, next_request};
+use crate::api::records::replication_stream;
+use crate::request::context::RequestContext;
 
 /// A link is closed when no byte was read for this long. Its caller gives up much sooner, but this
 /// side also reads nothing while a request waits for memory.
@@ -67,6 +70,13 @@ pub(super) async fn serve<W: AsyncWrite + Unpin>(
         biased;
         ended = responses => ended,
         () = until_silent(traffic) => Err(Error::Idle { for_ms: SILENCE_MAX.as_millis() }),
+    }
+}
+
+/// Serves a connection that has become a replication stream. It still counts as a connection.
+pub(super) async fn serve_stream(context: RequestContext, stream: BoxedStream) {
+    if let Ok(_admitted) = cost::admit_connection(&context, &Pacing::default(), true) {
+        replication_stream::serve(context, stream).await;
     }
 }
 

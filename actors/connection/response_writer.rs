@@ -6,6 +6,7 @@
 use std::mem;
 use std::ops::ControlFlow;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -32,7 +33,7 @@ const COUNTED_BYTES_MIN: usize = 64 * 1024;
 /// The write half of a connection.
 pub(super) struct ResponseWriter<'a, W> {
     pub(super) writing: W,
-    pub(super) traffic: &'a Traffic,
+    pub(super) traffic: &'a Arc<Traffic>,
     pub(super) broker: &'a Broker,
 }
 

@@ -11,8 +11,8 @@ use std::time::Duration;
 use config::HostPort;
 use net::route::Route;
 use net::{
-    AddressBook, BoxFuture, Faults, FaultyLink, LinkError, PeerLink, Reconnecting, TcpLink,
-    TcpLinkOptions,
+    AddressBook, BoxFuture, BoxedStream, Faults, FaultyLink, LinkError, PeerLink, Reconnecting,
+    TcpLink, TcpLinkOptions,
 };
 use parking_lot::Mutex;
 use protocol::api::{ApiKey, Request, Response};
@@ -31,6 +31,9 @@ use protocol::error_code::ErrorCode;
 
 /// The client id of a link is this, followed by the id of the calling node.
 const LINK_CLIENT_PREFIX: &str = "broker-";
+
+/// What a replication stream within the process holds in each direction, like a socket's buffer.
+const LOCAL_STREAM_BYTES: usize = 2 << 20;
 
 /// The purpose of a call. It decides which runtime serves it and, over TCP, which listener.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -77,6 +80,9 @@ pub trait PeerService: Send + Sync {
         request: Request,
         superseded: CancellationToken,
     ) -> BoxFuture<'static, Option<Response>>;
+
+    /// Serves a replication stream that the node `from` has opened, until either side ends it.
+    fn serve_stream(self: Arc<Self>, from: NodeId, stream: BoxedStream) -> BoxFuture<'static, ()>;
 }
 
 /// The nodes of one cluster in this process, and where each listens. Links look addresses up here
@@ -347,6 +353,12 @@ struct LocalLink {
 }
 
 impl LocalLink {
+    fn running_node(&self) -> Result<Arc<dyn PeerService>, LinkError> {
+        let node = self.neighbours.node(self.to).filter(|node| !node.stopped().is_cancelled());
+        let reason = || format!("node {} is not running", self.to);
+        node.ok_or_else(|| LinkError::Unreachable { reason: reason() })
+    }
+
     fn supersede_last(&self, key: ApiKey) -> CancellationToken {
         let superseded = CancellationToken::new();
         if key == ApiKey::Fetch {
@@ -364,12 +376,7 @@ impl PeerLink for LocalLink {
     ) -> BoxFuture<'_, Result<Response, LinkError>> {
         // The `FaultyLink` around this one keeps the timeout while the route holds a call.
         let served = self.route.call(async move {
-            let gone =
-                || LinkError::Unreachable { reason: format!("node {} is not running", self.to) };
-            let node = self.neighbours.node(self.to).ok_or_else(gone)?;
-            if node.stopped().is_cancelled() {
-                return Err(gone());
-            }
+            let node = self.running_node()?;
             let key = request.api_key();
             let runtime = match self.plane {
                 Plane::Control => node.runtimes().control.clone(),
@@ -396,6 +403,18 @@ impl PeerLink for LocalLink {
             }
         });
         Box::pin(self.dial.call(served))
+    }
+
+    fn open_stream(&self) -> BoxFuture<'_, Result<BoxedStream, LinkError>> {
+        let opened = self.route.call(async move {
+            let node = self.running_node()?;
+            let (near, far) = tokio::io::duplex(LOCAL_STREAM_BYTES);
+            let runtime = node.runtimes().data.clone();
+            // It ends when the node does, or when the other end of the stream is dropped.
+            drop(runtime.spawn(node.serve_stream(self.from, Box::new(far))));
+            Ok(self.dial.carry_stream(self.route.carry_stream(Box::new(near))))
+        });
+        Box::pin(self.dial.call(opened))
     }
 }
 

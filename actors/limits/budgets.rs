@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use config::BrokerConfig;
 use net::{Budget, FairSemaphore};
+use storage::TailBudget;
 
 use super::admission::LongWork;
 use super::audit_log::FailureLimit;
@@ -33,6 +34,8 @@ pub(crate) struct Budgets {
     pub held_write_bytes: Budget,
     /// Responses that clients have not read yet.
     pub response_bytes: Budget,
+    /// Uncommitted batches that are kept for replication streams.
+    pub log_tail_bytes: Arc<TailBudget>,
     /// The partitions in the fetch sessions of clients.
     pub fetch_session_partitions: Budget,
     /// The number of share sessions.
@@ -73,6 +76,7 @@ impl Budgets {
             append_bytes: budget(sizes::APPEND_BYTES),
             held_write_bytes: Budget::new(sizes::held_write_bytes(config, memory)),
             response_bytes: budget(sizes::RESPONSE_BYTES),
+            log_tail_bytes: TailBudget::new(memory.size(sizes::LOG_TAIL_BYTES)),
             fetch_session_partitions: budget(sizes::FETCH_SESSION_PARTITIONS),
             share_sessions: Budget::new(config.groups.share.max_sessions),
             share_session_bytes: budget(sizes::SHARE_SESSION_BYTES),

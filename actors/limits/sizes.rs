@@ -63,6 +63,9 @@ pub(crate) fn replica_response_bytes(brokers: usize) -> Share {
     Share { divisor: 32 * brokers.saturating_sub(1).max(1), max: usize::MAX }
 }
 
+/// The uncommitted batches that leaders keep for their replication streams.
+pub(super) const LOG_TAIL_BYTES: Share = Share { divisor: 64, max: 64 * MIB };
+
 /// Requests at one coordinator shard, including those that wait for their turn or for a rebalance.
 pub(crate) const SHARD_REQUESTS_MAX: usize = 16_384;
 

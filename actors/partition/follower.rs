@@ -6,6 +6,7 @@
 //! has recorded why, or if that leader has committed other records in their place. Otherwise it
 //! keeps its log and reports the leader, which the controller then replaces.
 
+use std::fmt;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -21,9 +22,35 @@ use super::leader::send;
 use super::{Divergence, FollowerPosition, PartitionMsg, PartitionState, ReplicaAppend, Role};
 use crate::error::{ActorRefusal, Error};
 use crate::host::replica_reports::LEADER_REPORT_TIMEOUT;
-use crate::runtime::mailbox::respond;
+use crate::runtime::mailbox;
 
-type PositionReply = RpcReplyPort<Result<FollowerPosition, Error>>;
+/// Receives a follower's position after a change of its log, usually on the writer's thread.
+pub(crate) struct PositionReply(Box<dyn FnOnce(Result<FollowerPosition, Error>) + Send>);
+
+impl PositionReply {
+    /// `receive` must be quick. It is dropped without a call if the actor or the writer ends.
+    pub(crate) fn new(
+        receive: impl FnOnce(Result<FollowerPosition, Error>) + Send + 'static,
+    ) -> PositionReply {
+        PositionReply(Box::new(receive))
+    }
+}
+
+impl From<RpcReplyPort<Result<FollowerPosition, Error>>> for PositionReply {
+    fn from(port: RpcReplyPort<Result<FollowerPosition, Error>>) -> PositionReply {
+        PositionReply::new(move |position| mailbox::respond(port, position))
+    }
+}
+
+impl fmt::Debug for PositionReply {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("PositionReply")
+    }
+}
+
+fn respond(reply: PositionReply, position: Result<FollowerPosition, Error>) {
+    (reply.0)(position);
+}
 
 /// The first of two commands that fails replies, or else the second.
 type SharedReply = Arc<Mutex<Option<PositionReply>>>;

@@ -29,7 +29,7 @@ use super::mirror::totals::MirrorTotals;
 use super::waiters::Waiters;
 use super::{
     AppendRequest, AppendResult, Deletion, Divergence, FollowerFetch, FollowerPosition,
-    PartitionMsg, ReplicaAppend, SourceBounds,
+    PartitionMsg, PositionReply, ReplicaAppend, SourceBounds,
 };
 use crate::error::Error;
 use crate::host::Host;
@@ -387,11 +387,16 @@ impl PartitionHandle {
         timeout: Duration,
     ) -> impl Future<Output = Result<FollowerPosition, Error>> + Send + use<> {
         let (sender, receiver) = oneshot::channel();
-        self.send(PartitionMsg::ReplicaAppend(append, RpcReplyPort::from(sender)));
+        self.send_replica_append(append, RpcReplyPort::from(sender).into());
         tokio::time::timeout(timeout, receiver).map(|reply| match reply {
             Ok(Ok(position)) => position,
             Ok(Err(_)) | Err(_) => Err(Error::NoReply { what: WHAT }),
         })
+    }
+
+    /// Like [`PartitionHandle::replica_append`], for a caller that does not wait.
+    pub(crate) fn send_replica_append(&self, append: ReplicaAppend, reply: PositionReply) {
+        self.send(PartitionMsg::ReplicaAppend(append, reply));
     }
 
     /// Truncates this follower's log where it diverges from the leader's.

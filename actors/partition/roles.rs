@@ -88,6 +88,10 @@ impl PartitionState {
         match &mut self.role {
             Role::Leader(leader) if leader.epoch() == registration.leader_epoch => {
                 if registration.partition_epoch > leader.partition_epoch() {
+                    if !leader.replicas.isr().is_subset(&isr) {
+                        // A follower outside the ISR has to leave its replication stream.
+                        self.shared.waiters.wake_all();
+                    }
                     leader.on_registration(replicas, isr, registration.partition_epoch, now);
                 }
                 leader.repeat_adopted_request();

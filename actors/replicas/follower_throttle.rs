@@ -88,11 +88,14 @@ pub(super) fn count(host: &Host, response: &FetchResponse) {
         for data in &topic.partitions {
             let partition = PartitionIndex(data.partition_index);
             let id = TopicIdPartition { topic_id: TopicId(topic.topic_id), partition };
-            if let Some((records, throttle)) =
-                data.records.as_ref().zip(Throttle::of_follower(host, id))
-            {
-                throttle.spend(records.len());
-            }
+            count_bytes(host, id, data.records.as_ref().map_or(0, bytes::Bytes::len));
         }
+    }
+}
+
+/// Counts bytes that a partition has received, if its replica is throttled.
+pub(super) fn count_bytes(host: &Host, id: TopicIdPartition, bytes: usize) {
+    if let Some(throttle) = Throttle::of_follower(host, id) {
+        throttle.spend(bytes);
     }
 }

@@ -1,6 +1,8 @@
-//! Copies from one leader broker to this node's followers, using one fetch session with one
-//! request in flight. It holds no log itself, and sends the next request once every append from
-//! the previous one has finished.
+//! Copies from one leader broker to this node's followers. It holds no log itself.
+//!
+//! A partition begins in the fetch session, which has one request in flight. The next request is
+//! sent once every append from the previous one has finished. An in-sync partition then moves on
+//! to the replication stream (`streaming.rs`), and returns to the session after any disturbance.
 //!
 //! A partition's position is read from its view on assignment and after each of its appends, and
 //! every position after a failed request. So a restarted partition or a lost response needs no
@@ -15,6 +17,8 @@
 //! makes the leader respond to the first at once, so that the session can continue.
 
 mod response;
+mod stream_task;
+mod streaming;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -29,6 +33,7 @@ use protocol::messages::fetch_request::ReplicaState;
 use ractor::ActorRef;
 use raft::MetadataImage;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use super::follower_throttle::{self, FollowerThrottle};
 use crate::error::Error;
@@ -43,6 +48,7 @@ use crate::runtime::runtimes::AbortOnDrop;
 use crate::supervision::supervisor::ActorResult;
 use crate::supervision::worker::{Worker, WorkerActor};
 use response::apply;
+use streaming::{StreamEvent, Streaming};
 
 /// Pauses after a partition's errors. Most errors go away within milliseconds: the leader's node
 /// just learned of the partition a little later.
@@ -75,6 +81,8 @@ pub enum ReplicaFetcherMsg {
     PartitionBackoffTimeout(TopicIdPartition, LeaderEpoch),
     /// Partitions that the throttle holds back may be able to continue.
     ThrottleChanged,
+    /// Something has happened on the replication stream with this number.
+    Stream(u64, StreamEvent),
 }
 
 /// How one request went.
@@ -163,6 +171,7 @@ pub struct ReplicaFetcherState {
     throttle: FollowerThrottle,
     round: Round,
     retries: Retries,
+    streaming: Streaming,
 }
 
 #[derive(Debug, Clone)]
@@ -174,6 +183,8 @@ struct Follower {
     /// Whether the last records are known to be the leader's.
     is_compared: bool,
     retries: Retries,
+    /// It stays in the session until then, because its streaming has ended.
+    streams_from: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -204,6 +215,7 @@ impl Worker for ReplicaFetcherState {
             throttle: FollowerThrottle::default(),
             round: Round::Idle,
             retries: Retries::doubling_ms(LINK_BACKOFF_MIN_MS, longest_pause_ms),
+            streaming: Streaming::default(),
         })
     }
 
@@ -225,6 +237,7 @@ impl Worker for ReplicaFetcherState {
                 self.throttle.on_woken();
                 self.wake();
             }
+            ReplicaFetcherMsg::Stream(stream, event) => self.on_stream_event(stream, event),
         }
         Ok(())
     }
@@ -246,6 +259,7 @@ impl ReplicaFetcherState {
                 log_end,
                 is_compared: false,
                 retries: PARTITION_RETRIES,
+                streams_from: None,
             };
             self.followers.insert(id, follower);
             self.newly_assigned.insert(id);
@@ -261,7 +275,7 @@ impl ReplicaFetcherState {
         else {
             return;
         };
-        self.session.remove(id);
+        self.stop_copying(id);
         let (partition, myself) = (self.partitions.get(&id), self.myself.clone());
         self.host.runtimes.spawn_data(async move {
             let position = match partition {
@@ -307,7 +321,15 @@ impl ReplicaFetcherState {
     fn on_unassign(&mut self, id: TopicIdPartition) {
         self.followers.remove(&id);
         self.throttle.on_assignment();
+        self.stop_copying(id);
+        if self.followers.is_empty() {
+            self.streaming.close();
+        }
+    }
+
+    fn stop_copying(&mut self, id: TopicIdPartition) {
         self.session.remove(id);
+        self.streaming.remove(id);
     }
 
     /// Starts a round, or ends the wait of the current one so that the next includes the change.
@@ -347,13 +369,17 @@ impl ReplicaFetcherState {
         self.round = Round::Running { changed, _task: AbortOnDrop::new(task) };
     }
 
+    fn limits(&self) -> FetchLimits {
+        let limits = FetchLimits::from(&self.host.config.replica_fetch);
+        let affordable = i32::try_from(self.host.replica_response_bytes_max()).unwrap_or(i32::MAX);
+        FetchLimits { response_max_bytes: limits.response_max_bytes.min(affordable), ..limits }
+    }
+
     fn round_task(
         &mut self,
         changed: Arc<Notify>,
     ) -> impl Future<Output = RoundOutcome> + Send + use<> {
-        let mut limits = FetchLimits::from(&self.host.config.replica_fetch);
-        let affordable = i32::try_from(self.host.replica_response_bytes_max()).unwrap_or(i32::MAX);
-        limits.response_max_bytes = limits.response_max_bytes.min(affordable);
+        let limits = self.limits();
         let replica_state =
             ReplicaState { replica_id: self.host.node_id().0, replica_epoch: self.broker_epoch.0 };
         let empty = FetchRequest {
@@ -407,6 +433,7 @@ impl ReplicaFetcherState {
                 for (id, result) in applied {
                     self.on_applied(id, result);
                 }
+                self.move_to_stream();
                 self.start_round();
             }
             RoundOutcome::Refused(code) => {
@@ -432,6 +459,9 @@ impl ReplicaFetcherState {
                     };
                 }
                 self.update_position(id);
+                let continues =
+                    applied != Applied::Truncated && !self.newly_assigned.contains(&id);
+                self.streaming.set_candidate(id, continues);
             }
             Err(error) => self.on_failed(id, &error),
         }
@@ -447,7 +477,7 @@ impl ReplicaFetcherState {
             if error.is_disk_full() { DISK_FULL_PAUSE } else { follower.retries.next_pause() };
         follower.is_compared = false;
         let leader_epoch = follower.leader_epoch;
-        self.session.remove(id);
+        self.stop_copying(id);
         self.myself.send_after(pause, move || {
             ReplicaFetcherMsg::PartitionBackoffTimeout(id, leader_epoch)
         });
@@ -463,6 +493,7 @@ impl ReplicaFetcherState {
             self.update_position(id);
         }
         self.session.restart();
+        self.streaming.clear_candidates();
         self.back_off();
     }
 

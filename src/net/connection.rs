@@ -3,6 +3,7 @@
 //! sends a request twice.
 
 mod handshake;
+mod lent_stream;
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -30,9 +31,11 @@ use crate::keepalive::{self, SILENCE_MAX, Silence};
 use crate::response_limits::ResponseLimits;
 use crate::sasl::{self, Sasl};
 use crate::span::rounded;
+use crate::stream::BoxedStream;
 use crate::versions::PeerVersions;
 use crate::wake_gate::when_woken;
 use handshake::shake_hands;
+use lent_stream::LentStream;
 
 /// The default limit for requests in flight: this many partitions or groups share a round trip.
 pub const IN_FLIGHT_MAX: usize = 1024;
@@ -154,7 +157,39 @@ impl Connection {
     where
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
-        let peer = peer.into();
+        let connection = Connection::log_in(stream, peer.into(), options).await?;
+        if let Some(node) = options.link_to {
+            let request = OpenLinkRequest { node_id: node.0, is_stream: false };
+            open_link(&connection, request, options.connect_timeout).await?;
+            connection.inner.link.has_keepalives.store(true, Ordering::Relaxed);
+        }
+        Ok(connection)
+    }
+
+    /// Like [`Connection::open`] for a link to `node`, but returns the stream itself, which is then
+    /// a replication stream. The peer sends nothing on it before the caller does.
+    pub(crate) async fn open_stream(
+        stream: BoxedStream,
+        peer: String,
+        node: NodeId,
+        options: &ConnectionOptions,
+    ) -> Result<BoxedStream, Error> {
+        let lent = LentStream::new(stream);
+        let borrowed: BoxedStream = Box::new(lent.clone());
+        let connection = Connection::log_in(borrowed, peer, options).await?;
+        let request = OpenLinkRequest { node_id: node.0, is_stream: true };
+        open_link(&connection, request, options.connect_timeout).await?;
+        Ok(lent.take_back())
+    }
+
+    async fn log_in<S>(
+        stream: S,
+        peer: String,
+        options: &ConnectionOptions,
+    ) -> Result<Connection, Error>
+    where
+        S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    {
         let (reading, mut writing) = tokio::io::split(stream);
         let limits = options.responses.clone();
         let mut reader = FrameReader::new(reading, limits.frame_bytes_max, limits.account.clone());
@@ -193,9 +228,6 @@ impl Connection {
         };
         if let Some(sasl) = &options.sasl {
             sasl::log_in(&connection, sasl, options).await?;
-        }
-        if let Some(node) = options.link_to {
-            open_link(&connection, node, options.connect_timeout).await?;
         }
         Ok(connection)
     }
@@ -410,20 +442,22 @@ impl Link {
     }
 }
 
-/// Turns the connection into a link, if the peer is the node `node`. After a restart, its old
-/// address may belong to another node.
-async fn open_link(connection: &Connection, node: NodeId, timeout: Duration) -> Result<(), Error> {
-    let (request, until) = (OpenLinkRequest { node_id: node.0 }.into(), Instant::now() + timeout);
+/// Turns the connection into a link, if the peer is the node that `request` names. After a restart,
+/// its old address may belong to another node.
+async fn open_link(
+    connection: &Connection,
+    request: OpenLinkRequest,
+    timeout: Duration,
+) -> Result<(), Error> {
+    let node = request.node_id;
+    let (request, until) = (request.into(), Instant::now() + timeout);
     let sent = connection.send_now(&connection.inner.client_id, &request, 0, until, None);
     let peer = connection.peer().to_owned();
     let Ok(response) = timeout_at(until, sent).await else {
         return Err(Error::TimedOut { peer, after: timeout });
     };
     let reason = match response.map(|response| ErrorCode::from_code(response.error_code())) {
-        Ok(ErrorCode::None) => {
-            connection.inner.link.has_keepalives.store(true, Ordering::Relaxed);
-            return Ok(());
-        }
+        Ok(ErrorCode::None) => return Ok(()),
         Ok(ErrorCode::ClusterAuthorizationFailed) => {
             let advice = "add the principal that its log names to 'super.users'";
             let reason = format!("node {node} denies this node CLUSTER_ACTION: {advice}");

@@ -1,6 +1,9 @@
 //! A link that injects disconnects, delays, losses and duplicates between a node and a peer, but
 //! never changes a message. One handle can control many links, and the same seed and order of
 //! calls give the same faults.
+//!
+//! A stream cannot lose or repeat single messages. A cut or a lost call breaks it, and what the
+//! caller sends on it has the mean delay.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,6 +16,8 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use crate::jitter::Jitter;
 use crate::peer_link::{BoxFuture, LinkError, PeerLink};
+use crate::route::{Cut, Route};
+use crate::stream::BoxedStream;
 
 /// Controls the faults of links. Clones control the same links.
 #[derive(Debug, Clone)]
@@ -26,6 +31,7 @@ struct Shared {
     /// Wakes the calls in flight in order, which a watch channel would not do.
     cut_now: Notify,
     plan: Mutex<Plan>,
+    streams: Route,
 }
 
 #[derive(Debug)]
@@ -56,8 +62,12 @@ impl Faults {
             duplicate_chance: 0.0,
             jitter: Jitter::new(seed),
         };
-        let shared =
-            Shared { cut: AtomicBool::new(false), cut_now: Notify::new(), plan: Mutex::new(plan) };
+        let shared = Shared {
+            cut: AtomicBool::new(false),
+            cut_now: Notify::new(),
+            plan: Mutex::new(plan),
+            streams: Route::default(),
+        };
         Faults { shared: Arc::new(shared) }
     }
 
@@ -65,11 +75,17 @@ impl Faults {
     pub fn cut(&self) {
         self.shared.cut.store(true, Ordering::SeqCst);
         self.shared.cut_now.notify_waiters();
+        self.cut_streams(true);
     }
 
     /// Ends a cut.
     pub fn mend(&self) {
         self.shared.cut.store(false, Ordering::SeqCst);
+        self.cut_streams(false);
+    }
+
+    fn cut_streams(&self, is_cut: bool) {
+        self.shared.streams.outbound.change(|it| it.cut = is_cut.then_some(Cut::Reset));
     }
 
     /// True while the links are cut.
@@ -82,6 +98,7 @@ impl Faults {
         let mut plan = self.shared.plan.lock();
         plan.delay_min = min;
         plan.delay_max = max.max(min);
+        self.shared.streams.outbound.change(|it| it.delay = (min + plan.delay_max) / 2);
     }
 
     /// Loses this share of the calls: half of them before the peer receives the request, half
@@ -137,6 +154,10 @@ impl FaultyLink {
         if !delay.is_zero() {
             sleep(delay.min(timeout)).await;
         }
+        if matches!(fate, Fate::RequestLost | Fate::ResponseLost) {
+            self.faults.cut_streams(true);
+            self.faults.cut_streams(self.faults.is_cut());
+        }
         let left = || until.saturating_duration_since(Instant::now());
         match fate {
             Fate::Delivered => self.inner.call(request, left()).await,
@@ -183,6 +204,13 @@ impl PeerLink for FaultyLink {
                 Some(response) => response.unwrap_or(Err(LinkError::TimedOut { after: timeout })),
                 None => Err(LinkError::Lost { reason: "the link was cut".to_owned() }),
             }
+        })
+    }
+
+    fn open_stream(&self) -> BoxFuture<'_, Result<BoxedStream, LinkError>> {
+        Box::pin(async move {
+            let route = &self.faults.shared.streams;
+            Ok(route.carry_stream(route.call(self.inner.open_stream()).await?))
         })
     }
 }

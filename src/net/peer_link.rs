@@ -7,6 +7,7 @@ use protocol::api::{ApiKey, Request, Response};
 
 use crate::error::Error;
 use crate::span::rounded;
+use crate::stream::BoxedStream;
 
 pub use futures_util::future::BoxFuture;
 
@@ -18,6 +19,10 @@ pub trait PeerLink: Send + Sync {
         request: Request,
         timeout: Duration,
     ) -> BoxFuture<'_, Result<Response, LinkError>>;
+
+    /// Opens a connection for the messages of [`protocol::replication_stream`]. The caller limits
+    /// the time.
+    fn open_stream(&self) -> BoxFuture<'_, Result<BoxedStream, LinkError>>;
 }
 
 /// Why a peer did not respond.

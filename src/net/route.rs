@@ -137,6 +137,13 @@ impl Route {
         response
     }
 
+    /// Makes an open stream take this route.
+    pub fn carry_stream(&self, stream: BoxedStream) -> BoxedStream {
+        let (stream, slot) = RoutedStream::new(stream);
+        slot.set(self.clone());
+        Box::new(stream)
+    }
+
     /// A connector whose streams take this route.
     pub fn connector(self, inner: Arc<dyn Connector>) -> Arc<dyn Connector> {
         Arc::new(RoutedConnector { inner, route: self })
@@ -154,9 +161,7 @@ impl Connector for RoutedConnector {
             // TCP's handshake takes a round trip.
             self.route.outbound.arrival(Instant::now()).await?;
             self.route.inbound.arrival(Instant::now()).await?;
-            let (stream, slot) = RoutedStream::new(self.inner.connect(address).await?);
-            slot.set(self.route.clone());
-            Ok(Box::new(stream) as BoxedStream)
+            Ok(self.route.carry_stream(self.inner.connect(address).await?))
         })
     }
 }

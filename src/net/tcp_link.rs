@@ -13,7 +13,7 @@ use protocol::backoff::Backoff;
 use protocol::ids::NodeId;
 use socket2::SockRef;
 
-use crate::connection::ConnectionOptions;
+use crate::connection::{Connection, ConnectionOptions};
 use crate::dial::dial;
 use crate::jitter::Jitter;
 use crate::peer_link::{BoxFuture, LinkError, PeerLink};
@@ -76,8 +76,11 @@ impl Connector for LinkConnector {
 
 /// A link over sockets, on which calls run concurrently. Fetches, Raft messages, heartbeats and
 /// everything else each have their own connection, so that none waits for the bytes of another.
-#[derive(Debug)]
 pub struct TcpLink {
+    to: NodeId,
+    address: AddressBook,
+    /// For its replication streams.
+    options: TcpLinkOptions,
     fetches: Reconnecting,
     raft: Reconnecting,
     heartbeats: Reconnecting,
@@ -97,7 +100,10 @@ impl TcpLink {
                 jitter.next_u64(),
             )
         };
-        TcpLink { fetches: lane(), raft: lane(), heartbeats: lane(), rest: lane() }
+        let (fetches, raft, heartbeats, rest) = (lane(), lane(), lane(), lane());
+        let (address, mut options) = (address.clone(), options.clone());
+        options.connection.link_to = Some(to);
+        TcpLink { to, address, options, fetches, raft, heartbeats, rest }
     }
 
     /// Closes its connections; the next call opens a new one.
@@ -130,6 +136,17 @@ impl PeerLink for TcpLink {
         Box::pin(async move {
             let lane = self.lane(request.api_key());
             lane.call(&request, timeout).await.map_err(LinkError::from)
+        })
+    }
+
+    fn open_stream(&self) -> BoxFuture<'_, Result<BoxedStream, LinkError>> {
+        Box::pin(async move {
+            let unreachable = |reason| LinkError::Unreachable { reason };
+            let address = (self.address)();
+            let address = address.ok_or_else(|| unreachable("its address is not known".into()))?;
+            let stream = self.options.connector.connect(&address).await;
+            let stream = stream.map_err(|error| unreachable(error.to_string()))?;
+            Ok(Connection::open_stream(stream, address, self.to, &self.options.connection).await?)
         })
     }
 }

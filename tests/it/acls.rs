@@ -335,7 +335,7 @@ async fn resources_without_acls_can_be_open_and_acls_survive_a_restart() {
     assert_eq!(produce_code(connection.call(9, &write).await), 29);
     let addresses = fixture.any().host.peers.neighbours().addresses(NodeId(1));
     let mut link = OpenConnection::to(addresses.control.unwrap()).await.unwrap();
-    let opened = link.call(0, &OpenLinkRequest { node_id: 1 }.into()).await;
+    let opened = link.call(0, &OpenLinkRequest { node_id: 1, is_stream: true }.into()).await;
     assert_eq!(opened.unwrap().error_code(), 31);
     assert!(!link.responds().await, "a refused link is closed");
 }

@@ -9,5 +9,5 @@ use crate::request::context::RequestContext;
 pub(crate) fn open(context: &RequestContext, request: &OpenLinkRequest) -> OpenLinkResponse {
     let is_this_node = request.node_id == context.broker.host.node_id().0;
     let code = if is_this_node { ErrorCode::None } else { ErrorCode::RebootstrapRequired };
-    OpenLinkResponse { error_code: code.code() }
+    OpenLinkResponse { error_code: code.code(), is_stream: request.is_stream }
 }

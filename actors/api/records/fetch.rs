@@ -1,7 +1,7 @@
 //! Fetch: reads partitions through their views, and waits while there is too little data. It uses
 //! a partition's mailbox only to report a follower's position to the leader.
 
-mod read;
+pub(super) mod read;
 mod read_replica;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,10 +44,10 @@ const ENDPOINTS_FROM: i16 = 16;
 /// Longer names are truncated, because sessions keep them. They are still too long for a topic.
 const NAME_BYTES_MAX: usize = 256;
 
-/// How long a follower's fetch waits after it has reported new records. The response shows it that
-/// they are committed, and only then does it protect them from a leader that has lost them. Under
-/// load the next records arrive sooner, so this costs one more fetch only when writes pause.
-const COMMIT_WAIT: Duration = Duration::from_millis(20);
+/// How long a follower waits to learn that the records it has reported are committed. Only then
+/// does it protect them from a leader that has lost them. Under load the next records arrive
+/// sooner, so this costs one more message only when writes pause.
+pub(super) const COMMIT_WAIT: Duration = Duration::from_millis(20);
 
 /// Everything read for one request, in response order.
 #[derive(Default)]
@@ -249,12 +249,16 @@ fn replica_of(
     } else {
         (request.replica_id, -1)
     };
-    let has_permission = || context.access().check_cluster(Operation::ClusterAction).is_ok();
     match id {
         ..0 => Ok(None),
-        _ if context.is_broker() && has_permission() => Ok(Some((NodeId(id), BrokerEpoch(epoch)))),
+        _ if may_replicate(context) => Ok(Some((NodeId(id), BrokerEpoch(epoch)))),
         _ => Err(ErrorCode::TopicAuthorizationFailed),
     }
+}
+
+/// Whether the caller may act as a follower.
+pub(super) fn may_replicate(context: &RequestContext) -> bool {
+    context.is_broker() && context.access().check_cluster(Operation::ClusterAction).is_ok()
 }
 
 fn refuse_all(context: &RequestContext, request: FetchRequest, code: ErrorCode) -> FetchResponse {

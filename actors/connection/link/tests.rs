@@ -89,7 +89,8 @@ async fn a_link_that_reaches_another_node_is_refused() {
 async fn the_link_of_a_silent_caller_is_closed() {
     let nodes = TestNodes::start(1, "").await;
     let mut stream = stream_to(&nodes);
-    let open = request_frame(&OpenLinkRequest { node_id: 1 }.into(), 0, 0, None).unwrap();
+    let open = request_frame(&OpenLinkRequest { node_id: 1, is_stream: false }.into(), 0, 0, None)
+        .unwrap();
     stream.write_all(&open).await.unwrap();
     let mut received = Vec::new();
     timeout(SILENCE_MAX * 2, stream.read_to_end(&mut received)).await.unwrap().unwrap();
@@ -113,7 +114,7 @@ async fn a_connection_starts_requests_without_waking_itself() {
     let flag = Arc::<WakeFlag>::default();
     let waker = Waker::from(Arc::clone(&flag));
     let describe = Request::from(DescribeClusterRequest::default());
-    let open = OpenLinkRequest { node_id: 1 }.into();
+    let open = OpenLinkRequest { node_id: 1, is_stream: false }.into();
     let requests = [(&describe, true), (&open, true), (&describe, true), (&long_poll(), false)];
     for (request, is_immediate) in requests {
         let version = *request.api_key().versions().end();

@@ -52,6 +52,11 @@ impl PeerService for Leader {
             }
         })
     }
+
+    /// Closes the stream, so that the follower keeps fetching.
+    fn serve_stream(self: Arc<Self>, _: NodeId, _: net::BoxedStream) -> BoxFuture<'static, ()> {
+        Box::pin(async {})
+    }
 }
 
 fn nothing() -> FetchResponse {

@@ -23,6 +23,14 @@ impl PeerLink for Counting {
             Ok(echo("").into())
         })
     }
+
+    /// The peer echoes the bytes.
+    fn open_stream(&self) -> BoxFuture<'_, Result<BoxedStream, LinkError>> {
+        let (near, far) = tokio::io::duplex(64);
+        let (mut reading, mut writing) = tokio::io::split(far);
+        tokio::spawn(async move { tokio::io::copy(&mut reading, &mut writing).await });
+        Box::pin(async { Ok(Box::new(near) as BoxedStream) })
+    }
 }
 
 fn faulty(slow: Option<Duration>) -> (Arc<Counting>, Faults, FaultyLink) {
@@ -100,4 +108,21 @@ async fn same_seed_gives_the_same_faults() {
         runs.push(seen);
     }
     assert_eq!(runs[0], runs[1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn stream_is_delayed_with_the_calls_and_breaks_at_a_cut() {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    let (_, faults, link) = faulty(None);
+    let mut stream = link.open_stream().await.unwrap();
+    faults.delay(SECOND, 3 * SECOND);
+    let began = Instant::now();
+    stream.write_u8(7).await.unwrap();
+    assert_eq!((stream.read_u8().await.unwrap(), began.elapsed()), (7, 2 * SECOND));
+    faults.cut();
+    assert!(link.open_stream().await.is_err());
+    faults.clear();
+    assert!(stream.read_u8().await.is_err());
+    assert!(link.open_stream().await.is_ok());
 }

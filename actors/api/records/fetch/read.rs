@@ -323,23 +323,28 @@ pub(super) fn report_position(
 
 /// Adds what a follower needs to notice that its own copy of a compacted log is outdated.
 fn describe_history(data: &mut PartitionData, view: &ReadView, from: Offset) {
+    (data.newer_epochs, data.compaction_reaches) = history_from(view, from);
+}
+
+/// The epochs that begin at `from` or later, and how far compaction may have read above it.
+pub(crate) fn history_from(
+    view: &ReadView,
+    from: Offset,
+) -> (Vec<EpochStart>, Vec<CompactionReach>) {
     let epochs = view.epochs_from(from).into_iter();
-    data.newer_epochs = epochs
-        .map(|one| EpochStart { leader_epoch: one.epoch.0, start_offset: one.start.0 })
-        .collect();
-    let reaches = view.compaction_above(from).into_iter();
-    data.compaction_reaches = reaches
-        .map(|reach| CompactionReach {
-            end_offset: reach.end.0,
-            leader_epoch: reach.epoch.0,
-            at_source: reach.at_source,
-        })
-        .collect();
+    let epochs =
+        epochs.map(|one| EpochStart { leader_epoch: one.epoch.0, start_offset: one.start.0 });
+    let reaches = view.compaction_above(from).into_iter().map(|reach| CompactionReach {
+        end_offset: reach.end.0,
+        leader_epoch: reach.epoch.0,
+        at_source: reach.at_source,
+    });
+    (epochs.collect(), reaches.collect())
 }
 
 /// How a fetcher's position relates to this log.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum FetchStart {
+pub(crate) enum FetchStart {
     /// The log has everything the fetcher has.
     Readable,
     /// The logs diverge (KIP-595): the largest epoch that both may have, and where it ends here.
@@ -350,7 +355,7 @@ pub(super) enum FetchStart {
 
 /// Compares a fetcher's position with the log. Nothing is compared below the log start: what the
 /// fetcher has is gone here, so it restarts at the log start.
-pub(super) fn start_of(view: &ReadView, spec: &FetchSpec, is_replica: bool) -> FetchStart {
+pub(crate) fn start_of(view: &ReadView, spec: &FetchSpec, is_replica: bool) -> FetchStart {
     let log_start = view.log_start();
     if spec.offset < log_start {
         return FetchStart::OutOfRange;
@@ -444,7 +449,11 @@ impl Read {
 
 /// Whether a fetch comes from the follower's registered incarnation. One from any other must
 /// neither acknowledge writes nor keep the follower out of the ISR.
-fn is_registered(context: &RequestContext, follower: NodeId, epoch: BrokerEpoch) -> bool {
+pub(crate) fn is_registered(
+    context: &RequestContext,
+    follower: NodeId,
+    epoch: BrokerEpoch,
+) -> bool {
     let image = context.broker.host.image();
     image.cluster.broker(follower).is_some_and(|known| known.epoch == epoch)
 }

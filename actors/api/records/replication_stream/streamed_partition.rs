@@ -1,0 +1,260 @@
+//! One partition of a replication stream, on its leader: what the follower has, what is due next,
+//! and whether the log is still the one that the follower's position was compared with.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use protocol::ids::{Offset, TopicIdPartition};
+use protocol::replication_stream::{Append, Follow, FollowNumber, LogBounds};
+use storage::{ReadUpTo, ReadView, Serving, Tail};
+
+use super::Follower;
+use crate::api::records::fetch::read::{FetchStart, history_from, start_of};
+use crate::api::records::serving_replica::{AllowedReplicas, ServingReplica, serving_replica};
+use crate::host::replication_throttle::Throttle;
+use crate::partition::reads::FetchRead;
+use crate::partition::waiters::Subscription;
+use crate::partition::{ComparedLog, FollowerFetch, FollowerSession, PartitionHandle};
+use crate::request::fetch_session_cache::FetchSpec;
+
+/// What a partition needs from its stream.
+pub(super) enum Due {
+    Nothing,
+    /// [`StreamedPartition::next_append`], at its next turn.
+    Append,
+    /// The same a little later, because only the high watermark would be new.
+    Commit,
+    /// Its streaming cannot continue.
+    End,
+}
+
+/// The partition's streaming cannot continue.
+pub(super) struct MustEnd;
+
+enum Stage {
+    /// It waits for the log to move.
+    Waiting,
+    /// It waits for its turn.
+    Ready,
+    /// It waits until the follower's log ends at this offset.
+    InFlight(Offset),
+}
+
+pub(super) struct StreamedPartition {
+    number: FollowNumber,
+    handle: PartitionHandle,
+    view: Arc<ReadView>,
+    tail: Arc<Tail>,
+    subscription: Subscription,
+    /// The state of the log when the follower's position was compared with it.
+    serving: Serving,
+    truncations: u64,
+    /// The leader's actor learns from its drop that the follower has left.
+    membership: Arc<()>,
+    /// The generation of the partition's waiters in which the leader got the follower's position.
+    reported_in: Option<u64>,
+    /// The follower's log.
+    bounds: LogBounds,
+    sent_high_watermark: Offset,
+    sent_log_start: Offset,
+    stage: Stage,
+}
+
+impl StreamedPartition {
+    /// Begins to stream, if this node leads in the follower's epoch, and has all of its log.
+    pub(super) fn begin(follower: &Follower, follow: &Follow) -> Option<StreamedPartition> {
+        let (broker, Follow { number, id, leader_epoch, last_epoch, bounds }) =
+            (&follower.context.broker, *follow);
+        let (running, image) = (broker.partitions.get(&id), broker.host.image());
+        let ServingReplica { handle, view, serving } =
+            serving_replica(running, &image, id, leader_epoch, AllowedReplicas::Leader).ok()?;
+        let truncations = view.truncations();
+        let spec = FetchSpec {
+            offset: bounds.end,
+            leader_epoch,
+            last_fetched_epoch: last_epoch,
+            log_start: bounds.start,
+            compare_from: Offset::NONE,
+            wants_mirror_epoch: false,
+            bytes_max: 0,
+        };
+        if serving.leader_epoch != leader_epoch
+            || start_of(&view, &spec, true) != FetchStart::Readable
+        {
+            return None;
+        }
+        let waiters = &handle.shared().waiters;
+        Some(StreamedPartition {
+            number,
+            subscription: waiters.subscribe(ReadUpTo::LogEnd, &follower.moved, number),
+            tail: view.keep_tail(&broker.budgets.log_tail_bytes),
+            handle,
+            view,
+            serving,
+            truncations,
+            membership: Arc::default(),
+            reported_in: None,
+            bounds,
+            sent_high_watermark: bounds.start,
+            sent_log_start: bounds.start,
+            stage: Stage::Waiting,
+        })
+    }
+
+    pub(super) fn id(&self) -> TopicIdPartition {
+        self.handle.shared().id()
+    }
+
+    fn is_same_log(&self) -> bool {
+        self.view.serving() == self.serving && self.view.truncations() == self.truncations
+    }
+
+    /// Takes an acknowledgement. Returns false if it is not that of the append in flight.
+    pub(super) fn on_appended(&mut self, follower: &Follower, bounds: LogBounds) -> bool {
+        if !matches!(self.stage, Stage::InFlight(end) if end == bounds.end) {
+            return false;
+        }
+        (self.stage, self.bounds) = (Stage::Waiting, bounds);
+        self.report_position(follower)
+    }
+
+    /// Sends the follower's position to the leader's actor. Returns false if that is gone.
+    fn report_position(&self, follower: &Follower) -> bool {
+        let (replica, leader_epoch) = (follower.hello.follower, self.serving.leader_epoch);
+        if follower.serves_consumers() {
+            let offsets = self.bounds.start..=self.bounds.end;
+            self.handle.shared().follower_ranges.record(replica, leader_epoch, offsets);
+        }
+        self.handle.follower_fetched(FollowerFetch {
+            compared: ComparedLog { leader_epoch, truncations: self.truncations },
+            replica,
+            broker_epoch: follower.hello.broker_epoch,
+            log_end: self.bounds.end,
+            log_start: self.bounds.start,
+            session: FollowerSession::new(&follower.last_message, &self.membership),
+        })
+    }
+
+    /// What is due. Unless an append is in flight, the stream also learns of the log's next move.
+    pub(super) fn check(&mut self, follower: &Follower) -> Due {
+        if !matches!(self.stage, Stage::InFlight(_)) {
+            // Subscribe before reading, so that no change in between is missed. Every bound of a
+            // log is above −1.
+            let wakes_at_any_move = follower.serves_consumers();
+            self.subscription.wait_from(if wakes_at_any_move {
+                Offset::NONE
+            } else {
+                self.bounds.end
+            });
+        }
+        if !self.may_continue(follower) {
+            return Due::End;
+        }
+        if !matches!(self.stage, Stage::Waiting) {
+            return Due::Nothing;
+        }
+        let (view, knows) = (&self.view, self.sent_high_watermark);
+        if view.log_end() > self.bounds.end
+            || view.log_start() > self.sent_log_start
+            || follower.serves_consumers() && view.high_watermark() > knows
+        {
+            self.stage = Stage::Ready;
+            return Due::Append;
+        }
+        if knows < self.bounds.end { Due::Commit } else { Due::Nothing }
+    }
+
+    /// Checks the log. If the leader's actor has had a change of its role or of the ISR, also
+    /// checks the follower, and reports its position again.
+    fn may_continue(&mut self, follower: &Follower) -> bool {
+        let generation = Some(self.handle.shared().waiters.generation());
+        if !self.is_same_log() {
+            return false;
+        }
+        if self.reported_in == generation {
+            return true;
+        }
+        let image = follower.context.broker.host.image();
+        let partition = image.topics.partition(self.id());
+        if !partition.is_some_and(|it| it.is_in_sync(follower.hello.follower)) {
+            return false;
+        }
+        self.reported_in = generation;
+        self.report_position(follower)
+    }
+
+    /// The next message with its batches, if the follower lacks anything. The batches take at most
+    /// `room` bytes, unless the first one is larger.
+    pub(super) async fn next_append(
+        &mut self,
+        follower: &Follower,
+        room: usize,
+    ) -> Result<Option<(Append, Vec<Bytes>)>, MustEnd> {
+        if matches!(self.stage, Stage::InFlight(_)) {
+            return Ok(None);
+        }
+        let from = self.bounds.end;
+        let bytes_max = room.min(usize::try_from(follower.hello.partition_bytes_max).unwrap_or(0));
+        let (mut batches, view) = (Vec::new(), &self.view);
+        let mut next = self.tail.read(view, from, bytes_max, &mut batches);
+        if next == from && from < view.log_end() {
+            let read = FetchRead { from, up_to: ReadUpTo::LogEnd, bytes_max, is_first: true };
+            let read = Box::pin(read.run(view)).await.map_err(|_| MustEnd)?;
+            if read.bytes.is_empty() {
+                return Err(MustEnd);
+            }
+            next = read.next_offset;
+            batches.push(read.bytes);
+        }
+        let (log_start, high_watermark) = (view.log_start(), view.high_watermark());
+        let (newer_epochs, compaction_reaches) = history_from(view, from);
+        if !self.is_same_log() || from < log_start {
+            return Err(MustEnd);
+        }
+        self.stage = Stage::Waiting;
+        if batches.is_empty()
+            && high_watermark <= self.sent_high_watermark
+            && log_start <= self.sent_log_start
+        {
+            return Ok(None);
+        }
+        let host = &follower.context.broker.host;
+        if let Some(throttle) = Throttle::of_leader(host, self.id(), follower.hello.follower) {
+            throttle.spend(batches.iter().map(Bytes::len).sum());
+        }
+        (self.sent_high_watermark, self.sent_log_start) = (high_watermark, log_start);
+        // A deletion waits until the follower reports its new log start.
+        let awaits_ack = !batches.is_empty() || self.bounds.start < log_start;
+        if awaits_ack {
+            self.stage = Stage::InFlight(next);
+        }
+        let append = Append {
+            number: self.number,
+            awaits_ack,
+            from,
+            high_watermark,
+            log_start,
+            newer_epochs,
+            compaction_reaches,
+        };
+        Ok(Some((append, batches)))
+    }
+}
+
+impl Drop for StreamedPartition {
+    /// The follower may have sent a Fetch already, which a late message on this stream has
+    /// overtaken. So that Fetch has to report its position again.
+    fn drop(&mut self) {
+        if self.reported_in.is_some() && self.is_same_log() {
+            self.handle.shared().waiters.wake_all();
+        }
+    }
+}
+
+impl Follower {
+    /// Whether consumers may be sent to followers. They read up to the follower's high watermark,
+    /// so it learns of a new one at once.
+    fn serves_consumers(&self) -> bool {
+        self.context.broker.host.config.selects_replica_by_rack
+    }
+}

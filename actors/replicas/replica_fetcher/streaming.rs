@@ -1,0 +1,328 @@
+//! The follower's side of a replication stream: which partitions are streamed instead of fetched,
+//! and how their appends are acknowledged.
+//!
+//! A partition is either in the fetch session or in the stream. It joins the stream between two
+//! requests, if its last response continued its log and it is in the ISR. It returns to the session
+//! when either side ends its streaming, or the stream fails. So a stream never has to repair
+//! anything, and replication works without one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use net::Outbox;
+use protocol::ids::{LeaderEpoch, TopicIdPartition};
+use protocol::replication_stream::{
+    Append, Follow, FollowNumber, Hello, LogBounds, ToFollower, ToLeader,
+};
+use storage::ReadView;
+use tokio::time::Instant;
+
+use super::response::{compaction_reach, epoch_start};
+use super::{ReplicaFetcherHandle, ReplicaFetcherMsg, ReplicaFetcherState, stream_task};
+use crate::error::Error;
+use crate::host::peers::Plane;
+use crate::partition::{FollowerPosition, PartitionHandle, PositionReply, ReplicaAppend};
+use crate::replicas::follower_throttle;
+use crate::runtime::runtimes::AbortOnDrop;
+
+/// What happens on a stream.
+#[derive(Debug)]
+pub enum StreamEvent {
+    /// The leader has accepted it.
+    Opened(Arc<Outbox>),
+    /// These messages have arrived together.
+    Received(Vec<ToFollower>),
+    /// A partition has not stored an append.
+    AppendFailed(FollowNumber, Error),
+    /// It has ended, or could not be opened.
+    Closed(String),
+}
+
+/// The stream of one fetcher, and the partitions that may join it.
+#[derive(Debug, Default)]
+pub(super) struct Streaming {
+    stream: Option<Stream>,
+    /// After a stream has failed, the next one is not opened before this.
+    reopens_at: Option<Instant>,
+    /// The last number of a stream or of a partition in one.
+    last_number: u64,
+    /// Partitions of the session whose last response has continued their logs.
+    candidates: BTreeSet<TopicIdPartition>,
+}
+
+#[derive(Debug)]
+struct Stream {
+    number: u64,
+    /// `None` until the leader has accepted the stream.
+    outbox: Option<Arc<Outbox>>,
+    partitions: BTreeMap<FollowNumber, StreamedPartition>,
+    numbers: BTreeMap<TopicIdPartition, FollowNumber>,
+    _task: AbortOnDrop,
+}
+
+#[derive(Debug)]
+struct StreamedPartition {
+    handle: PartitionHandle,
+    view: Arc<ReadView>,
+    leader_epoch: LeaderEpoch,
+}
+
+impl Streaming {
+    pub(super) fn set_candidate(&mut self, id: TopicIdPartition, is_candidate: bool) {
+        if is_candidate {
+            self.candidates.insert(id);
+        } else {
+            self.candidates.remove(&id);
+        }
+    }
+
+    pub(super) fn clear_candidates(&mut self) {
+        self.candidates.clear();
+    }
+
+    /// Ends the streaming of a partition, and tells the leader.
+    pub(super) fn remove(&mut self, id: TopicIdPartition) {
+        self.candidates.remove(&id);
+        if let Some(stream) = &mut self.stream
+            && let Some(number) = stream.numbers.get(&id).copied()
+            && let Some((_, outbox)) = stream.remove(number).zip(stream.outbox.as_ref())
+        {
+            // It is sent with the next acknowledgement or heartbeat. Appends that come until then
+            // are ignored.
+            outbox.push(|out| ToLeader::End(number).encode(out));
+        }
+    }
+
+    /// Closes the stream, and returns the partitions that it had.
+    pub(super) fn close(&mut self) -> Vec<TopicIdPartition> {
+        self.stream.take().map(|stream| stream.numbers.into_keys().collect()).unwrap_or_default()
+    }
+
+    fn next_number(&mut self) -> u64 {
+        self.last_number += 1;
+        self.last_number
+    }
+}
+
+impl Stream {
+    fn remove(&mut self, number: FollowNumber) -> Option<TopicIdPartition> {
+        let id = self.partitions.remove(&number)?.handle.shared().id();
+        self.numbers.remove(&id);
+        Some(id)
+    }
+}
+
+impl ReplicaFetcherState {
+    /// Moves the candidates from the session to the stream, or opens a stream for them. No request
+    /// may be in flight.
+    pub(super) fn move_to_stream(&mut self) {
+        let Streaming { stream, reopens_at, candidates, .. } = &self.streaming;
+        if candidates.is_empty() {
+            return;
+        }
+        let now = Instant::now();
+        let outbox = match stream {
+            Some(Stream { outbox: Some(outbox), .. }) => Arc::clone(outbox),
+            None if reopens_at.is_none_or(|at| at <= now) => return self.open_stream(),
+            Some(_) | None => return,
+        };
+        for id in std::mem::take(&mut self.streaming.candidates) {
+            let Some(partition) = self.streamable(id, now) else { continue };
+            let (number, view) = (self.streaming.next_number(), &partition.view);
+            let (leader_epoch, last_epoch) = (partition.leader_epoch, view.last_epoch());
+            let follow = Follow { number, id, leader_epoch, last_epoch, bounds: bounds_of(view) };
+            outbox.push(|out| ToLeader::Follow(follow).encode(out));
+            self.session.remove(id);
+            if let Some((stream, follower)) =
+                self.streaming.stream.as_mut().zip(self.followers.get_mut(&id))
+            {
+                stream.numbers.insert(id, number);
+                stream.partitions.insert(number, partition);
+                // Whenever it returns, the leader's log may have been replaced.
+                follower.is_compared = false;
+            }
+        }
+        outbox.flush();
+    }
+
+    /// A candidate, if it is in sync, lacks nothing that it once had, and has served its pause.
+    fn streamable(&self, id: TopicIdPartition, now: Instant) -> Option<StreamedPartition> {
+        let follower = self.followers.get(&id)?;
+        let handle = self.partitions.get(&id)?;
+        let (view, image) = (handle.shared().view()?, self.host.image());
+        let may_stream = follower.streams_from.is_none_or(|from| from <= now)
+            && handle.shared().incarnation == follower.shared.incarnation
+            && image.topics.partition(id)?.is_in_sync(self.host.node_id())
+            && view.loss().is_none();
+        may_stream.then_some(StreamedPartition {
+            handle,
+            view,
+            leader_epoch: follower.leader_epoch,
+        })
+    }
+
+    fn open_stream(&mut self) {
+        let limits = self.limits();
+        let hello = Hello {
+            follower: self.host.node_id(),
+            broker_epoch: self.broker_epoch,
+            window_bytes: limits.response_max_bytes,
+            partition_bytes_max: limits.partition_max_bytes,
+            heartbeat_ms: limits.wait_max_ms,
+        };
+        let (number, fetcher) =
+            (self.streaming.next_number(), ReplicaFetcherHandle::new(self.myself.clone()));
+        let notify = move |event| fetcher.send(ReplicaFetcherMsg::Stream(number, event));
+        let link = self.host.peers.link(self.leader, Plane::Data);
+        let timeout = self.host.config.replica_fetch.request_timeout;
+        let task = self.host.runtimes.spawn_data(stream_task::run(link, hello, timeout, notify));
+        self.streaming.stream = Some(Stream {
+            number,
+            outbox: None,
+            partitions: BTreeMap::new(),
+            numbers: BTreeMap::new(),
+            _task: AbortOnDrop::new(task),
+        });
+    }
+
+    pub(super) fn on_stream_event(&mut self, number: u64, event: StreamEvent) {
+        let current = self.streaming.stream.as_mut().filter(|stream| stream.number == number);
+        let Some(stream) = current else { return };
+        match event {
+            StreamEvent::Opened(outbox) => stream.outbox = Some(outbox),
+            StreamEvent::Received(messages) => self.on_received(messages),
+            StreamEvent::AppendFailed(number, error) => {
+                if let Some(partition) = stream.partitions.get(&number) {
+                    let id = partition.handle.shared().id();
+                    self.on_failed(id, &error);
+                }
+            }
+            StreamEvent::Closed(why) => {
+                tracing::debug!(leader = %self.leader, why, "the replication stream has ended");
+                let pause = self.host.config.replica_fetch.backoff;
+                self.streaming.reopens_at = Some(Instant::now() + pause);
+                let streamed = self.streaming.close();
+                self.return_to_session(streamed);
+            }
+        }
+    }
+
+    fn on_received(&mut self, messages: Vec<ToFollower>) {
+        let Some(stream) = &mut self.streaming.stream else { return };
+        let Some(outbox) = stream.outbox.clone() else { return };
+        let fetcher = ReplicaFetcherHandle::new(self.myself.clone());
+        let replies = Arc::new(Replies { outbox, fetcher, stream: stream.number });
+        let mut ended = Vec::new();
+        for message in messages {
+            match message {
+                // This passes through the actor, so that a paused fetcher falls silent.
+                ToFollower::Heartbeat => replies.push(ToLeader::Heartbeat),
+                ToFollower::Append(append, batches) => {
+                    let Some(partition) = stream.partitions.get(&append.number) else { continue };
+                    let id = partition.handle.shared().id();
+                    follower_throttle::count_bytes(&self.host, id, batches.len());
+                    partition.append(&append, batches, &replies);
+                }
+                ToFollower::End(number) => ended.extend(stream.remove(number)),
+            }
+        }
+        for id in &ended {
+            // Otherwise it would go back and forth while the two nodes disagree about the ISR.
+            if let Some(follower) = self.followers.get_mut(id) {
+                let pause = self.host.config.replica_fetch.backoff;
+                follower.streams_from = Some(Instant::now() + pause);
+            }
+        }
+        self.return_to_session(ended);
+    }
+
+    /// Fetches these partitions from where their logs end. If an append is still under way, the
+    /// first response does not fit, and the partition is located again.
+    fn return_to_session(&mut self, ids: Vec<TopicIdPartition>) {
+        if !ids.is_empty() {
+            ids.into_iter().for_each(|id| self.update_position(id));
+            self.wake();
+        }
+    }
+}
+
+impl StreamedPartition {
+    fn append(&self, append: &Append, batches: Bytes, replies: &Arc<Replies>) {
+        let Append { number, awaits_ack, from, high_watermark, log_start, .. } = *append;
+        let command = ReplicaAppend {
+            fetched_from: from,
+            leader_epoch: self.leader_epoch,
+            batches,
+            high_watermark,
+            log_start,
+            newer_epochs: append.newer_epochs.iter().map(epoch_start).collect(),
+            compacted: append.compaction_reaches.iter().map(compaction_reach).collect(),
+        };
+        let (view, mut reply) = (Arc::clone(&self.view), Reply::new(number, replies));
+        let on_appended = move |position: Result<FollowerPosition, Error>| {
+            // A position that the leader does not expect makes it end the streaming.
+            let is_due = |position: FollowerPosition| awaits_ack || position.log_end != from;
+            reply.set(position.map(|position| is_due(position).then(|| bounds_of(&view))));
+        };
+        self.handle.send_replica_append(command, PositionReply::new(on_appended));
+    }
+}
+
+fn bounds_of(view: &ReadView) -> LogBounds {
+    LogBounds { start: view.log_start(), end: view.log_end() }
+}
+
+/// The replies to messages that have arrived together. The thread that adds the last one sends
+/// them all, which is usually the log's writer. If a partition hangs, the others' replies go out
+/// with the next messages, at the latest with a heartbeat.
+struct Replies {
+    outbox: Arc<Outbox>,
+    fetcher: ReplicaFetcherHandle,
+    stream: u64,
+}
+
+impl Replies {
+    fn push(&self, message: ToLeader) {
+        self.outbox.push(|out| message.encode(out));
+    }
+}
+
+impl Drop for Replies {
+    fn drop(&mut self) {
+        self.outbox.flush();
+    }
+}
+
+/// The reply to one append, which is sent on drop. An actor that ends drops it without a result.
+struct Reply {
+    number: FollowNumber,
+    /// The bounds to acknowledge, if any are due.
+    result: Result<Option<LogBounds>, Error>,
+    replies: Arc<Replies>,
+}
+
+impl Reply {
+    fn new(number: FollowNumber, replies: &Arc<Replies>) -> Reply {
+        let result = Err(Error::NoReply { what: "the follower" });
+        Reply { number, result, replies: Arc::clone(replies) }
+    }
+
+    fn set(&mut self, result: Result<Option<LogBounds>, Error>) {
+        self.result = result;
+    }
+}
+
+impl Drop for Reply {
+    fn drop(&mut self) {
+        let Replies { fetcher, stream, .. } = &*self.replies;
+        match std::mem::replace(&mut self.result, Ok(None)) {
+            Ok(Some(bounds)) => self.replies.push(ToLeader::Appended(self.number, bounds)),
+            Ok(None) => {}
+            Err(error) => {
+                let event = StreamEvent::AppendFailed(self.number, error);
+                fetcher.send(ReplicaFetcherMsg::Stream(*stream, event));
+            }
+        }
+    }
+}
