@@ -36,6 +36,7 @@ mod transport;
 mod feed;
 mod followers;
 mod leadership;
+mod lease;
 mod membership;
 mod metrics;
 mod observer;
@@ -99,7 +100,7 @@ struct Shared {
     server: Server,
     publisher: Arc<Publisher>,
     feed: Arc<feed::Feed>,
-    election_max: Duration,
+    timing: QuorumTiming,
     proposals: mpsc::UnboundedSender<Proposal>,
     has_proposed: AtomicBool,
     leadership: watch::Receiver<Leadership>,
@@ -177,7 +178,7 @@ impl Consensus {
         }
         let election_max = options.timing.election_max;
         tokio::spawn(leadership::track(raft.clone(), leadership_sender, stopping, election_max));
-        tokio::spawn(proposer::serve(raft.clone(), queue));
+        tokio::spawn(proposer::serve(raft.clone(), queue, options.timing));
         let server = Server::new(options.raft_id, raft.clone(), lost, accepted);
         let (raft_id, node_id) = (options.raft_id, options.node_id);
         let shared = Shared {
@@ -188,7 +189,7 @@ impl Consensus {
             server,
             publisher,
             feed,
-            election_max,
+            timing: options.timing,
             proposals,
             has_proposed: AtomicBool::new(false),
             leadership,
@@ -234,7 +235,7 @@ impl Consensus {
     #[must_use]
     pub fn leader_contact_left(&self) -> Option<Duration> {
         let silence = self.shared.server.last_leader_call()?.elapsed();
-        self.shared.election_max.checked_sub(silence)
+        self.shared.timing.election_max.checked_sub(silence)
     }
 
     /// Serves the request of an [`Observer`]. Only a leader does, so that a node never starts from
@@ -264,9 +265,9 @@ impl Consensus {
     /// If this member leads, asks the live voter with the longest log to take over, other than
     /// those on the `leaving` nodes. Returns the successor, without waiting for its election.
     pub async fn resign(&self, leaving: &[NodeId]) -> Option<NodeId> {
-        let Shared { raft, election_max, .. } = &*self.shared;
+        let Shared { raft, timing, .. } = &*self.shared;
         let metrics = raft.metrics().borrow_watched().clone();
-        let (member, node) = leadership::successor(&metrics, leaving, *election_max)?;
+        let (member, node) = leadership::successor(&metrics, leaving, timing.election_max)?;
         self.hand_over(member).await.ok().map(|()| node)
     }
 

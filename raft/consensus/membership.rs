@@ -8,7 +8,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 
 use super::member::QuorumMember;
-use super::{Consensus, Error, RaftId, leadership, stopped};
+use super::{Consensus, Error, RaftId, leadership, lease, stopped};
 
 impl Consensus {
     /// Adds a member that gets the log but has no vote. Does not wait until it has caught up: see
@@ -59,7 +59,7 @@ impl Consensus {
     #[must_use]
     pub fn live_voters(&self) -> BTreeSet<RaftId> {
         let metrics = self.shared.raft.metrics().borrow_watched().clone();
-        let others = leadership::live_followers(&metrics, self.shared.election_max);
+        let others = leadership::live_followers(&metrics, self.shared.timing.election_max);
         others.into_iter().map(|(id, _)| id).chain([self.raft_id()]).collect()
     }
 
@@ -74,7 +74,16 @@ impl Consensus {
     }
 
     async fn change(&self, change: ChangeMembers<RaftId, QuorumMember>) -> Result<(), Error> {
-        let changed = self.unless_crashed(self.shared.raft.change_membership(change, false));
+        let (raft, timing) = (&self.shared.raft, self.shared.timing);
+        let changed = self.unless_crashed(async move {
+            let outcome = Box::pin(raft.change_membership(change.clone(), false)).await;
+            if let Err(RaftError::APIError(refusal)) = &outcome
+                && lease::renew_after(refusal, raft, timing).await
+            {
+                return Box::pin(raft.change_membership(change, false)).await;
+            }
+            outcome
+        });
         Box::pin(changed).await?.map(drop).map_err(|error| match error {
             RaftError::APIError(
                 ClientWriteError::ForwardToLeader(forward)

@@ -75,7 +75,7 @@ impl ConsensusOptions {
         let heartbeat = millis(self.timing.heartbeat);
         // An openraft follower waits for the leader's lease, which is the longest election
         // timeout, and then for a random timeout. Each gets half of our longest silence.
-        let lease = millis(self.timing.election_max) / 2;
+        let lease = millis(self.timing.lease());
         let config = Config {
             cluster_name: self.cluster.clone(),
             heartbeat_interval: heartbeat,
@@ -150,6 +150,11 @@ pub struct QuorumTiming {
 }
 
 impl QuorumTiming {
+    /// For how long an acknowledged call entitles the leader to write.
+    pub(crate) fn lease(self) -> Duration {
+        self.election_max / 2
+    }
+
     /// The timing of `dev` and `demo`: a killed leader is replaced in less than 200 ms.
     #[must_use]
     pub const fn dev() -> QuorumTiming {

@@ -1,5 +1,5 @@
-//! Passes proposals to openraft in the order they were made. Never decides what to propose; never
-//! retries.
+//! Passes proposals to openraft in the order they were made. Never decides what to propose. It
+//! repeats a proposal only once, if the leader's lease had expired and could be renewed.
 //!
 //! Each proposal of a term relies on all earlier ones. openraft may refuse one, because its leader
 //! has not heard from the quorum for a moment, and accept the next in the same term. So after a
@@ -12,8 +12,9 @@ use openraft::type_config::alias::OneshotReceiverOf;
 use tokio::sync::{mpsc, oneshot};
 
 use super::error::ProposeError;
+use super::lease;
 use super::member::QuorumMember;
-use super::options::ENTRY_BYTES_MAX;
+use super::options::{ENTRY_BYTES_MAX, QuorumTiming};
 use super::state_machine::Raft;
 use super::type_config::{CommittedLeader, MetadataBatch, TypeConfig};
 use crate::MetadataRecord;
@@ -102,7 +103,11 @@ pub(crate) fn propose(
 }
 
 /// Passes proposals to openraft in order, until the last handle is dropped.
-pub(crate) async fn serve(raft: Raft, mut queue: mpsc::UnboundedReceiver<Proposal>) {
+pub(crate) async fn serve(
+    raft: Raft,
+    mut queue: mpsc::UnboundedReceiver<Proposal>,
+    timing: QuorumTiming,
+) {
     let mut refused_in = None;
     while let Some(Proposal { batch, term, sent }) = queue.recv().await {
         if term.is_some() && batch.records.is_empty() {
@@ -111,7 +116,7 @@ pub(crate) async fn serve(raft: Raft, mut queue: mpsc::UnboundedReceiver<Proposa
         let result = if term.is_some() && term == refused_in {
             Err(ProposeError::NotLeader { leader: None })
         } else {
-            write(&raft, batch, term).await
+            write_with_lease(&raft, batch, term, timing).await
         };
         if term.is_some() && matches!(result, Ok(WriteOutcome::Known(Err(_)))) {
             refused_in = term;
@@ -119,6 +124,23 @@ pub(crate) async fn serve(raft: Raft, mut queue: mpsc::UnboundedReceiver<Proposa
         // The proposer may have given up waiting.
         let _ = sent.send(result);
     }
+}
+
+/// As [`write()`], but tries again if an expired lease can be renewed.
+async fn write_with_lease(
+    raft: &Raft,
+    batch: MetadataBatch,
+    term: Option<u64>,
+    timing: QuorumTiming,
+) -> Result<WriteOutcome, ProposeError> {
+    let refusal = match write(raft, batch.clone(), term).await? {
+        WriteOutcome::Known(Err(refusal)) => refusal,
+        accepted @ (WriteOutcome::Known(Ok(_)) | WriteOutcome::Pending(_)) => return Ok(accepted),
+    };
+    if lease::renew_after(&refusal, raft, timing).await {
+        return write(raft, batch, term).await;
+    }
+    Ok(WriteOutcome::Known(Err(refusal)))
 }
 
 /// Returns once openraft has either refused the batch or added it to its log.

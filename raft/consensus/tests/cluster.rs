@@ -222,6 +222,36 @@ async fn deposed_leaders_proposal_fails(on: On) {
     assert_eq!(level(&new.image(), "stale"), None);
 }
 
+/// A leader whose last heartbeats were lost, and whose links have just come back.
+async fn leader_with_expired_lease(
+    cluster: &TestCluster,
+    nodes: &BTreeMap<NodeId, Consensus>,
+) -> Consensus {
+    let leader = cluster.leader(nodes).await;
+    propose(&leader, "before", 1).await;
+    nodes.keys().for_each(|node| cluster.unplug(*node));
+    tokio::time::sleep(QuorumTiming::server().lease() + Duration::from_millis(10)).await;
+    nodes.values().for_each(|node| cluster.plug(node));
+    leader
+}
+
+#[tokio::test(start_paused = true)]
+async fn proposal_renews_an_expired_lease() {
+    let cluster = TestCluster::new(On::Memory, 3);
+    let nodes = cluster.form().await;
+    let leader = leader_with_expired_lease(&cluster, &nodes).await;
+    let term = leader.leadership().borrow().term;
+    leader.propose_in_term(term, vec![record("after", 1)]).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn change_of_members_renews_an_expired_lease() {
+    let cluster = TestCluster::new(On::Memory, 3);
+    let nodes = cluster.form().await;
+    let leader = leader_with_expired_lease(&cluster, &nodes).await;
+    leader.add_learner(RaftId(5), member(node(9))).await.unwrap();
+}
+
 /// A later proposal was decided on an image with the refused one.
 #[tokio::test]
 async fn nothing_follows_a_refused_proposal_until_the_leader_begins_anew() {
@@ -233,7 +263,7 @@ async fn nothing_follows_a_refused_proposal_until_the_leader_begins_anew() {
         let term = leader.leadership().borrow().term;
         let followers = nodes.values().filter(|one| one.node_id() != leader.node_id());
         followers.clone().for_each(|follower| cluster.unplug(follower.node_id()));
-        let lease = QuorumTiming::server().election_max / 2;
+        let lease = QuorumTiming::server().lease();
         tokio::time::sleep(lease + lease / 10).await;
         let refused = leader.propose_in_term(term, vec![record("refused", 1)]);
         let refused = tokio::time::timeout(lease / 2, refused).await;
