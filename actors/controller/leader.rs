@@ -44,6 +44,9 @@ const PATTERN_THREADS_MAX: usize = 2;
 /// From this size on, a client's request would keep Raft from its thread for too long.
 const LARGE_REQUEST_BYTES: usize = 64 * 1024;
 
+/// How often the leader ticks during one session of a broker.
+const TICKS_PER_SESSION: u32 = 10;
+
 type Reply = RpcReplyPort<Result<Response, Error>>;
 
 /// Messages to the leader.
@@ -145,6 +148,7 @@ pub struct ControllerLeaderState {
     last_broker_epoch: BrokerEpoch,
     myself: ActorRef<ControllerLeaderMsg>,
     _probes: AbortOnDrop,
+    _ticks: AbortOnDrop,
 }
 
 /// Why this node is not the controller in this term. Losing the election to another node is
@@ -155,6 +159,16 @@ fn not_elected(error: ProposeError) -> ActorProcessingErr {
             NotReady(error.to_string()).into()
         }
         ProposeError::TooLarge { .. } | ProposeError::Stopped { .. } => error.into(),
+    }
+}
+
+async fn send_ticks(host: Arc<Host>, leader: ActorRef<ControllerLeaderMsg>) {
+    let period = host.config.timing.broker_session / TICKS_PER_SESSION;
+    loop {
+        tokio::time::sleep(host.clock.until_next(period)).await;
+        if leader.cast(ControllerLeaderMsg::Tick).is_err() {
+            return;
+        }
     }
 }
 
@@ -191,7 +205,7 @@ impl Worker for ControllerLeaderState {
         let brokers = image.cluster.brokers.values().map(|broker| (broker.id, broker.epoch));
         let sessions = Sessions::new(session, brokers, now);
         let newest = image.cluster.brokers.values().map(|broker| broker.epoch).max();
-        myself.send_interval(session / 10, || ControllerLeaderMsg::Tick);
+        let ticks = send_ticks(Arc::clone(&host), myself.clone());
         let (callers, leader) = (Callers::default(), myself.clone());
         let report = move |at: Instant| leader.cast(ControllerLeaderMsg::Reachable(at)).is_ok();
         let probes =
@@ -199,6 +213,7 @@ impl Worker for ControllerLeaderState {
         let defaults = config::DynamicConfig::at_start(&host.config).topic_defaults;
         Ok(ControllerLeaderState {
             _probes: AbortOnDrop::new(tokio::spawn(probes)),
+            _ticks: AbortOnDrop::new(tokio::spawn(ticks)),
             mutation_quotas: MutationQuotas::new(host.config.network.controller_quota_windows),
             unclean_elections: PeriodicElections::new(host.config.unclean_election_interval),
             preferred_elections: PeriodicElections::new(
@@ -457,8 +472,14 @@ impl ControllerLeaderState {
     }
 
     fn on_tick(&mut self) -> ActorResult {
-        let session = self.host.config.timing.broker_session;
-        for (id, epoch) in self.sessions.expired(Instant::now()) {
+        let (session, now) = (self.host.config.timing.broker_session, Instant::now());
+        // Heartbeats arrive just after a tick, so a session would outlast its end by a whole tick.
+        if let Some(left) = self.sessions.until_next_expiry(now)
+            && left < session / TICKS_PER_SESSION
+        {
+            mailbox::send_after(&self.myself, left, ControllerLeaderMsg::Tick);
+        }
+        for (id, epoch) in self.sessions.expired(now) {
             let image = self.working.image();
             if image.cluster.broker(id).is_some_and(|broker| !broker.fenced) {
                 tracing::info!(broker = %id, after = ?session, "unfenced → fenced: no heartbeat");

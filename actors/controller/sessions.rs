@@ -88,6 +88,12 @@ impl Sessions {
         self.brokers.get(&broker).is_some_and(|session| now - session.last_heartbeat < self.length)
     }
 
+    /// The time until the next session expires, unless a heartbeat renews it.
+    pub fn until_next_expiry(&self, now: Instant) -> Option<Duration> {
+        let ends = self.brokers.values().map(|session| session.last_heartbeat + self.length);
+        ends.filter(|end| *end > now).min().map(|end| end - now)
+    }
+
     /// The brokers whose sessions have expired since the last call; to be called several times per
     /// session. After a longer gap no session counts as expired: heartbeats may still be queued.
     /// Nor does one unless this controller was reachable well after its last heartbeat.
@@ -129,6 +135,15 @@ mod tests {
         assert_eq!(sessions.expired(start + ms(1_000)), [], "it is reported once");
         assert!(sessions.is_alive(A.0, start + ms(1_000)));
         assert!(!sessions.is_alive(B.0, start + ms(1_000)));
+    }
+
+    #[test]
+    fn next_expiry_is_that_of_the_oldest_session_that_still_lasts() {
+        let (start, ms) = (Instant::now(), Duration::from_millis);
+        let mut sessions = Sessions::new(ms(1_000), [A, B], start);
+        sessions.on_heartbeat(A.0, A.1, start + ms(30));
+        let left = [990, 1_000, 1_030].map(|at| sessions.until_next_expiry(start + ms(at)));
+        assert_eq!(left, [Some(ms(10)), Some(ms(30)), None]);
     }
 
     #[test]

@@ -111,8 +111,9 @@ pub async fn warn_while_unreachable(host: Arc<Host>, plane: Plane) {
         Plane::Control => ("controller", "'controller.quorum.voters' or 'advertised.listeners'"),
         Plane::Data => ("broker", "'advertised.listeners'"),
     };
+    let session = host.config.timing.broker_session;
     loop {
-        sleep(host.config.timing.broker_session).await;
+        sleep(host.clock.align(session, session / 5)).await;
         let mut peers: Vec<NodeId> = match plane {
             Plane::Control => host.voters(),
             Plane::Data => host.image().cluster.unfenced().map(|broker| broker.id).collect(),

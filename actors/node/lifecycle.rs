@@ -238,7 +238,10 @@ impl LifecycleState {
                 }
                 self.registration = Registration::Registered { epoch, fenced };
                 // A fenced broker serves no requests, so retry soon.
-                self.step_after(if fenced { interval.min(FENCED_RETRY) } else { interval });
+                self.step_after(match fenced {
+                    true => interval.min(FENCED_RETRY),
+                    false => self.host.clock.until_next(interval),
+                });
             }
             Ok((ErrorCode::StaleBrokerEpoch | ErrorCode::BrokerIdNotRegistered, _)) => {
                 tracing::warn!(node = %self.host.node_id(), "fenced → unregistered");

@@ -10,6 +10,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use protocol::ids::TimestampMs;
 use tokio::time::Instant;
 
+/// When this process first read its clock, in wall time and in monotonic time.
+static ORIGIN: LazyLock<(TimestampMs, std::time::Instant)> =
+    LazyLock::new(|| (Clock::System.wall_time(), std::time::Instant::now()));
+
 /// Where a node's time comes from. Cheap to clone.
 #[derive(Debug, Clone)]
 pub enum Clock {
@@ -35,13 +39,28 @@ impl Clock {
     /// Monotonic time, for lags, sessions and timers. It begins at the wall time, but ignores
     /// later changes of the machine's clock, so it means nothing outside this process.
     pub fn now(&self) -> TimestampMs {
-        static ORIGIN: LazyLock<(TimestampMs, std::time::Instant)> =
-            LazyLock::new(|| (Clock::System.wall_time(), std::time::Instant::now()));
-        let (start, elapsed) = match self {
+        let (start, elapsed) = self.start_and_elapsed();
+        TimestampMs(start.0.saturating_add(millis(elapsed)))
+    }
+
+    /// The time until the clock has run for the next multiple of `period`. Periodic timers that
+    /// wait for this fire together, on all nodes of the process, so idle threads wake less often.
+    pub(crate) fn until_next(&self, period: Duration) -> Duration {
+        self.align(period, period)
+    }
+
+    /// Shortens `pause` by less than `period`, so that it ends at a multiple of `period`.
+    pub(crate) fn align(&self, pause: Duration, period: Duration) -> Duration {
+        let (_, elapsed) = self.start_and_elapsed();
+        let excess = (elapsed + pause).as_nanos().checked_rem(period.as_nanos()).unwrap_or(0);
+        pause.saturating_sub(Duration::from_nanos(u64::try_from(excess).unwrap_or(0)))
+    }
+
+    fn start_and_elapsed(&self) -> (TimestampMs, Duration) {
+        match self {
             Clock::System => (ORIGIN.0, ORIGIN.1.elapsed()),
             Clock::Simulated { wall_start, started, .. } => (*wall_start, started.elapsed()),
-        };
-        TimestampMs(start.0.saturating_add(millis(elapsed)))
+        }
     }
 
     /// Milliseconds since the Unix epoch, for timestamps that are stored or shown, and for
@@ -103,5 +122,14 @@ mod tests {
         assert_eq!(clock.now(), TimestampMs(1_000));
         tokio::time::sleep(Duration::from_millis(250)).await;
         assert_eq!(clock.now(), TimestampMs(1_250));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn aligned_pause_ends_at_a_multiple_of_its_period() {
+        let (clock, ms) = (Clock::simulated(TimestampMs(7)), Duration::from_millis);
+        assert_eq!(clock.until_next(ms(100)), ms(100));
+        tokio::time::sleep(ms(250)).await;
+        assert_eq!(clock.until_next(ms(100)), ms(50));
+        assert_eq!(clock.align(ms(1_000), ms(200)), ms(950));
     }
 }
