@@ -356,6 +356,8 @@ async fn start_consensus(
         election_max: timing.raft_election_max,
         call_timeout: timing.raft_election_max.max(Duration::from_millis(500)),
     };
+    let until_first = host.clock.until_next(timing.raft_heartbeat);
+    options.first_heartbeat = tokio::time::Instant::now() + until_first;
     options.seed = Some(host.entropy.next_u64());
     let transport = Arc::new(LinkTransport::new(Arc::downgrade(host)));
     Consensus::start(options, transport).await

@@ -176,9 +176,9 @@ impl Consensus {
         if was_outdated {
             tokio::spawn(elect_when_complete(raft.clone(), lost.clone(), stop.subscribe()));
         }
-        let election_max = options.timing.election_max;
-        tokio::spawn(leadership::track(raft.clone(), leadership_sender, stopping, election_max));
-        tokio::spawn(proposer::serve(raft.clone(), queue, options.timing));
+        let (timing, first) = (options.timing, options.first_heartbeat);
+        tokio::spawn(leadership::track(raft.clone(), leadership_sender, stopping, timing, first));
+        tokio::spawn(proposer::serve(raft.clone(), queue, timing));
         let server = Server::new(options.raft_id, raft.clone(), lost, accepted);
         let (raft_id, node_id) = (options.raft_id, options.node_id);
         let shared = Shared {
@@ -189,7 +189,7 @@ impl Consensus {
             server,
             publisher,
             feed,
-            timing: options.timing,
+            timing,
             proposals,
             has_proposed: AtomicBool::new(false),
             leadership,

@@ -58,7 +58,7 @@ impl Membership {
         let mut has_voted = false;
         let mut checked = Vec::new();
         // Most starts end in an election by then, and need no search.
-        sleep(host.config.timing.raft_heartbeat).await;
+        sleep(host.config.timing.raft_election_min / 3).await;
         loop {
             if self.is_voting() {
                 has_voted = true;
@@ -116,7 +116,7 @@ impl Membership {
             if is_complete || metrics.leader_member == Some(self.consensus.raft_id()) {
                 return;
             }
-            self.wait_for_change(self.host.config.timing.raft_heartbeat / 2).await;
+            self.wait_for_change(self.host.config.timing.raft_election_min / 6).await;
         }
     }
 

@@ -2,6 +2,10 @@
 
 use std::time::Duration;
 
+/// Raft's heartbeats are most of what an idle cluster costs, so they are at least this far apart
+/// if the election timeout allows it.
+const RAFT_HEARTBEAT_MIN: Duration = Duration::from_millis(100);
+
 /// Which defaults apply to settings that are not given.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Profile {
@@ -87,7 +91,7 @@ impl Timing {
     /// For development clusters and the demo.
     pub fn dev() -> Timing {
         Timing {
-            raft_heartbeat: Duration::from_millis(50),
+            raft_heartbeat: RAFT_HEARTBEAT_MIN,
             raft_election_min: Duration::from_millis(150),
             raft_election_max: Duration::from_millis(300),
             broker_heartbeat: Duration::from_millis(200),
@@ -97,10 +101,11 @@ impl Timing {
     }
 
     /// Derives Raft's timing from `controller.quorum.election.timeout.ms`: an election starts
-    /// after one to two times the timeout, and three heartbeats fit into it.
+    /// after one to two times the timeout, and three heartbeats fit into it, or into twice a
+    /// short timeout.
     pub fn with_election_timeout(self, timeout: Duration) -> Timing {
         Timing {
-            raft_heartbeat: timeout / 3,
+            raft_heartbeat: RAFT_HEARTBEAT_MIN.clamp(timeout / 3, timeout * 2 / 3),
             raft_election_min: timeout,
             raft_election_max: timeout * 2,
             ..self

@@ -1,5 +1,5 @@
-//! The current leader, as a value to watch. Derived from openraft's metrics; never affects
-//! elections.
+//! The current leader, as a value to watch. It is derived from openraft's metrics, by the task
+//! that also sends a leader's heartbeats.
 
 use std::time::Duration;
 
@@ -7,7 +7,9 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{Instant, ServerState};
 use protocol::ids::NodeId;
 use tokio::sync::watch;
+use tokio::time::{MissedTickBehavior, interval_at};
 
+use super::options::QuorumTiming;
 use super::proposer::LogIndex;
 use super::raft_id::RaftId;
 use super::state_machine::Raft;
@@ -92,10 +94,10 @@ pub(crate) fn live_followers(
     live.collect()
 }
 
-/// Whether this member leads and there are no others.
-fn leads_alone(metrics: &RaftMetrics) -> bool {
+/// Whether this member leads and there are others.
+fn leads_others(metrics: &RaftMetrics) -> bool {
     let mut members = metrics.membership_config.membership().nodes();
-    metrics.state == ServerState::Leader && members.all(|(member, _)| *member == metrics.id)
+    metrics.state == ServerState::Leader && members.any(|(member, _)| *member != metrics.id)
 }
 
 /// Adjusts the leadership when the quorum is silent.
@@ -121,32 +123,29 @@ impl QuorumTracker {
 }
 
 /// Keeps `sender` up to date until consensus stops; watchers see only changes. Shuts openraft down
-/// when `stop` changes or its sender is dropped. `election_max` is the longest election timeout.
+/// when `stop` changes or its sender is dropped.
 ///
-/// A leader without other members sends no heartbeats. It stops openraft's heartbeat timer, the
-/// tick, so that an idle cluster of one node costs next to nothing. Elections have a timer of
-/// their own.
+/// It also sends the heartbeats, because openraft's own timer drifts away from the node's other
+/// timers. A leader without other members sends none, so that an idle cluster of one node costs
+/// next to nothing.
 pub(crate) async fn track(
     raft: Raft,
     sender: watch::Sender<Leadership>,
     mut stop: watch::Receiver<bool>,
-    election_max: Duration,
+    timing: QuorumTiming,
+    first_heartbeat: tokio::time::Instant,
 ) {
+    let mut heartbeats = interval_at(first_heartbeat, timing.heartbeat);
+    heartbeats.set_missed_tick_behavior(MissedTickBehavior::Skip);
     let mut metrics = raft.metrics();
     let mut raft = Some(raft);
     let mut quorum = QuorumTracker::default();
     loop {
-        let (leading, alone) = {
+        let has_followers = {
             let now = metrics.borrow_watched();
-            publish(&sender, quorum.leadership(&now, election_max));
-            (now.state == ServerState::Leader, leads_alone(&now))
+            publish(&sender, quorum.leadership(&now, timing.election_max));
+            leads_others(&now)
         };
-        // Each call wakes the core, whose next metrics would then wake this loop again.
-        if let Some(raft) = &raft
-            && raft.runtime_config().is_tick_enabled() == alone
-        {
-            raft.runtime_config().tick(!alone);
-        }
         let changed = tokio::select! {
             biased;
             _ = stop.changed(), if raft.is_some() => {
@@ -157,8 +156,14 @@ pub(crate) async fn track(
                 }
                 true
             }
+            _ = heartbeats.tick(), if has_followers => {
+                if let Some(raft) = &raft {
+                    // If the core has ended, its metrics say so next.
+                    let _ = raft.trigger().heartbeat().await;
+                }
+                true
+            }
             changed = metrics.changed() => changed.is_ok(),
-            () = tokio::time::sleep(election_max / 2), if leading && !alone => true,
         };
         if !changed {
             // openraft dropped its sender: its core has ended.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use openraft::{Config, SnapshotPolicy};
 use protocol::ids::NodeId;
+use tokio::time::Instant;
 
 use super::error::Error;
 use super::progress::ProgressPath;
@@ -43,11 +44,14 @@ pub struct ConsensusOptions {
     pub only_voter: bool,
     /// Heartbeats and elections.
     pub timing: QuorumTiming,
+    /// Heartbeats are due at whole intervals from this time, so that the caller can have them
+    /// coincide with its own timers.
+    pub first_heartbeat: Instant,
     /// A snapshot is built after this many entries; at least 1.
     pub snapshot_after_entries: u64,
     /// Entries that stay in the log after a snapshot, for members that lag a little.
     pub keep_entries: u64,
-    /// Seeds all randomness (election timeouts, tick phases). `None` draws a random seed; a
+    /// Seeds all randomness (the election timeouts). `None` draws a random seed; a
     /// simulation sets one, different for each node.
     pub seed: Option<u64>,
 }
@@ -64,6 +68,7 @@ impl ConsensusOptions {
             progress: None,
             only_voter: false,
             timing: QuorumTiming::dev(),
+            first_heartbeat: Instant::now(),
             snapshot_after_entries: 2_000,
             keep_entries: 500,
             seed: None,
@@ -72,12 +77,17 @@ impl ConsensusOptions {
 
     pub(crate) fn to_config(&self) -> Result<Config, Error> {
         let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
-        let heartbeat = millis(self.timing.heartbeat);
         // An openraft follower waits for the leader's lease, which is the longest election
         // timeout, and then for a random timeout. Each gets half of our longest silence.
         let lease = millis(self.timing.lease());
+        // Rare heartbeats must neither narrow the range of random timeouts, which would delay
+        // elections, nor slow down the retries of replication.
+        let heartbeat = millis(self.timing.heartbeat).min(lease / 2);
+        let retry = lease / 3;
         let config = Config {
             cluster_name: self.cluster.clone(),
+            // `leadership::track` sends the heartbeats.
+            enable_tick: false,
             heartbeat_interval: heartbeat,
             election_timeout_min: millis(self.timing.election_min)
                 .saturating_sub(lease)
@@ -100,7 +110,7 @@ impl ConsensusOptions {
             // follower votes only for members that have them, so nothing that a quorum accepted is
             // lost.
             allow_log_reversion: Some(true),
-            backoff: Some(format!("{heartbeat}ms {}ms ..{}ms", heartbeat * 2, heartbeat * 8)),
+            backoff: Some(format!("{retry}ms {}ms ..{}ms", retry * 2, retry * 8)),
             ..Config::default()
         };
         config.validate().map_err(|error| Error::Options { reason: error.to_string() })
@@ -139,8 +149,8 @@ impl Store {
 pub struct QuorumTiming {
     /// A leader's interval between heartbeats.
     pub heartbeat: Duration,
-    /// The shortest silence of the leader after which a voter stands for election. At least half
-    /// of `election_max` plus one heartbeat; smaller values are raised to that.
+    /// The shortest silence of the leader after which a voter stands for election. It is raised
+    /// to half of `election_max` plus one heartbeat, but not beyond three quarters of it.
     pub election_min: Duration,
     /// The longest such silence; above two heartbeats. No vote is granted during its first half,
     /// so a leader in contact with its quorum is sure to lead for that long.

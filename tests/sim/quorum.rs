@@ -2,6 +2,7 @@
 
 mod first_metadata;
 mod formats;
+mod heartbeats;
 mod new_controller;
 mod rebuild;
 mod silent_broker;
