@@ -7,6 +7,7 @@
 mod avro;
 mod document;
 mod json;
+mod nearest;
 mod numbers;
 mod protobuf;
 #[cfg(test)]
@@ -21,6 +22,7 @@ use crate::avro::AvroSchema;
 pub use crate::avro::without_comments;
 use crate::document::Document;
 use crate::json::JsonSchema;
+pub use crate::nearest::NearestTargets;
 use crate::protobuf::ProtobufSchema;
 
 const MAGIC_BYTE: u8 = 0;

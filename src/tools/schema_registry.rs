@@ -1,14 +1,14 @@
 //! A client of a schema registry's REST API, for the console producer and the console consumer.
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use config::{Credentials, SaslConfig, Secret, SourceSecurity, TlsConfig};
 use net::JsonApi;
-use schemas::{Dependency, Schema};
+use schemas::{Dependency, NearestTargets, Schema};
 use serde_json::Value;
 
 use crate::properties::Properties;
@@ -125,33 +125,40 @@ impl SchemaRegistry {
         Ok(dependencies)
     }
 
-    /// Fetches the schema that each name stands for. Of several versions, that is the one that is
-    /// reached in the fewest steps, and then the highest, as in our registry.
-    async fn nearest_targets(&self, schema: &Value) -> Result<BTreeMap<String, Value>> {
-        let (mut targets, mut level) = (BTreeMap::new(), references(schema));
+    /// Fetches the schema that each name stands for.
+    async fn nearest_targets(&self, schema: &Value) -> Result<BTreeMap<String, Arc<Value>>> {
+        let mut nearest = NearestTargets::<Arc<Value>>::default();
+        // Many schemas of a level may refer to the same version.
+        let mut fetched = BTreeMap::<String, Arc<Value>>::new();
+        let mut level = references(schema);
         while !level.is_empty() {
-            level.sort_by_key(|reference| Reverse(reference["version"].as_i64()));
-            for reference in std::mem::take(&mut level) {
+            for reference in level {
                 let name = text(&reference, "name")?;
-                if targets.contains_key(name) {
+                if nearest.is_chosen(name) {
                     continue;
                 }
-                ensure!(
-                    targets.len() < REFERENCES_MAX,
-                    "A schema has over {REFERENCES_MAX} references"
-                );
                 let (subject, version) = (text(&reference, "subject")?, &reference["version"]);
                 let path = format!("{}/versions/{version}?deleted=true", subject_path(subject));
-                let found = self.request(&path, None).await?.with_context(|| {
-                    format!(
-                        "A schema refers to version {version} of {subject}, which does not exist"
-                    )
-                })?;
-                level.extend(references(&found));
-                targets.insert(name.to_owned(), found);
+                let found = match fetched.remove(&path) {
+                    Some(found) => found,
+                    None => Arc::new(self.request(&path, None).await?.with_context(|| {
+                        format!(
+                            "A schema refers to version {version} of {subject}, which does not \
+                             exist"
+                        )
+                    })?),
+                };
+                let number = |key: &str| found[key].as_i64().unwrap_or_default();
+                nearest.offer(name, number("version"), number("id"), Arc::clone(&found));
+                fetched.insert(path, found);
+                ensure!(
+                    fetched.len().max(nearest.chosen_count()) <= REFERENCES_MAX,
+                    "A schema has over {REFERENCES_MAX} references"
+                );
             }
+            level = nearest.finish_level().iter().flat_map(|found| references(found)).collect();
         }
-        Ok(targets)
+        Ok(nearest.into_chosen())
     }
 
     async fn request_id(

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use schemas::{Dependency, Format, Schema};
+use schemas::{Dependency, Format, NearestTargets, Schema};
 
 use super::{LATEST, NewSchema, State, Version, split_context};
 use crate::error::{Error, INVALID_SCHEMA};
@@ -14,7 +14,7 @@ const DEPENDENCIES_MAX: usize = 1000;
 const DEPENDENCY_MEGABYTES_MAX: usize = 16;
 
 /// The version that each name stands for.
-type Targets<'a> = BTreeMap<&'a str, &'a Version>;
+type Targets<'a> = BTreeMap<String, &'a Version>;
 
 /// A depth-first walk over the schemas that one schema depends on.
 struct Walk<'a> {
@@ -45,33 +45,24 @@ impl State {
         self.parse_with(subject, schema, self.nearest_targets(subject, &schema.references))
     }
 
-    /// If a name leads to several versions, the one that is reached in the fewest steps wins, and
-    /// then the highest. The order of the references therefore does not matter.
     fn nearest_targets<'a>(&'a self, subject: &'a str, direct: &'a [Reference]) -> Targets<'a> {
-        let mut targets = Targets::new();
+        let mut nearest = NearestTargets::<&Version>::default();
         let mut users = vec![(subject, direct)];
-        while !users.is_empty() && targets.len() <= DEPENDENCIES_MAX {
-            let mut level = Targets::new();
+        while !users.is_empty() && nearest.chosen_count() <= DEPENDENCIES_MAX {
             for (user, references) in users {
                 for reference in references {
                     let name = reference.name.as_str();
-                    if !targets.contains_key(name)
+                    if !nearest.is_chosen(name)
                         && let Ok(target) = self.target(user, reference)
                     {
-                        let best = level.entry(name).or_insert(target);
-                        if (target.version, target.id) > (best.version, best.id) {
-                            *best = target;
-                        }
+                        nearest.offer(name, target.version.into(), target.id.into(), target);
                     }
                 }
             }
-            users = Vec::new();
-            for (name, target) in level {
-                users.push((target.subject.as_str(), target.references.as_slice()));
-                targets.insert(name, target);
-            }
+            let winners = nearest.finish_level().into_iter();
+            users = winners.map(|it| (it.subject.as_str(), it.references.as_slice())).collect();
         }
-        targets
+        nearest.into_chosen()
     }
 
     fn parse_with<'a>(
