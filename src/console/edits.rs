@@ -183,12 +183,13 @@ impl Encoder {
     fn encode(&self, text: &str) -> Result<String, Error> {
         let Some((id, schema)) = &self.schema else { return Ok(STANDARD.encode(text)) };
         let invalid = |why| ErrorKind::Invalid.because(format!("the {} {why}", self.part));
-        serde_json::from_str::<serde_json::Value>(text).map_err(|error| {
-            invalid(format!("must be JSON, with strings in double quotes: {error}"))
-        })?;
-        let bytes = schema.encode_text(*id, self.message.as_deref(), text);
-        Ok(STANDARD
-            .encode(bytes.map_err(|error| invalid(format!("does not fit its schema: {error}")))?))
+        match schema.encode_text(*id, self.message.as_deref(), text) {
+            Ok(bytes) => Ok(STANDARD.encode(bytes)),
+            Err(schemas::Error::NotJson { message, .. }) => {
+                Err(invalid(format!("must be JSON, with strings in double quotes: {message}")))
+            }
+            Err(error) => Err(invalid(format!("does not fit its schema: {error}"))),
+        }
     }
 }
 

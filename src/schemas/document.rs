@@ -37,7 +37,7 @@ impl Document {
         // This comes first because its errors have the right position, and mention no schema.
         serde_json::from_str::<Value>(text)
             .and_then(|_| Self::from_raw(serde_json::from_str(text)?, 0))
-            .map_err(|error| Error::InvalidValue(format!("it is not JSON: {error}")))
+            .map_err(|error| Error::NotJson { message: error.to_string(), column: error.column() })
     }
 
     fn from_raw(raw: &RawValue, depth: usize) -> serde_json::Result<Self> {
@@ -189,5 +189,20 @@ pub(crate) fn describe(value: &Value) -> String {
         Value::String(text) => format!("{:?}", shorten(text)),
         Value::Array(_) => "an array".to_owned(),
         Value::Object(_) => "an object".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::testing::parse;
+    use crate::{Error, Format};
+
+    #[test]
+    fn text_that_is_not_json_has_another_error_than_a_wrong_value() {
+        let schema = parse(Format::Avro, "'int'", &[]).unwrap();
+        let error = schema.encode_text(1, None, "[1, x]").unwrap_err();
+        assert!(matches!(error, Error::NotJson { column: 5, .. }), "{error:?}");
+        let error = schema.encode_text(1, None, "[1, 2]").unwrap_err();
+        assert!(matches!(error, Error::InvalidValue(_)), "{error:?}");
     }
 }

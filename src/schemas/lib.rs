@@ -59,6 +59,9 @@ pub enum Error {
     /// Lines are counted from 1.
     #[error("{message}")]
     InvalidSchema { message: String, line: Option<usize> },
+    /// The text of a record cannot be parsed. The message includes the line and the column.
+    #[error("it is not JSON: {message}")]
+    NotJson { message: String, column: usize },
     /// A JSON value does not match the schema.
     #[error("{0}")]
     InvalidValue(String),

@@ -171,10 +171,11 @@ impl Encoder {
 impl PartEncoder {
     fn encode(&self, text: &[u8]) -> Result<Bytes> {
         let PartEncoder { part, id, schema, message } = self;
-        serde_json::from_slice::<Value>(text).map_err(|error| {
-            anyhow::anyhow!("the {part} is not valid JSON at its column {}", error.column())
-        })?;
-        let encoded = schema.encode_text(*id, message.as_deref(), str::from_utf8(text)?);
+        let text = str::from_utf8(text).with_context(|| format!("the {part} is not UTF-8"))?;
+        let encoded = schema.encode_text(*id, message.as_deref(), text);
+        if let Err(schemas::Error::NotJson { column, .. }) = &encoded {
+            bail!("the {part} is not valid JSON at its column {column}");
+        }
         Ok(encoded.with_context(|| format!("the {part} does not match schema {id}"))?.into())
     }
 }
