@@ -1,8 +1,8 @@
 """Measures a release build, with Apache Kafka beside it in the same run.
 
 Client and broker share the machine, so only MB per CPU second of the broker is comparable between
-machines. scripts/bench.sh runs this file, with tests/interop on the module path. That script's
-header lists the parts and the options.
+machines. scripts/bench.sh builds the binary and runs this file. That script's header lists the
+parts and the options.
 """
 
 import argparse
@@ -11,6 +11,9 @@ import statistics
 import sys
 import time
 from pathlib import Path
+
+# The benchmarks start their clusters with the harness of the interop tests.
+sys.path.append(str(Path(__file__).resolve().parents[1] / "interop"))
 
 import bench_attacks
 import bench_chaos
@@ -23,6 +26,7 @@ import bench_distance
 import bench_file
 import bench_forwarding
 import bench_idle
+import bench_idle_dev
 import bench_journal
 import bench_mirroring
 import bench_mirrormaker
@@ -193,7 +197,7 @@ STANDARD = {
     "large-failback": bench_commands.measure_failback,
 }
 # Latencies come early: a large copy leaves the disk busy for a while.
-PARTS = {"start": measure_start, "file": bench_file.measure,
+PARTS = {"start": measure_start, "file": bench_file.measure, "idle-dev": bench_idle_dev.measure,
          "latencies": bench_mirroring.measure_latencies,
          "chaos": bench_chaos.measure, "journal": bench_journal.measure,
          "chaos-test": bench_chaos_test.measure, "spring": bench_spring.measure,
@@ -206,7 +210,9 @@ PARTS = {"start": measure_start, "file": bench_file.measure,
          "commits": bench_commits.measure,
          "first-transaction": bench_coordinators.measure_first_transaction,
          "share": bench_coordinators.measure_share, "round-trips": bench_round_trips.measure,
-         "groups": bench_coordinators.measure_groups, "scale": bench_scale.measure,
+         "groups": bench_coordinators.measure_groups,
+         "large-failover": bench_scale.measure_failovers,
+         "restart": bench_scale.measure_restart, "scale": bench_scale.measure,
          "restore": bench_restore.measure, **STANDARD, "soak": bench_soak.measure}
 # These parts take all their runs from the same JVMs, because a warm-up takes minutes.
 SELF_REPEATING = {"produce", "replication", "mirrormaker"}
@@ -235,7 +241,10 @@ def main():
     parser.add_argument("parts", nargs="*", help=", ".join(PARTS))
     parser.add_argument("--runs", type=int, choices=range(1, 10), default=1, metavar="N",
                         help="run each part N times, and print the medians and ranges")
-    parser.add_argument("--save", action="store_true",
+    either = parser.add_mutually_exclusive_group()
+    either.add_argument("--alone", action="store_true",
+                        help="leave out Kafka in the parts produce and replication")
+    either.add_argument("--save", action="store_true",
                         help="update tests/bench/results.json and the README's chart")
     arguments = parser.parse_args()
     parts = arguments.parts
@@ -246,7 +255,7 @@ def main():
     harness.compile_java()
     harness.archive_classes()
     harness.jvm_flags = []
-    report = Report()
+    report = Report(arguments.alone)
     print(f"{'':<44} {'Heliograph':>10} {'Kafka 4.4':>10}")
     for part in parts or [part for part in PARTS if part != "soak"]:
         if part not in STANDARD:

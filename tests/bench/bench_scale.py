@@ -2,7 +2,7 @@
 Kafka's default timing. Every partition holds a record of an idempotent producer.
 
 BENCH_SCALE multiplies the sizes, and the targets for times with them: 0.1 is a quick trial.
-The full size needs 3 GB of disk and about a quarter of an hour, most of it to delete the files.
+The part `scale` needs 3 GB of disk and about a quarter of an hour, mostly to delete the files.
 Memory is the growth of the process's resident memory, so it excludes what the kernel holds.
 """
 
@@ -16,11 +16,14 @@ from bench_processes import three_nodes
 from confluent_kafka import Producer
 from harness.clusters import servers
 from harness.protocol import wire
+from measure import cluster_cpu_seconds
 
 SCALE = float(os.environ.get("BENCH_SCALE", 1))
 PARTITIONS_PER_TOPIC = 100
 STARTED_TOPICS = max(1, round(1000 * SCALE))
-MIRRORED_TOPICS = max(1, round(100 * SCALE))
+RESTARTED_TOPICS = max(1, round(500 * SCALE))
+MIRRORED_TOPICS = [max(1, round(count * SCALE)) for count in (25, 100)]
+FAILOVER_MS_PER_PARTITION_MAX = 0.5
 CONNECTIONS = max(1, round(10_000 * SCALE))
 TOPICS_PER_PRODUCER = 10
 # Seconds for each step. Only a hang should exceed it.
@@ -99,6 +102,26 @@ def measure_partitions(report):
         report.line(f"{count} idle partitions: stop by SIGTERM", time.monotonic() - began, "s")
 
 
+def children_cpu_seconds():
+    """The CPU time of all child processes that have ended."""
+    usage = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return usage.ru_utime + usage.ru_stime
+
+
+def measure_restart(report):
+    """The node stops right after the writes, so the stop has to make all of them durable."""
+    count = RESTARTED_TOPICS * PARTITIONS_PER_TOPIC
+    with one_node() as cluster:
+        topics = create_topics(cluster.bootstrap, RESTARTED_TOPICS)
+        write_everywhere(cluster, topics, **{"enable.idempotence": True})
+        began, before = time.monotonic(), children_cpu_seconds() + cluster_cpu_seconds(cluster)
+        cluster.stop(timeout=TIMEOUT)
+        report.line(f"{count} partitions: clean stop", (time.monotonic() - began) * 1000, "ms")
+        report.line("the same: CPU time", (children_cpu_seconds() - before) * 1000, "ms")
+        report.line(f"{count} partitions: next start", timed_start(cluster, topics) * 1000, "ms")
+        report.line("the same: CPU time", cluster_cpu_seconds(cluster) * 1000, "ms")
+
+
 def measure_connections(report):
     """Each connection has completed two requests, as a client's has after its bootstrap."""
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
@@ -121,11 +144,18 @@ def measure_connections(report):
     report.line(f"{CONNECTIONS} idle connections: memory of each", each, "KiB", None, 10, True)
 
 
-def measure_failover(report):
-    """The source is dead. The time ends when the tool reports every partition as writable."""
-    count = MIRRORED_TOPICS * PARTITIONS_PER_TOPIC
+def fail_over(report, topic_count):
+    """The source is dead. The time ends when the tool reports every partition as writable. CPU
+    time is that of the standby's three processes until then."""
+    def stop(what, target=None):
+        began, before = time.monotonic(), cluster_cpu_seconds(cluster)
+        cli.must("--stop", *selection, "--wait", timeout=TIMEOUT)
+        report.line(what, (time.monotonic() - began) * 1000, "ms", None, target, True)
+        report.line("the same: CPU time", (cluster_cpu_seconds(cluster) - before) * 1000, "ms")
+
+    count = topic_count * PARTITIONS_PER_TOPIC
     with one_node() as source, three_nodes() as cluster:
-        topics = create_topics(source.bootstrap, MIRRORED_TOPICS)
+        topics = create_topics(source.bootstrap, topic_count)
         write_everywhere(source, topics, **{"enable.idempotence": True})
         cli = cluster.mirrors()
         cli.create("bench", source.bootstrap)
@@ -136,16 +166,20 @@ def measure_failover(report):
             TIMEOUT, "every record copied", interval=1)
         cluster.wait_in_sync(TIMEOUT)
         source.kill()
-        began = time.monotonic()
-        cli.must("--stop", *selection, "--wait", timeout=TIMEOUT)
-        seconds = time.monotonic() - began
+        stop(f"failover of {count} partitions, 3 processes", FAILOVER_MS_PER_PARTITION_MAX * count)
+        # Lets the remaining work of the failover end. The second command has nothing to change.
+        time.sleep(3)
+        stop(f"repeated --stop --wait of {count} partitions")
         write_everywhere(cluster, topics)
-    report.line(f"failover of {count} partitions, 3 processes", seconds * 1000, "ms", None,
-                5000 * SCALE, True)
+
+
+def measure_failovers(report):
+    """Two sizes show whether the cost grows faster than the number of partitions."""
+    for topic_count in MIRRORED_TOPICS:
+        fail_over(report, topic_count)
 
 
 def measure(report):
     # The many partitions come last: they leave the disk busy for a while.
     measure_connections(report)
-    measure_failover(report)
     measure_partitions(report)

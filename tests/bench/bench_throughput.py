@@ -19,6 +19,9 @@ FETCH_PASSES = 5
 SECONDS = int(os.environ.get("BENCH_LATENCY_SECONDS", 3))
 # With this many producers in turn, none has to wait until its previous transaction is complete.
 PRODUCERS_IN_TURN = 8
+MANY_PARTITIONS = 240
+SCATTERING_PRODUCERS = 8
+SCATTERED_RECORDS_PER_S = 2000
 SETTINGS = {"min.insync.replicas": 2, "transaction.state.log.min.isr": 2, **rival.PROMPT_DELETION}
 
 ONE_REPLICA_ROWS = [
@@ -28,12 +31,15 @@ ONE_REPLICA_ROWS = [
 THREE_REPLICA_ROWS = [
     Comparison("one write in flight, median", "µs"),
     Comparison("one write in flight, 99th percentile", "µs", 0.5, at_most=True),
+    Comparison("one write in flight, broker CPU time", "µs", 0.5, at_most=True),
     Comparison("transactions of one producer", "per s", 1),
     Comparison(f"transactions of {PRODUCERS_IN_TURN} producers in turn", "per s", 1),
     Comparison("produce 1 KiB, acks=all, RF 3", "MB/s"),
     Comparison("produce, per broker CPU second", "MB/CPU s", 2),
     Comparison("fetch from the page cache", "MB/s"),
     Comparison("fetch, per broker CPU second", "MB/CPU s", 1),
+    Comparison(f"single records to {MANY_PARTITIONS} partitions, CPU time", "µs each", 0.5,
+               at_most=True),
 ]
 
 
@@ -77,6 +83,22 @@ def fetch(client, cluster, topic):
                  *timed(cluster, client.fetch, topic, records, FETCH_PASSES))
 
 
+def single_writes(client, cluster, topic):
+    """In µs: the median, the 99th percentile, and the brokers' CPU time for each write."""
+    before = cluster_cpu_seconds(cluster)
+    median, slowest, count = client.run("WriteLatency", cluster.bootstrap, topic, 1, SECONDS)
+    return median, slowest, (cluster_cpu_seconds(cluster) - before) * 1e6 / count
+
+
+def scattered_writes(client, cluster, topic):
+    """The brokers' CPU time for each record in µs, once the producers are known everywhere."""
+    client.run("ScatteredWrites", cluster.bootstrap, topic, SCATTERING_PRODUCERS,
+               SCATTERED_RECORDS_PER_S, 2 * SECONDS)
+    before = cluster_cpu_seconds(cluster)
+    [count] = client.read()
+    return (cluster_cpu_seconds(cluster) - before) * 1e6 / count
+
+
 def one_replica_runs(client, cluster, runs):
     def workload():
         with temporary_topic(cluster, 1) as topic:
@@ -86,7 +108,7 @@ def one_replica_runs(client, cluster, runs):
 
 def three_replica_runs(client, cluster, runs):
     def workload():
-        latency = client.run("WriteLatency", cluster.bootstrap, "latency", 1, SECONDS)
+        latency = single_writes(client, cluster, "latency")
         transactions = [client.run("TransactionRate", "rate", cluster.bootstrap, count, SECONDS)[0]
                         for count in (1, PRODUCERS_IN_TURN)]
         with temporary_topic(cluster, 3) as topic:
@@ -94,22 +116,31 @@ def three_replica_runs(client, cluster, runs):
                     *fetch(client, cluster, topic))
     for topic in ("latency", "orders"):
         harness.create_topic(cluster, topic, 1)
-    return rival.warm_runs(workload, rival.jvms(cluster), runs)
+    few = rival.warm_runs(workload, rival.jvms(cluster), runs)
+    # These partitions come last, because even idle ones slow down Kafka's replication.
+    topic = harness.create_topic(cluster, "scattered", MANY_PARTITIONS)
+    many = rival.warm_runs(lambda: scattered_writes(client, cluster, topic), rival.jvms(cluster),
+                           runs)
+    return [(*run, scattered) for run, scattered in zip(few, many)]
 
 
 def measure_produce(report, runs):
+    theirs = None
     with WarmClient() as client:
-        with rival.Kafka() as kafka:
-            theirs = one_replica_runs(client, kafka, runs)
+        if not report.alone:
+            with rival.Kafka() as kafka:
+                theirs = one_replica_runs(client, kafka, runs)
         with harness.Heliograph(nodes=1) as cluster:
             ours = one_replica_runs(client, cluster, runs)
     report.compare(ONE_REPLICA_ROWS, ours, theirs)
 
 
 def measure_replication(report, runs):
+    theirs = None
     with WarmClient() as client:
-        with rival.Kafka(nodes=3, overrides=SETTINGS) as kafka:
-            theirs = three_replica_runs(client, kafka, runs)
+        if not report.alone:
+            with rival.Kafka(nodes=3, overrides=SETTINGS) as kafka:
+                theirs = three_replica_runs(client, kafka, runs)
         with servers.Cluster(overrides=SETTINGS, timeouts=servers.DEFAULT_TIMEOUTS) as cluster:
             ours = three_replica_runs(client, cluster, runs)
     report.compare(THREE_REPLICA_ROWS, ours, theirs)

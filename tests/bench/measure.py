@@ -9,6 +9,7 @@ import itertools
 import os
 import re
 import subprocess
+import time
 from collections import namedtuple
 from pathlib import Path
 
@@ -43,8 +44,9 @@ def compiler_seconds(process):
 
 def cpu_seconds(process):
     """The CPU time of a process so far, without that of Java's JIT compilers."""
-    total = user_and_system_seconds(Path(f"/proc/{process.pid}/stat").read_text())
-    return total - compiler_seconds(process)
+    # The id that clock_getcpuclockid(3) returns. The stat file would round to hundredths.
+    clock = ~process.pid << 3 | 2
+    return time.clock_gettime(clock) - compiler_seconds(process)
 
 
 def cluster_cpu_seconds(cluster):
@@ -105,8 +107,12 @@ class WarmClient:
     def run(self, *arguments):
         """Takes a class and its arguments, and returns the numbers in the line that it prints."""
         print(*arguments, file=self.jvm.stdin)
+        return self.read()
+
+    def read(self):
+        """Returns the numbers in the next line that the program prints."""
         line = self.jvm.stdout.readline()
-        assert line, f"{arguments} failed"
+        assert line, "the Java client has failed"
         return [float(number) for number in line.split()]
 
     def produce(self, cluster, topic, records):
@@ -119,7 +125,10 @@ class WarmClient:
 
 
 class Report:
-    def __init__(self):
+    """If it is `alone`, the comparisons have no figures of Kafka."""
+
+    def __init__(self, alone=False):
+        self.alone = alone
         self.broken = False
         self.rows = []
 
@@ -139,7 +148,9 @@ class Report:
 
     def compare(self, comparisons, our_runs, their_runs):
         """Prints the rows of each run. A run has one figure for each comparison."""
+        if self.alone:
+            their_runs = [[None] * len(comparisons)] * len(our_runs)
         for run in zip(our_runs, their_runs, strict=True):
             for row, ours, theirs in zip(comparisons, *run, strict=True):
-                target = row.factor and row.factor * theirs
+                target = row.factor and theirs and row.factor * theirs
                 self.line(row.what, ours, row.unit, theirs, target, row.at_most)

@@ -1,5 +1,6 @@
 // Writes one record at a time with acks=all. Prints the median and the 99th percentile of the
 // time until its acknowledgement, in microseconds: Kafka's own tool reports whole milliseconds.
+// The third number counts all writes, including those of the warm-up.
 
 import java.util.ArrayList;
 import java.util.Collections;
@@ -18,11 +19,12 @@ public final class WriteLatency {
             Map.of("bootstrap.servers", args[0], "acks", "all", "linger.ms", 0);
         var bytes = new ByteArraySerializer();
         try (var producer = new KafkaProducer<byte[], byte[]>(settings, bytes, bytes)) {
-            write(producer, args[1], Integer.parseInt(args[2]));
+            int warmUp = write(producer, args[1], Integer.parseInt(args[2])).size();
             List<Long> micros = write(producer, args[1], Integer.parseInt(args[3]));
             Collections.sort(micros);
             int count = micros.size();
-            System.out.println(micros.get(count / 2) + " " + micros.get(count * 99 / 100));
+            System.out.println(micros.get(count / 2) + " " + micros.get(count * 99 / 100) + " "
+                + (warmUp + count));
         }
     }
 
