@@ -4,6 +4,9 @@ A source and a standby of two nodes run the load of soak_load.py for BENCH_SOAK_
 Samples are appended to samples.csv in BENCH_SOAK_DIR (target/soak). To report on a run, also
 while it lasts, give that directory to this file as its argument.
 
+BENCH_SOAK_ROUNDS_AT_ONCE (1) multiplies the churn, for a shorter run. The growth per hour then
+rises with it, but its limits do not.
+
 For heap profiles, set BENCH_SOAK_JEMALLOC to the path of a libjemalloc.so.2 that can profile, as
 Debian's can. That needs a binary without the feature `mimalloc`, which scripts/bench.sh then
 builds. `jeprof --text --base=EARLY.heap BINARY LATE.heap` shows what has grown.
@@ -29,6 +32,7 @@ MINUTES = float(os.environ.get("BENCH_SOAK_MINUTES", 120))
 DIRECTORY = Path(os.environ.get("BENCH_SOAK_DIR", harness.ROOT / "target" / "soak"))
 JEMALLOC = os.environ.get("BENCH_SOAK_JEMALLOC")
 ROUND_SECONDS = float(os.environ.get("BENCH_SOAK_ROUND_SECONDS", 2))
+ROUNDS_AT_ONCE = int(os.environ.get("BENCH_SOAK_ROUNDS_AT_ONCE", 1))
 SAMPLE_SECONDS = 60
 NODES = {"source": 1, "standby": 2}
 # The growth per hour that still counts as level, since the figures fluctuate.
@@ -109,7 +113,7 @@ def run():
                     assert cluster.alive(), cluster.tail()
                     samples.writerow({"cluster": name, "seconds": seconds, "rounds": load.rounds,
                                       "failures": load.failures, **sample(cluster, seconds)})
-            load.run_round()
+            load.run_rounds(ROUNDS_AT_ONCE)
             time.sleep(max(0, began + seconds + ROUND_SECONDS - time.monotonic()))
 
 

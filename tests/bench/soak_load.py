@@ -5,6 +5,7 @@ Every name is new, and every retention is short, so whatever a node fails to for
 
 import contextlib
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import harness
 from confluent_kafka import TopicPartition
@@ -22,6 +23,8 @@ SETTINGS = {
     "log.cleaner.min.cleanable.ratio": 0.1, "mirror.metadata.refresh.interval.ms": 10_000,
     "offsets.topic.num.partitions": 2, "transaction.state.log.num.partitions": 2,
     "mirror.topic.num.partitions": 2, "group.initial.rebalance.delay.ms": 0,
+    # The journal has its own limit, but it fills so slowly that it would look like a leak.
+    "chaos.enable": "false",
     # A busy machine should cause no elections, and idle nodes should take little CPU time.
     "broker.session.timeout.ms": 30_000, "broker.heartbeat.interval.ms": 5_000,
     "controller.quorum.election.timeout.ms": 10_000, "replica.lag.time.max.ms": 30_000,
@@ -78,6 +81,18 @@ class Clients:
             topics.alter(self.cluster, self.events, retention_bytes=str(10**9 + change))
 
 
+def run_steps(steps, number):
+    """Returns how many of them have failed."""
+    failures = 0
+    for step in steps:
+        try:
+            step(number)
+        except Exception as error:  # noqa: BLE001, a timeout must not end a run of hours
+            failures += 1
+            print(time.strftime("%T"), f"{step.__name__}: {error!r:.300}", flush=True)
+    return failures
+
+
 class Load:
     """Clients on both clusters, and a mirror of the source's topics."""
 
@@ -86,20 +101,18 @@ class Load:
         self.standby = standby
         self.rounds = 0
         self.failures = 0
-        self.steps = [*Clients(source, "mirrored").steps(), *Clients(standby, "local").steps(),
-                      self.replace_topic]
+        self.steps = [*Clients(source, "mirrored").steps(), *Clients(standby, "local").steps()]
         standby.mirrors().create(MIRROR, source.bootstrap, **{
             "mirror.topics.include": "mirrored-.*", "mirror.groups.sync.after.records": "true",
             "mirror.groups.sync.interval.ms": 5_000})
 
-    def run_round(self):
-        self.rounds += 1
-        for step in self.steps:
-            try:
-                step(self.rounds)
-            except Exception as error:  # noqa: BLE001, a timeout must not end a run of hours
-                self.failures += 1
-                print(time.strftime("%T"), f"{step.__name__}: {error!r:.300}", flush=True)
+    def run_rounds(self, count):
+        """Runs the clients of that many rounds at once, since they mostly wait."""
+        numbers = range(self.rounds + 1, self.rounds + count + 1)
+        self.rounds += count
+        with ThreadPoolExecutor(count) as pool:
+            self.failures += sum(pool.map(lambda number: run_steps(self.steps, number), numbers))
+        self.failures += sum(run_steps([self.replace_topic], number) for number in numbers)
 
     def replace_topic(self, number):
         if number % ROUNDS_PER_TOPIC:
