@@ -275,20 +275,27 @@ impl ActiveSegment {
         Ok(())
     }
 
-    /// Completes the indexes: adds the largest timestamp to the time index and writes both to
-    /// their files. Appends may follow, since a clean stop does not seal the segment.
+    /// Completes the indexes and the summary of a segment that is about to be sealed.
     pub(crate) fn complete_indexes(&mut self, files: &Files, dir: &Path) -> Result<(), Error> {
+        if self.segment.with_aborted(|aborted| aborted.entries().is_empty()) {
+            create_empty_transaction_index(files, dir, self.segment.base)?;
+        }
+        self.write_indexes(files, dir)
+    }
+
+    /// Adds the largest timestamp to the time index, and writes that index, the offset index and
+    /// the summary. Appends may follow, since a clean stop does not seal the segment.
+    fn write_indexes(&mut self, files: &Files, dir: &Path) -> Result<(), Error> {
         let from = self.persisted;
         let (offsets, times, now) = self.new_entries();
         let base = self.segment.base;
         extend(files, &SegmentFile::OffsetIndex.path(dir, base), from.offsets * 8, &offsets)?;
         extend(files, &SegmentFile::TimeIndex.path(dir, base), from.times * 12, &times)?;
         self.persisted = now;
-        self.complete_transaction_index(files, dir)?;
         self.write_summary(files, dir, Some(self.index_checksums()))
     }
 
-    /// As [`Self::complete_indexes`], but a small segment gets no offset and time index yet.
+    /// As [`Self::write_indexes`], but a small segment gets no offset and time index yet.
     pub(crate) fn complete_for_stop(
         &mut self,
         files: &Files,
@@ -300,7 +307,6 @@ impl ActiveSegment {
         // The next start would trust files that are left from an earlier stop.
         let times = SegmentFile::TimeIndex.path(dir, self.segment.base);
         if is_small && files.disk.exists(&times).is_ok_and(|exists| !exists) {
-            self.complete_transaction_index(files, dir)?;
             // A start reads all of a small segment, so most need no summary either.
             let needs_summary = self.is_summary_due
                 || has_several_epochs
@@ -311,7 +317,7 @@ impl ActiveSegment {
             }
             return self.write_summary(files, dir, Some(self.index_checksums()));
         }
-        self.complete_indexes(files, dir)
+        self.write_indexes(files, dir)
     }
 
     /// Writes the summary if it lacks a gap, or describes batches that were truncated.
@@ -341,13 +347,6 @@ impl ActiveSegment {
             times: crc32c(&indexes.times.encode_from(0)),
             aborted,
         })
-    }
-
-    fn complete_transaction_index(&self, files: &Files, dir: &Path) -> Result<(), Error> {
-        if self.segment.with_aborted(|aborted| aborted.entries().is_empty()) {
-            create_empty_transaction_index(files, dir, self.segment.base)?;
-        }
-        Ok(())
     }
 
     /// As [`Self::complete_indexes`], for a segment below the recovery point that has no index

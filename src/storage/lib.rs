@@ -42,6 +42,7 @@ pub mod checkpoint;
 mod checkpoints;
 pub mod epochs;
 pub mod producers;
+mod saved_states;
 
 pub mod disk;
 pub mod disk_space;

@@ -11,6 +11,7 @@
 //! | `log-start-offset-checkpoint` | per log: its first offset |
 //! | `replication-offset-checkpoint` | per log: its high watermark |
 //! | `.kafka_cleanshutdown` | the last stop was clean |
+//! | `clean-shutdown-state` | per log: its producers at that stop, see `saved_states.rs` |
 //! | `.ballast` | holds space on a disk that is filling, see `disk_space.rs` |
 //! | `.lock` | locked while a process uses the directory; has the machine's boot id |
 

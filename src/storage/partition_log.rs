@@ -10,13 +10,15 @@
 //! | `<base>.index`, `.timeindex` | sparse indexes | once sealed; at a clean stop, unless tiny |
 //! | `<base>.txnindex` | aborted transactions | with their marker; if none, empty once sealed |
 //! | `<base>.summary` | checksums of gaps and indexes | with the indexes; before a gap's batch |
-//! | `<offset>.snapshot` | producer state at an offset | at each roll and at a clean stop |
+//! | `<offset>.snapshot` | producer state at an offset | at each roll |
 //! | `leader-epoch-checkpoint` | epoch → first offset | before the epoch's first batch |
 //! | `partition.metadata` | the topic's id and incarnation | when the log is created |
 //! | `compaction-checkpoint` | how far compaction has come | when a compaction begins or ends |
 //! | `*.damaged*`, `*.truncated.log` | segments that were set aside | see `set_aside.rs` |
 //! | `incarnation-<n>` | nothing: it marks a staging or swapped log | with the first sync |
 //! | `before-swap-<n>/` | the log that this one has replaced | see `writer/takeovers.rs` |
+//!
+//! A clean stop saves the producers of all logs in one file, see `saved_states.rs`.
 //!
 //! Above the recovery point, only `.log` files are trusted after a crash; the others are rebuilt
 //! from them. Below it, only the ends of the indexes are checked, so they have to be durable, too.

@@ -21,6 +21,7 @@ use crate::lease::{Lease, OldLogFate, Reply};
 use crate::open_files::Files;
 use crate::partition_log::{LogCheckpoint, PartitionLog, Stop};
 use crate::pending_write::PendingWrite;
+use crate::saved_states::SavedStates;
 
 use self::seeds::PendingSeed;
 use self::sync_requests::SyncRequest;
@@ -449,12 +450,14 @@ impl Writer {
         ended.fold(stopped.and(completed), Result::and)
     }
 
-    /// Makes every log durable, then writes the clean-shutdown file.
+    /// Makes every log durable and saves their states, then writes the clean-shutdown file.
     fn stop_cleanly(&mut self) -> Result<(), Error> {
         // A closed log prevents the clean-shutdown file, but the others are still synced.
         let stopped = self.stop_logs();
         self.write_checkpoints()?;
         stopped?;
+        let states = self.logs.iter().flatten().map(|log| (&log.id, log.saved_state()));
+        SavedStates::write(&self.files.disk, &self.path, states)?;
         let broker_epoch = BrokerEpoch(self.broker_epoch.load(Ordering::Acquire));
         mark_clean_shutdown(&self.files.disk, &self.path, broker_epoch)?;
         if broker_epoch == BrokerEpoch::NONE {

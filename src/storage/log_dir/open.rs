@@ -24,6 +24,7 @@ use crate::log_id::LogId;
 use crate::log_names;
 use crate::open_files::Files;
 use crate::partition_log::{Opening, PartitionLog, Stop};
+use crate::saved_states::SavedStates;
 use crate::writer::{DELETE_SUFFIX, Writer, WriterParts};
 
 /// Maximum number of threads that open logs. Each log has some small files to read, so with a cold
@@ -260,6 +261,10 @@ fn open_logs(
         Driver::Inline => 1,
         Driver::Thread => (dirs.len() / LOGS_PER_THREAD_MIN).min(OPENING_THREADS_MAX),
     };
+    let states = match stop {
+        Stop::Clean => SavedStates::read(&files.disk, path),
+        Stop::Killed | Stop::Unclean => SavedStates::default(),
+    };
     let logs = Mutex::new(Vec::with_capacity(dirs.len()));
     for_each_on_threads(dirs, threads, |entry| {
         let dir = path.join(&entry.name);
@@ -270,8 +275,9 @@ fn open_logs(
         let log_end_min = checkpoint.log_end_min();
         let dir = Arc::from(dir);
         let (files, config) = (files.clone(), options.config.clone());
-        let view = None;
-        let opening = Opening { files, dir, config, checkpoint, log_end_min, sync_failed, view };
+        let (view, saved) = (None, states.of(&id));
+        let opening =
+            Opening { files, dir, config, checkpoint, log_end_min, sync_failed, view, saved };
         // A log that cannot be opened must not affect the others.
         let log = PartitionLog::open(id.clone(), opening.clone())
             .unwrap_or_else(|error| PartitionLog::unopened(id, opening, &error));

@@ -1,9 +1,10 @@
 //! Maintains a log's aborted transactions, per segment, in memory and in `.txnindex` files. Never
 //! decides that a transaction is aborted.
 //!
-//! Unlike in Kafka, a segment without aborts has an empty file once it is sealed or closed, so a
-//! missing file always means that the aborts are unknown. A file is removed rather than emptied:
-//! an empty one never had content that a power cut could bring back, and needs no sync.
+//! Unlike in Kafka, a segment without aborts has an empty file once it is sealed, and a clean
+//! stop saves whether the active segment has any. Otherwise a missing file means that the aborts
+//! are unknown. A file is removed rather than emptied: an empty one never had content that a power
+//! cut could bring back, and needs no sync.
 
 use std::path::Path;
 
@@ -73,8 +74,10 @@ pub(super) fn read_aborted(
     let is_listed = listing.may_have(base, SegmentFile::TransactionIndex);
     let bytes = if is_listed { read_file(files, &path)? } else { None };
     let Some(bytes) = bytes else {
-        let is_empty = files.disk.size(&SegmentFile::Log.path(dir, base)).is_ok_and(|n| n == 0);
-        return Ok(is_empty.then(AbortedTransactions::new));
+        let saved = listing.saved.as_ref().filter(|_| listing.bases.last() == Some(&base));
+        let has_none = saved.is_some_and(|saved| !saved.has_aborts)
+            || files.disk.size(&SegmentFile::Log.path(dir, base)).is_ok_and(|n| n == 0);
+        return Ok(has_none.then(AbortedTransactions::new));
     };
     match AbortedTransactions::parse(&bytes, segment_end) {
         Ok(aborted) => Ok(Some(aborted)),

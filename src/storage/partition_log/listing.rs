@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use protocol::ids::Offset;
 
+use crate::saved_states::SavedState;
 use crate::segment::SegmentFile;
 
 /// The files of a log's segments.
@@ -13,6 +14,8 @@ pub(super) struct Listing {
     pub(super) bases: Vec<Offset>,
     /// Indexes and snapshots; `None` once a repair may have added or removed some.
     pub(super) others: Option<BTreeSet<(Offset, SegmentFile)>>,
+    /// What a clean stop has saved about the last segment; `None` after any other stop.
+    pub(super) saved: Option<SavedState>,
 }
 
 impl Listing {

@@ -25,6 +25,7 @@ use crate::log_names;
 use crate::log_sync::COMPACTION_FILE;
 use crate::open_files::Files;
 use crate::read_view::{LogState, Loss, ReadView};
+use crate::saved_states::SavedState;
 use crate::sealed_segments::SealedSegment;
 use crate::segment::{Indexes, Segment, SegmentFile, read_file};
 
@@ -85,6 +86,8 @@ pub(crate) struct Opening {
     pub(crate) sync_failed: bool,
     /// The view that readers already hold, if the log is reopened.
     pub(crate) view: Option<Arc<ReadView>>,
+    /// What the last clean stop has saved about the log.
+    pub(crate) saved: Option<SavedState>,
 }
 
 impl Opening {
@@ -111,7 +114,7 @@ impl Opening {
     }
 
     fn try_recover(&self) -> Result<RecoveredLog, Error> {
-        let Opening { files, dir, config, mut checkpoint, .. } = self.clone();
+        let Opening { files, dir, config, mut checkpoint, saved, .. } = self.clone();
         let mut names = list(&files, &dir)?;
         if swap::end_all(&files, &dir, &names)? {
             names = list(&files, &dir)?;
@@ -131,6 +134,7 @@ impl Opening {
             listing.others = None;
             checkpoint.stop = Stop::Killed;
         }
+        listing.saved = saved.filter(|_| checkpoint.stop == Stop::Clean);
         let epochs = if has_epochs { load_epochs(&files, &dir)? } else { Some(Epochs::new()) };
         let rewrite = self.sync_failed && checkpoint.stop != Stop::Clean;
         let mut recovered =
@@ -201,9 +205,17 @@ impl PartitionLog {
             lost_end: None,
             stop: Stop::Unclean,
         };
-        let files = files.clone();
-        let (sync_failed, view) = (false, None);
-        Self::open(id, Opening { files, dir, config, checkpoint, log_end_min, sync_failed, view })
+        let opening = Opening {
+            files: files.clone(),
+            dir,
+            config,
+            checkpoint,
+            log_end_min,
+            sync_failed: false,
+            view: None,
+            saved: None,
+        };
+        Self::open(id, opening)
     }
 
     /// Adopts the topic id and incarnation of the log's next lease, where its directory has none.
@@ -375,6 +387,7 @@ impl PartitionLog {
             log_end_min,
             sync_failed: self.sync_failed,
             view: Some(Arc::clone(&self.view)),
+            saved: None,
         };
         let syncing = self.syncing.iter().chain(&self.timed_sync).cloned().collect();
         let sealed = self.sealed_lock();
@@ -471,7 +484,7 @@ fn tidy_directory(
         }
     }
     leftovers.iter().try_for_each(|name| remove(files, &dir.join(name)))?;
-    Ok((Listing { bases, others: Some(others) }, orphan))
+    Ok((Listing { bases, others: Some(others), saved: None }, orphan))
 }
 
 /// Completes the emptying of a log.

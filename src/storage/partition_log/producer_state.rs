@@ -12,13 +12,16 @@ use smallvec::SmallVec;
 
 use super::PartitionLog;
 use super::append::PlacedBatch;
+use super::listing::Listing;
 use crate::aborted::AbortedTransaction;
+use crate::active_segment::ActiveSegment;
 use crate::disk::ReadMode;
 use crate::error::Error;
 use crate::lease::Append;
 use crate::open_files::Files;
 use crate::origin::Origin;
 use crate::producers::{ProducerSnapshots, ProducerStates};
+use crate::saved_states::SavedState;
 use crate::scan::Scan;
 use crate::segment::Segment;
 
@@ -135,6 +138,30 @@ pub(super) fn load_snapshot(
     let snapshots = snapshots(files, dir);
     let offsets = listed.map_or_else(|| snapshots.offsets(), Ok)?;
     snapshots.load(offsets, first, log_end, NOW_UNKNOWN, i64::MAX)
+}
+
+/// Loads the producers that a clean stop has saved, and removes the snapshots outside the log.
+///
+/// # Errors
+/// [`Error::CorruptBatch`] if the log does not end as it did at that stop.
+pub(super) fn load_saved(
+    files: &Files,
+    dir: &Path,
+    listing: &Listing,
+    saved: &SavedState,
+    active: &ActiveSegment,
+) -> Result<ProducerStates, Error> {
+    if !saved.extent.agrees_with(&active.extent()) {
+        let path = active.segment.path().display();
+        return Err(Error::invalid(format!("{path} had other batches at the clean stop")));
+    }
+    let end = saved.extent.next_offset;
+    let first = listing.bases.first().copied().unwrap_or(end);
+    let snapshots = snapshots(files, dir);
+    let offsets = listing.snapshots().map_or_else(|| snapshots.offsets(), Ok)?;
+    snapshots.remove_outside(offsets, first, end)?;
+    ProducerStates::from_snapshot(&saved.producers, end)
+        .map_err(|error| Error::invalid(error.to_string()))
 }
 
 /// Finds the transactions whose marker is not committed yet. A snapshot above the high watermark

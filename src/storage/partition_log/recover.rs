@@ -13,7 +13,7 @@ use self::verify::{Summaries, read_summaries};
 use super::aborts::{read_aborted, replace_aborted};
 use super::listing::Listing;
 use super::open::{LogCheckpoint, Stop, remove, remove_all_segments};
-use super::producer_state::{load_snapshot, replay, replay_batch, write_snapshot};
+use super::producer_state::{load_saved, load_snapshot, replay, replay_batch, write_snapshot};
 use crate::aborted::AbortedTransactions;
 use crate::active_segment::{ActiveSegment, UNINDEXED_BYTES_MAX};
 use crate::config::LogConfig;
@@ -222,7 +222,10 @@ impl Walk<'_> {
             return Err(Error::invalid(reason));
         }
         active.segment.set_unchecked();
-        self.producers = self.load_snapshot(bases[0], self.next_offset)?;
+        self.producers = match &self.listing.saved {
+            Some(saved) => load_saved(self.files, self.dir, &self.listing, saved, &active)?,
+            None => self.load_snapshot(bases[0], self.next_offset)?,
+        };
         let mut segments = self.segments.clone();
         segments.push(Arc::clone(&active.segment));
         if self.producers.end() < self.next_offset {

@@ -114,6 +114,7 @@ impl SeedJob {
             log_end_min: Some(end),
             sync_failed: false,
             view: None,
+            saved: None,
         };
         let mut seed = PartitionLog::open(self.id.clone(), opening)?;
         if let Some(loss) = seed.view.loss() {

@@ -1,11 +1,13 @@
-//! The clean stop of a log: writes its indexes, producer snapshot and epochs, and makes everything
-//! durable, so that the next start has nothing to recover. An idle log is not touched.
+//! The clean stop of a log: writes its indexes and epochs, and makes everything durable, so that
+//! the next start has nothing to recover. The files of an idle log are not touched.
 
 use protocol::ids::Offset;
 
 use super::PartitionLog;
 use crate::error::Error;
 use crate::log_sync::{sync_epochs, sync_indexes};
+use crate::producers::ProducerStates;
+use crate::saved_states::SavedState;
 
 impl PartitionLog {
     /// Whether a clean stop has anything to write or sync. The leader epochs of a log that has
@@ -18,7 +20,7 @@ impl PartitionLog {
         self.must_complete() || (must_sync_epochs && self.next_offset > Offset::ZERO)
     }
 
-    /// Whether the indexes and the producer snapshot may be out of date on disk.
+    /// Whether the indexes may be out of date on disk.
     fn must_complete(&self) -> bool {
         self.changed
             || self.closed.is_some()
@@ -37,7 +39,7 @@ impl PartitionLog {
         self.end_stop(synced)
     }
 
-    /// Writes what the next start needs. The caller syncs it, and then calls [`Self::end_stop`].
+    /// Writes the files that a start needs. The caller syncs them, then calls [`Self::end_stop`].
     pub(crate) fn complete_files(&mut self) -> Result<(), Error> {
         // Pending syncs run even in a closed log, because the next start must know if one fails.
         for segment in std::mem::take(&mut self.syncing).into_iter().chain(self.timed_sync.take())
@@ -59,9 +61,17 @@ impl PartitionLog {
                 epochs.entries().get(1).is_some_and(|second| second.start < self.next_offset)
             });
             self.active.complete_for_stop(&self.files, &self.dir, has_several_epochs)?;
-            self.write_snapshot(self.next_offset)?;
         }
         self.complete_epochs()
+    }
+
+    /// What the next opening of the log needs besides the [completed](Self::complete_files) files.
+    pub(crate) fn saved_state(&self) -> SavedState {
+        SavedState {
+            extent: self.active.extent(),
+            has_aborts: self.active.segment.with_aborted(|aborted| !aborted.entries().is_empty()),
+            producers: self.view.with_producers(ProducerStates::to_snapshot).into(),
+        }
     }
 
     /// Finishes a clean stop after the log's files were synced. A failed sync closes the log.

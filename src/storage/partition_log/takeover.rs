@@ -90,6 +90,7 @@ impl PartitionLog {
             log_end_min: checkpoint.log_end_min(),
             sync_failed: self.sync_failed,
             view: None,
+            saved: Some(self.saved_state()),
         };
         let stop = self.unopened.map_or(Stop::Killed, |checkpoint| checkpoint.stop);
         let actual = LogCheckpoint { stop, ..self.checkpoint() };

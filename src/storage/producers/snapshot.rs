@@ -304,10 +304,22 @@ impl ProducerSnapshots {
         now: TimestampMs,
         expiration_ms: i64,
     ) -> Result<ProducerStates, Error> {
+        let usable = self.remove_outside(offsets, first, end)?;
+        self.load_last_of(&usable, first, now, expiration_ms)
+    }
+
+    /// Removes the snapshots at those of `offsets` that are not between `first` and `end`. Returns
+    /// the other offsets.
+    pub(crate) fn remove_outside(
+        &self,
+        offsets: Vec<Offset>,
+        first: Offset,
+        end: Offset,
+    ) -> Result<Vec<Offset>, Error> {
         let (usable, outside): (Vec<_>, Vec<_>) =
             offsets.into_iter().partition(|offset| (first..=end).contains(offset));
         outside.into_iter().try_for_each(|offset| self.remove(offset))?;
-        self.load_last_of(&usable, first, now, expiration_ms)
+        Ok(usable)
     }
 
     /// As [`Self::load`], but leaves the snapshots above `end` alone.

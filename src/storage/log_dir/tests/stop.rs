@@ -1,8 +1,12 @@
 //! A clean stop skips unnecessary writes and syncs. A power cut afterwards must still lose
 //! nothing.
 
+use protocol::control::TransactionEnd;
+
+use super::transaction::{aborted, marker, transactional};
 use super::writer::partition;
 use super::*;
+use crate::saved_states::SAVED_STATES_FILE;
 use crate::writer::JOINT_SYNC_LOGS_MIN;
 
 /// Leases enough logs for a stop to sync them all at once.
@@ -121,4 +125,98 @@ fn index_files_are_written_only_for_a_segment_larger_than_one_read() {
         let found = view.offset_for_timestamp(time, ReadUpTo::LogEnd, ReadMode::MayBlock);
         assert_eq!(found.unwrap().unwrap().offset, appended.first_offset);
     }
+}
+
+/// A small log in which `producer` has an open transaction, and has sent sequences 0 and 1.
+fn with_open_transaction(producer: i64) -> Bench {
+    let bench = Bench::new();
+    bench.produce(&bench.lease(), transactional(producer, 0, 2)).unwrap();
+    bench
+}
+
+fn open_producers(bench: &Bench) -> Vec<i64> {
+    bench.lease().view.open_transactions().iter().map(|open| open.producer_id.0).collect()
+}
+
+/// Whether the start has trusted the batches of the last segment, instead of checking them.
+fn was_trusted(bench: &Bench) -> bool {
+    bench.lease().view.segments().last().unwrap().old.contains(0)
+}
+
+#[test]
+fn clean_stop_keeps_the_producers_of_a_small_log_without_adding_a_file_to_it() {
+    let mut bench = with_open_transaction(1);
+    let names = bench.names();
+    // The log is idle at the second stop.
+    for _ in 0..2 {
+        bench.stop_and_cut_power();
+        assert_eq!(bench.names(), names);
+        assert!(was_trusted(&bench));
+        assert_eq!(open_producers(&bench), [1]);
+    }
+}
+
+#[test]
+fn crash_after_a_clean_start_rebuilds_the_producers_from_the_batches() {
+    for crash in [Bench::kill as fn(&mut Bench), Bench::cut_power] {
+        let mut bench = with_open_transaction(1);
+        bench.stop_and_start();
+        bench.produce(&bench.lease(), transactional(2, 0, 1)).unwrap();
+        bench.disk.sync_all();
+        crash(&mut bench);
+        assert!(!was_trusted(&bench));
+        assert_eq!(open_producers(&bench), [1, 2]);
+    }
+}
+
+#[test]
+fn power_cut_at_any_step_of_a_stop_keeps_the_producers() {
+    for step in 1.. {
+        let mut bench = with_open_transaction(1);
+        bench.stop_and_start();
+        bench.produce(&bench.lease(), transactional(2, 0, 1)).unwrap();
+        bench.disk.sync_all();
+        bench.disk.halt_at_change(step);
+        let stopped = call(&bench.dir, |reply| bench.dir.close(true, reply));
+        bench.cut_power();
+        assert_eq!(open_producers(&bench), [1, 2], "step {step}");
+        if stopped.is_ok() {
+            break;
+        }
+    }
+}
+
+#[test]
+fn log_is_checked_if_the_saved_states_are_missing_or_damaged() {
+    let path = Path::new(DIR).join(SAVED_STATES_FILE);
+    for is_missing in [true, false] {
+        let mut bench = with_open_transaction(1);
+        bench.stop_and_change(|disk| match is_missing {
+            true => disk.remove(&path).unwrap(),
+            false => disk.open(&path).unwrap().write_at(5, b"?").unwrap(),
+        });
+        assert!(!was_trusted(&bench) && !bench.dir.lost_records());
+        assert_eq!(open_producers(&bench), [1]);
+    }
+}
+
+#[test]
+fn saved_state_is_ignored_for_another_segment_of_the_same_size_and_end() {
+    let path = Path::new(DIR).join("t-0").join("00000000000000000000.log");
+    let other = with_open_transaction(2).dir.disk().read(&path).unwrap();
+    let mut bench = with_open_transaction(1);
+    bench.stop_and_change(|disk| disk.open(&path).unwrap().write_at(0, &other).unwrap());
+    assert_eq!(open_producers(&bench), [2]);
+}
+
+#[test]
+fn aborts_of_the_active_segment_are_rebuilt_without_its_index_and_summary() {
+    let mut bench = with_open_transaction(1);
+    bench.append(&bench.lease(), marker(1, TransactionEnd::Abort)).unwrap();
+    bench.stop_and_change(|disk| {
+        for name in ["00000000000000000000.txnindex", "00000000000000000000.summary"] {
+            disk.remove(&Path::new(DIR).join("t-0").join(name)).unwrap();
+        }
+    });
+    assert_eq!(aborted(&bench.lease()), [(1, 0, 2)]);
 }

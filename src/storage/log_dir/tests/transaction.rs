@@ -299,7 +299,6 @@ fn missing_derived_files_are_rebuilt() {
         assert_eq!(derived_state(&bench), expected, "{suffixes:?}, clean: {clean}, restarted");
         let segments = files_ending_with(&disk, ".log").len();
         assert_eq!(files_ending_with(&disk, "index").len(), 3 * segments, "{suffixes:?}");
-        assert!(!files_ending_with(&disk, "150.snapshot").is_empty(), "{suffixes:?}");
     }
 }
 
