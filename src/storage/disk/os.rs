@@ -1,7 +1,7 @@
 //! Unbuffered system calls on the machine's file system.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
-use std::io::{self, IoSlice};
+use std::io::{self, IoSlice, Read};
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::process::Command;
@@ -18,6 +18,9 @@ use super::{DirectoryEntry, ReadMode};
 
 /// Maximum number of buffers per system call on Linux and macOS.
 const IO_VECTORS_MAX: usize = 1_024;
+
+/// Room for the small files that a start reads from every log.
+const SMALL_FILE_BYTES: usize = 1_024;
 
 /// Linux's numbers for types of file systems.
 const EXT4: u32 = 0xef53;
@@ -102,7 +105,10 @@ impl OsDisk {
 
     pub(super) fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         self.faults.before_read()?;
-        fs::read(path)
+        let mut bytes = Vec::with_capacity(SMALL_FILE_BYTES);
+        // A bare `File` would first query its size and position, with a system call each.
+        File::open(path)?.take(u64::MAX).read_to_end(&mut bytes)?;
+        Ok(bytes)
     }
 
     pub(super) fn size(&self, path: &Path) -> io::Result<u64> {
