@@ -11,6 +11,7 @@ pub(crate) mod services;
 pub(crate) mod totals;
 pub(crate) mod transactions;
 
+mod awaited;
 mod demands;
 mod effects;
 mod log_start;
@@ -33,7 +34,7 @@ use mirror::retry::FailureRetries;
 use mirror::truncation::LogFacts;
 use mirror::{
     ControllerRecord, DesiredState, FetchEvent, LeadershipEvent, LogEvent, MirrorEvent,
-    MirroringState, PartitionMirror, SourceEvent, StopEvent, StoredState, WriteAccess,
+    MirroringState, PartitionMirror, SourceEvent, StoredState, WriteAccess,
 };
 use protocol::backoff::Backoff;
 use protocol::ids::{
@@ -44,6 +45,7 @@ use ractor::{ActorRef, RpcReplyPort};
 use raft::{MirrorName, MirrorRole};
 use storage::Lease;
 
+use self::awaited::AwaitedConditions;
 use self::demands::Demands;
 use self::log_start::SourceStart;
 use self::services::{MirrorServices, SourcePartition};
@@ -153,17 +155,6 @@ pub struct MirrorReport {
     /// How far a stopped partition has been backfilled.
     pub backfill_phase: Option<BackfillPhase>,
     pub forwarding: ForwardingStatus,
-}
-
-/// Conditions in its own partition that the machine waits for, checked whenever something moves.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-struct AwaitedConditions {
-    /// No counting follower holds more than this.
-    followers: Option<Offset>,
-    /// The high watermark has reached the log end.
-    high_watermark: bool,
-    /// The same, with the outcome that is held back until then.
-    committed: Option<MirrorEvent>,
 }
 
 /// The machine and what it needs to act.
@@ -317,7 +308,7 @@ impl MirrorRunner {
     /// once.
     fn feed(&mut self, partition: &mut PartitionState, event: impl Into<MirrorEvent>) {
         let mut events = VecDeque::from([event.into()]);
-        while let Some(mut event) = events.pop_front() {
+        while let Some(mut event) = events.pop_front().or_else(|| self.take_awaited(partition)) {
             if matches!(event, MirrorEvent::Fetch(FetchEvent::Outdated))
                 && self.follows_truncation()
             {
@@ -387,33 +378,6 @@ impl MirrorRunner {
         }
     }
 
-    /// Checks whether an awaited condition holds.
-    fn check_awaited(&mut self, partition: &mut PartitionState) {
-        self.follow_source_start();
-        if let Some(end) = self.awaited.followers
-            && partition.followers_hold_at_most(end)
-        {
-            self.awaited.followers = None;
-            self.feed(partition, LogEvent::FollowersAligned);
-        }
-        let view = &self.lease.view;
-        if view.high_watermark() < view.log_end() {
-            return;
-        }
-        if std::mem::take(&mut self.awaited.high_watermark) {
-            let facts = self.facts();
-            // An earlier leader of this stop may have appended its markers already.
-            let row = self.machine.row().filter(|row| row.stop_point_is_final());
-            let row = row.filter(|row| facts.newest_epoch > row.last_mirror_epoch);
-            let end = row.map_or(facts.end, |row| row.last_mirrored_offset.next());
-            self.offsets_at_stop = Some(facts.start..end.max(facts.start));
-            self.feed(partition, StopEvent::HighWatermarkReached(facts));
-        }
-        if let Some(event) = self.awaited.committed.take() {
-            self.feed(partition, event);
-        }
-    }
-
     fn on_input(&mut self, partition: &mut PartitionState, input: MirrorInput) {
         match input {
             MirrorInput::Event { leader_epoch, event } => {
@@ -474,6 +438,7 @@ impl MirrorRunner {
             Outcome::CoordinatorsChecked { leader_epoch, awaited } => {
                 if leader_epoch == self.leader_epoch {
                     self.on_coordinators_checked(partition, awaited);
+                    self.check_awaited(partition);
                 }
             }
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use ::mirror::truncation::CommonPrefix;
 use ::mirror::{
     ControllerRecord, DesiredState, FetchEvent, LeadershipEvent, LogEvent, MirrorEvent,
-    MirroringState, SourceEvent, SourceFacts, StoreEvent, StoredState,
+    MirroringState, SourceEvent, SourceFacts, StopEvent, StoreEvent, StoredState,
 };
 use protocol::batch::BatchBuilder;
 use protocol::error_code::ErrorCode;
@@ -427,6 +427,45 @@ async fn a_stop_keeps_what_a_start_had_not_truncated_yet() {
             eventually("the log is truncated", || view.log_end() == Offset(2)).await;
         }
     }
+}
+
+/// The report of a partition's actor; `None` while it runs no mirror state machine.
+async fn report_of(leader: &PartitionHandle) -> Option<mirror::MirrorReport> {
+    let (sender, report) = oneshot::channel();
+    leader.mirror(MirrorInput::Describe(RpcReplyPort::from(sender)));
+    report.await.ok()
+}
+
+/// In a large failover, each message to a partition is multiplied by thousands.
+#[tokio::test]
+async fn stop_of_a_committed_log_needs_no_messages_from_the_partition_to_itself() {
+    let mut nodes = TestNodes::start(1, "").await;
+    let id = create_mirrored(&mut nodes).await;
+    let leader = nodes.node(1).partitions.get(&id).unwrap();
+    while report_of(&leader).await.is_none() {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    let leader_epoch = LeaderEpoch(0);
+    let row = StoredState {
+        state: MirroringState::Stopping,
+        previous: MirroringState::Mirroring,
+        leader_epoch,
+        transition: 1,
+        ..StoredState::unknown()
+    };
+    // Nothing is awaited between these, so a message to itself would arrive after all of them.
+    let events: [MirrorEvent; 5] = [
+        StoreEvent::Read(Some(row)).into(),
+        StopEvent::FetchingStopped.into(),
+        StoreEvent::Written { transition: 2 }.into(),
+        StopEvent::ResetAppended.into(),
+        StoreEvent::Written { transition: 3 }.into(),
+    ];
+    for event in events {
+        leader.mirror(MirrorInput::Event { leader_epoch, event });
+    }
+    let row = report_of(&leader).await.unwrap().row.unwrap();
+    assert_eq!((row.state, row.transition), (MirroringState::Stopped, 3));
 }
 
 /// The truncation empties the log. If the replica led meanwhile, everything would be lost.

@@ -47,10 +47,7 @@ impl MirrorRunner {
             MirrorEffect::Reset { start } => self.reset(start),
             MirrorEffect::CopyAgain => self.copy_again(),
             MirrorEffect::ReportGap { from, to } => self.report_gap(from, to),
-            MirrorEffect::AwaitFollowers { end } => {
-                self.awaited.followers = Some(end);
-                self.enqueue(MirrorInput::ReplicationProgressed);
-            }
+            MirrorEffect::AwaitFollowers { end } => self.awaited.followers = Some(end),
             MirrorEffect::BumpLeaderEpoch { min } => self.bump_leader_epoch(min),
             MirrorEffect::StartFetching { leader_epoch } => self.start_fetching(leader_epoch),
             MirrorEffect::StopFetching => self.stop_fetching(),
@@ -58,7 +55,6 @@ impl MirrorRunner {
             MirrorEffect::AwaitHighWatermark => {
                 crash_point_of("mirror-stop-await-high-watermark", &self.shared.topic);
                 self.awaited.high_watermark = true;
-                self.enqueue(MirrorInput::ReplicationProgressed);
             }
             MirrorEffect::ShrinkIsr => partition.on_tick(),
             MirrorEffect::AppendAborts => self.end_transactions(partition),
@@ -167,11 +163,6 @@ impl MirrorRunner {
         let wait = Duration::from_millis(u64::try_from(wait_ms).unwrap_or(0));
         let input = MirrorInput::Outcome { generation: self.generation, outcome };
         send_after(&self.partition, wait, PartitionMsg::Mirror(input));
-    }
-
-    /// Queues an input for after the current message.
-    fn enqueue(&self, input: MirrorInput) {
-        send(&self.partition, PartitionMsg::Mirror(input));
     }
 
     pub(super) fn fail_step(&self, reason: Problem) {

@@ -123,12 +123,12 @@ impl MirrorRunner {
     }
 
     /// Reports `event` once the appends are committed, or else the first failure.
-    fn report_after(&self, appends: Vec<PendingAppend>, event: StopEvent) {
-        let (report, done) = (self.reporter(), self.reporter_once_committed());
+    fn report_after(&mut self, appends: Vec<PendingAppend>, event: StopEvent) {
         // Most partitions have no open transaction, and need no task.
         if appends.is_empty() {
-            return done(event.into());
+            return self.once_committed(event);
         }
+        let (report, done) = (self.reporter(), self.reporter_once_committed());
         self.host.runtimes.spawn_data(async move {
             for append in appends {
                 if let Err(error) = committed(append).await {
@@ -140,14 +140,14 @@ impl MirrorRunner {
     }
 
     /// Searches for the newest reset from `from` on, without blocking the actor.
-    pub(super) fn find_reset(&self, from: Offset) {
+    pub(super) fn find_reset(&mut self, from: Offset) {
         crash_point_of("mirror-stop-find-reset", &self.shared.topic);
+        // Only a resumed stop has anything to read.
+        if from >= self.lease.view.log_end() {
+            return self.once_committed(StopEvent::ResetSearched { epoch: LeaderEpoch::NONE });
+        }
         let view = Arc::clone(&self.lease.view);
         let (report, done) = (self.reporter(), self.reporter_once_committed());
-        // Only a resumed stop has anything to read.
-        if from >= view.log_end() {
-            return done(StopEvent::ResetSearched { epoch: LeaderEpoch::NONE }.into());
-        }
         self.host.runtimes.spawn_data(async move {
             let searched = run_blocking(move || newest_reset(&view, from)).await;
             match searched.map_err(Problem::other).and_then(|it| it.map_err(Problem::other)) {
@@ -161,7 +161,7 @@ impl MirrorRunner {
         crash_point_of("mirror-stop-reset", &self.shared.topic);
         let image = self.host.image();
         if config::defers_pid_reset(image.configs.settings(ResourceKind::Mirror, &self.mirror)) {
-            return self.reporter_once_committed()(StopEvent::ResetAppended.into());
+            return self.once_committed(StopEvent::ResetAppended);
         }
         let source = image.mirrors.source_cluster_id(&self.mirror).unwrap_or_default();
         let batch = mirror_pid_reset(source, self.host.clock.wall_time());

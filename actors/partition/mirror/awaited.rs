@@ -1,0 +1,56 @@
+//! The conditions in its own partition that the state machine waits for. They are checked after
+//! every event and whenever replication moves, so one that already holds costs no message.
+
+use mirror::{LogEvent, MirrorEvent, StopEvent};
+use protocol::ids::Offset;
+
+use super::MirrorRunner;
+use crate::partition::PartitionState;
+
+/// What the machine waits for.
+#[derive(Debug, Default)]
+pub(super) struct AwaitedConditions {
+    /// No counting follower holds more than this.
+    pub followers: Option<Offset>,
+    /// The high watermark has reached the log end.
+    pub high_watermark: bool,
+    /// The same, with the event that is held back until then.
+    pub committed: Option<MirrorEvent>,
+}
+
+impl MirrorRunner {
+    /// Continues with whatever has waited for the followers or the high watermark.
+    pub(super) fn check_awaited(&mut self, partition: &mut PartitionState) {
+        self.follow_source_start();
+        if let Some(event) = self.take_awaited(partition) {
+            self.feed(partition, event);
+        }
+    }
+
+    /// Ends the wait for one condition that holds, and returns its event.
+    pub(super) fn take_awaited(&mut self, partition: &PartitionState) -> Option<MirrorEvent> {
+        if self.awaited.followers.take_if(|end| partition.followers_hold_at_most(*end)).is_some() {
+            return Some(LogEvent::FollowersAligned.into());
+        }
+        let view = &self.lease.view;
+        if view.high_watermark() < view.log_end() {
+            return None;
+        }
+        if !std::mem::take(&mut self.awaited.high_watermark) {
+            return self.awaited.committed.take();
+        }
+        let facts = self.facts();
+        // An earlier leader of this stop may have appended its markers already.
+        let row = self.machine.row().filter(|row| row.stop_point_is_final());
+        let row = row.filter(|row| facts.newest_epoch > row.last_mirror_epoch);
+        let end = row.map_or(facts.end, |row| row.last_mirrored_offset.next());
+        self.offsets_at_stop = Some(facts.start..end.max(facts.start));
+        Some(StopEvent::HighWatermarkReached(facts).into())
+    }
+
+    /// Feeds an event to the machine as soon as the whole log is committed. That is checked after
+    /// each effect; any other caller must call [`MirrorRunner::check_awaited`].
+    pub(super) fn once_committed(&mut self, event: StopEvent) {
+        self.awaited.committed = Some(event.into());
+    }
+}
