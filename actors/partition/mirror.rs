@@ -17,6 +17,7 @@ mod effects;
 mod log_start;
 mod remote;
 mod stop;
+mod timer;
 mod truncate;
 
 use std::collections::VecDeque;
@@ -49,6 +50,7 @@ use self::awaited::AwaitedConditions;
 use self::demands::Demands;
 use self::log_start::SourceStart;
 use self::services::{MirrorServices, SourcePartition};
+use self::timer::Timer;
 use super::{PartitionMsg, PartitionShared, PartitionState};
 use crate::error::{ActorRefusal, Error};
 use crate::host::Host;
@@ -183,7 +185,7 @@ pub struct MirrorRunner {
     truncation: Option<truncate::PendingTruncation>,
     /// Number of this leadership: outcomes of an earlier one's effects are dropped.
     generation: u64,
-    timer: u64,
+    timer: Timer,
     /// When this leader began to stop mirroring.
     stopping_since: Option<TimestampMs>,
     /// See [`MirrorReport::failure`].
@@ -228,7 +230,7 @@ impl MirrorRunner {
             generation: partition.host.entropy.next_u64(),
             history_end: None,
             truncation: None,
-            timer: 0,
+            timer: Timer::default(),
             stopping_since: None,
             failure: None,
             offsets_at_stop: None,
@@ -352,6 +354,7 @@ impl MirrorRunner {
                 }
             }
         }
+        self.start_timer();
     }
 
     /// A refused start does not count: nothing was being copied.
@@ -427,7 +430,7 @@ impl MirrorRunner {
                 self.check_awaited(partition);
             }
             Outcome::Timer(timer) => {
-                if timer == self.timer {
+                if self.timer.is_current(timer) {
                     self.feed(partition, MirrorEvent::TimerFired);
                 }
             }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use mirror::problem::Problem;
 use mirror::{LeadershipEvent, LogEvent, MirrorEffect, MirrorEvent, MirroringState};
-use protocol::ids::{Offset, TimestampMs};
+use protocol::ids::Offset;
 use raft::ResourceKind;
 use storage::Follows;
 
@@ -67,8 +67,8 @@ impl MirrorRunner {
                 self.recording = None;
                 partition.start_epoch(self.leader_epoch);
             }
-            MirrorEffect::SetTimer { at } => self.set_timer(at),
-            MirrorEffect::CancelTimer => self.timer += 1,
+            MirrorEffect::SetTimer { at } => self.timer.set(at),
+            MirrorEffect::CancelTimer => self.timer.cancel(),
         }
         None
     }
@@ -152,10 +152,12 @@ impl MirrorRunner {
         );
     }
 
-    fn set_timer(&mut self, at: TimestampMs) {
-        self.timer += 1;
-        let wait_ms = at.0.saturating_sub(self.host.clock.now().0);
-        self.send_after_ms(wait_ms, Outcome::Timer(self.timer));
+    /// Starts the timeout that the effects have set, unless a later one has cancelled it.
+    pub(super) fn start_timer(&mut self) {
+        if self.timer.needs_start() {
+            let send = self.sender();
+            self.timer.start(self.host.clock.now(), move |number| send(Outcome::Timer(number)));
+        }
     }
 
     /// Sends this leadership an outcome at a later time.
