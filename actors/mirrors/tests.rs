@@ -274,6 +274,15 @@ async fn wait_until_copied(
     }
 }
 
+/// A leader that has accepted a write after its stop can be described without a message.
+fn assert_report_is_published(destination: &DevCluster, topic: &str) {
+    let (_, broker, at) = leader(destination, topic, 0).unwrap();
+    let partition = broker.partitions.get(&at).unwrap();
+    let report = partition.shared().published_report().unwrap();
+    assert_eq!(report.state, ::mirror::MirroringState::Stopped);
+    assert_eq!(report.log_end, partition.shared().view().unwrap().log_end());
+}
+
 async fn mirrors_grows_and_fails_over(name: &str, nodes: usize, links: LinkMode) {
     let dir = tempfile::tempdir().unwrap();
     let source_name = format!("{name}-source");
@@ -330,6 +339,7 @@ async fn mirrors_grows_and_fails_over(name: &str, nodes: usize, links: LinkMode)
     produce(&destination, &writer, ("orders", 0), 1, 1).await.unwrap();
     let after = bytes_of(&destination, "orders", 0);
     assert!(after.len() > before.len() && after[..before.len()] == before[..]);
+    assert_report_is_published(&destination, "orders");
     destination.stop().await;
 }
 

@@ -25,6 +25,7 @@ use super::isr_change::IsrUnchanged;
 use super::mirror::MirrorInput;
 use super::mirror::copy_limit::CopyLimit;
 use super::mirror::lost_tail::LostTail;
+use super::mirror::stop_report::StopReport;
 use super::mirror::totals::MirrorTotals;
 use super::waiters::Waiters;
 use super::{
@@ -72,6 +73,7 @@ pub struct PartitionShared {
     /// How far it may be copied, if it belongs to `mirror.offset.topics`.
     pub copy_limit: CopyLimit,
     pub(crate) lost_tail: LostTail,
+    pub(super) stop_report: StopReport,
     /// [`mirror::forwarding::Forwarding::blocked_bytes`] when batches were last copied.
     pub(crate) blocked_bytes: AtomicUsize,
     /// What its followers hold, while it leads.
@@ -100,6 +102,7 @@ impl PartitionShared {
             has_copy_ended: AtomicBool::new(false),
             copy_limit: CopyLimit::default(),
             lost_tail: LostTail::default(),
+            stop_report: StopReport::default(),
             blocked_bytes: AtomicUsize::new(0),
             follower_ranges: FollowerRanges::default(),
             view: RwLock::default(),

@@ -8,6 +8,7 @@ pub(crate) mod own_log;
 pub(crate) mod preview;
 pub(crate) mod removal;
 pub(crate) mod services;
+pub(crate) mod stop_report;
 pub(crate) mod totals;
 pub(crate) mod transactions;
 
@@ -192,6 +193,8 @@ pub struct MirrorRunner {
     failure: Option<Problem>,
     /// See [`MirrorReport::offsets_at_stop`].
     offsets_at_stop: Option<Range<Offset>>,
+    /// Keeps the report alive that `shared` refers to.
+    published: Option<Arc<MirrorReport>>,
     /// The task that starts fetching as soon as the mirror's actor runs.
     fetching: Option<crate::runtime::runtimes::AbortOnDrop>,
     /// The comparison with the source's log, while the machine waits for it.
@@ -234,6 +237,7 @@ impl MirrorRunner {
             stopping_since: None,
             failure: None,
             offsets_at_stop: None,
+            published: None,
             fetching: None,
             recording: None,
             comparison: None,
@@ -355,6 +359,7 @@ impl MirrorRunner {
             }
         }
         self.start_timer();
+        self.publish_report(partition);
     }
 
     /// A refused start does not count: nothing was being copied.
@@ -504,6 +509,7 @@ impl PartitionState {
                 .is_some_and(|demands| demands.mirror == runner.mirror);
             if same_mirror && incarnation == runner.incarnation {
                 runner.on_role_changed(self, role, leader_epoch);
+                runner.publish_report(self);
                 self.mirror = Some(runner);
                 return;
             }

@@ -234,7 +234,12 @@ async fn report(
         }
         MirrorRole::Ordinary { .. } => None,
     };
-    let report = leader_report(&partition).await?;
+    let report = match role {
+        MirrorRole::Stopped { .. } => stopped_report(&partition).await?,
+        MirrorRole::Mirroring { .. } | MirrorRole::Ordinary { .. } => {
+            leader_report(&partition).await?
+        }
+    };
     let lag = lag_of(broker, mirror.as_ref(), at, &role, &report);
     let MirrorReport { state, row, high_watermark, failure, delayed_deletion, .. } = report;
     let mut described = row_of(at.partition, &role, state, row.as_ref(), lag);
@@ -343,6 +348,14 @@ pub(super) async fn leader_report(partition: &PartitionHandle) -> Option<MirrorR
     let (sender, reply) = oneshot::channel();
     partition.mirror(MirrorInput::Describe(RpcReplyPort::from(sender)));
     tokio::time::timeout(REPORT_TIMEOUT, reply).await.ok()?.ok()
+}
+
+/// Like [`leader_report`], for a partition that has failed over. It rarely needs a message.
+pub(super) async fn stopped_report(partition: &PartitionHandle) -> Option<MirrorReport> {
+    match partition.shared().published_report() {
+        Some(report) => Some(report),
+        None => leader_report(partition).await,
+    }
 }
 
 /// Whether a log that is not stopped was compared with the source's.

@@ -168,7 +168,7 @@ async fn led_partition(
     let view = partition.shared().view()?;
     let (start, end) = match role {
         MirrorRole::Stopped { stop, .. } => {
-            match describe::leader_report(&partition).await?.offsets_at_stop {
+            match describe::stopped_report(&partition).await?.offsets_at_stop {
                 Some(offsets) => (Some(offsets.start), offsets.end),
                 None => (None, stop.last_mirrored_offset.next().max(Offset::ZERO)),
             }

@@ -1,0 +1,42 @@
+//! The report of a partition that has failed over. Apart from its offsets, it changes only with
+//! the image. So the leader publishes it, and a description of thousands of such partitions wakes
+//! none of their actors.
+
+use std::sync::{Arc, Weak};
+
+use mirror::WriteAccess;
+use parking_lot::Mutex;
+
+use super::{MirrorReport, MirrorRunner};
+use crate::partition::{PartitionShared, PartitionState};
+
+/// The published report. The runner owns it, so it ends with the leadership and with the actor.
+#[derive(Debug, Default)]
+pub(crate) struct StopReport(Mutex<Weak<MirrorReport>>);
+
+impl PartitionShared {
+    /// The leader's report, if it has published one.
+    pub(crate) fn published_report(&self) -> Option<MirrorReport> {
+        let published = self.stop_report.0.lock().upgrade()?;
+        let view = self.view()?;
+        Some(MirrorReport {
+            high_watermark: view.high_watermark(),
+            last_stable_offset: view.last_stable_offset(),
+            log_end: view.log_end(),
+            ..MirrorReport::clone(&published)
+        })
+    }
+}
+
+impl MirrorRunner {
+    /// Publishes the report or withdraws it. The status of forwarding changes with the time, so a
+    /// partition that has one publishes nothing.
+    pub(super) fn publish_report(&mut self, partition: &PartitionState) {
+        let is_constant =
+            self.write_access() == WriteAccess::Allowed && partition.forwarding.is_none();
+        self.published = is_constant.then(|| Arc::new(self.report(partition)));
+        if let Some(report) = &self.published {
+            *self.shared.stop_report.0.lock() = Arc::downgrade(report);
+        }
+    }
+}
