@@ -10,7 +10,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use mirror::{FetchEvent, SourceError, SourceEvent};
 use protocol::batch::BatchHeader;
-use protocol::ids::{LeaderEpoch, TimestampMs, TopicId, TopicIdPartition, TopicName};
+use protocol::ids::{
+    LeaderEpoch, PartitionIndex, TimestampMs, TopicId, TopicIdPartition, TopicName,
+};
 use ractor::{ActorCell, RpcReplyPort};
 use tokio::sync::oneshot;
 
@@ -41,6 +43,8 @@ pub(super) struct Fetching {
     staging_ids: BTreeMap<TopicId, TopicId>,
     /// A staging partition uses the slot of its live partition, so a swap keeps the fetcher.
     slots: Slots,
+    /// The fetchers that each partition was ever handed to. Only they can be appending to it.
+    recipients: BTreeMap<TopicId, BTreeMap<PartitionIndex, Vec<FetcherId>>>,
 }
 
 #[derive(Debug)]
@@ -82,6 +86,14 @@ impl Fetching {
     pub(super) fn announce(&self, id: TopicIdPartition, batch: BatchHeader) {
         if let Some(fetcher) = self.fetcher_of(id).and_then(|at| self.fetchers.get(&at)) {
             fetcher.announce(id, batch);
+        }
+    }
+
+    fn note_recipient(&mut self, id: TopicIdPartition, fetcher: FetcherId) {
+        let of_topic = self.recipients.entry(id.topic_id).or_default();
+        let recipients = of_topic.entry(id.partition).or_default();
+        if !recipients.contains(&fetcher) {
+            recipients.push(fetcher);
         }
     }
 
@@ -175,13 +187,17 @@ impl MirrorState {
                 shared.offsets.retain(|known| known != id);
             });
         }
+        self.fetching.recipients.retain(|id, _| image.topics.by_id(*id).is_some());
     }
 
-    /// Releases a partition from all fetchers: a previous one may still be appending.
+    /// Releases a partition from every fetcher that had it: a previous one may still be
+    /// appending.
     fn release(&mut self, id: TopicIdPartition) -> Vec<oneshot::Receiver<()>> {
         self.fetching.partitions.remove(&id);
         self.shared.offsets.end(id);
-        self.fetching.fetchers.values().filter_map(|fetcher| fetcher.release(id)).collect()
+        let Fetching { recipients, fetchers, .. } = &self.fetching;
+        let recipients = recipients.get(&id.topic_id).and_then(|topic| topic.get(&id.partition));
+        recipients.into_iter().flatten().filter_map(|at| fetchers.get(at)?.release(id)).collect()
     }
 
     pub(super) fn on_stop_fetching(&mut self, id: TopicIdPartition, reply: RpcReplyPort<()>) {
@@ -323,6 +339,7 @@ impl MirrorState {
             leader_epoch: fetched.leader_epoch,
             source_epoch,
         };
+        self.fetching.note_recipient(id, at);
         match self.fetching.fetchers.get(&at) {
             Some(fetcher) => fetcher.assign(assignment),
             None if !self.children.contains(&at) => self.spawn_fetcher(at),

@@ -1,7 +1,6 @@
 //! Tests of the assignments of a mirror, whose scans are written by the test.
 
 use config::FAILOVER_AFTER;
-use protocol::ids::PartitionIndex;
 use protocol::messages::MetadataResponse;
 use protocol::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
 use ractor::ActorRef;
@@ -10,6 +9,7 @@ use raft::{ConfigRecord, MetadataRecord, MirrorName, ResourceKind};
 use super::*;
 use crate::limits::throttled_rate::ThrottledRate;
 use crate::mirrors::mirror::{MirrorArgs, MirrorMsg};
+use crate::mirrors::mirror_fetcher::MirrorFetcherMsg;
 use crate::mirrors::shared::MirrorShared;
 use crate::mirrors::shared_budget::SharedBudget;
 use crate::mirrors::source::scan::MetadataScan;
@@ -132,4 +132,26 @@ async fn broker_without_fetched_partitions_is_not_reported_down() {
     mirror.scans.latest = Some(led_by(&nodes, 8));
     mirror.reassign_all();
     assert!(mirror.fetching.down.is_empty(), "{:?}", mirror.fetching.down);
+}
+
+/// The number of fetchers grows with the partitions, so a message to each would make a failover
+/// quadratic.
+#[tokio::test]
+async fn release_reaches_only_the_fetchers_that_had_the_partition() {
+    let mut nodes = TestNodes::start(1, "").await;
+    let (myself, _messages) = record().await;
+    let mut mirror = fetching(&mut nodes, myself).await;
+    let mut mailboxes = Vec::new();
+    for broker in [7, 8, 9] {
+        let (fetcher, messages) = record::<MirrorFetcherMsg>().await;
+        let id = FetcherId { broker, index: 0, throttled: false };
+        mirror.on_fetcher_running(id, fetcher.get_cell());
+        mailboxes.push(messages);
+    }
+    mirror.scans.latest = Some(led_by(&nodes, 8));
+    mirror.reassign_all();
+    let id = mirror.fetching.ids()[0];
+    assert_eq!(mirror.release(id).len(), 2, "the fetchers of brokers 7 and 8");
+    assert_eq!(mirror.release(id).len(), 2, "a repeated stop waits for the same appends");
+    drop(mailboxes);
 }
