@@ -36,7 +36,9 @@ pub(super) async fn run(
             stop::after_drain(admin, request, quiet_period, draining, options).await?
         }
     };
-    let mut json = stopped.report.as_ref().map(|report| report.json()).unwrap_or_default();
+    // It has an object for each partition, so it is built only if it is printed.
+    let report = stopped.report.as_ref().filter(|_| is_json);
+    let mut json = report.map(|report| report.json()).unwrap_or_default();
     if let Some(readiness) = &stopped.readiness {
         json["check"] = serde_json::to_value(readiness)?;
     }
