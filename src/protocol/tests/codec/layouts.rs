@@ -136,7 +136,7 @@ pub const OUR_VERSIONS: [(&str, i16); 6] = [
 ];
 
 /// Fields that only we have: in those versions, or under a tag that Kafka skips.
-const OUR_FIELDS: [(&str, &str); 40] = [
+const OUR_FIELDS: [(&str, &str); 42] = [
     ("BrokerHeartbeatRequest", "ReplicaReports"),
     ("BrokerHeartbeatRequest", "IncompleteLeaders"),
     ("BrokerRegistrationRequest", "CompleteReplicas"),
@@ -146,6 +146,8 @@ const OUR_FIELDS: [(&str, &str); 40] = [
     ("DescribeShareGroupOffsetsRequest", "IncludeOrigins"),
     ("DescribeShareGroupOffsetsResponse", "Origin"),
     ("FetchRequest", "CompareFrom"),
+    ("FetchRequest", "FetcherIndex"),
+    ("FetchRequest", "FetcherCount"),
     ("FetchRequest", "MirrorLeaderEpoch"),
     ("FetchResponse", "MirrorLeaderEpoch"),
     ("FetchResponse", "CompactionReaches"),
