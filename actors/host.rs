@@ -10,6 +10,7 @@ pub(crate) mod demotions;
 pub mod directory;
 pub mod drains;
 pub(crate) mod faults;
+pub(crate) mod fetcher_number;
 pub(crate) mod forwarded_ids;
 pub mod kafka_release;
 pub(crate) mod leader_client;
@@ -260,9 +261,10 @@ impl Host {
         self.failure.get().map(String::as_str)
     }
 
-    /// The size of a response between a leader and a follower that this node has memory for.
-    pub(crate) fn replica_response_bytes_max(&self) -> usize {
-        self.memory.size(sizes::replica_response_bytes(self.image.load().cluster.brokers.len()))
+    /// The size of a response to one of a follower's `fetchers` that this node has memory for.
+    pub(crate) fn replica_response_bytes_max(&self, fetchers: u8) -> usize {
+        let brokers = self.image.load().cluster.brokers.len();
+        self.memory.size(sizes::replica_response_bytes(brokers, fetchers))
     }
 
     /// This node's id.

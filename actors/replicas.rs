@@ -20,6 +20,8 @@ use raft::{MetadataDelta, MetadataImage, ReplicaFault, ResourceKind};
 use storage::LogId;
 
 use crate::host::Host;
+use crate::host::fetcher_number::FetcherNumber;
+use crate::limits::sizes;
 use crate::partition::isr_change::IsrChanges;
 use crate::partition::mirror::lost_tail::{self, LostTail};
 use crate::partition::mirror::services::MirrorServices;
@@ -39,8 +41,15 @@ use crate::supervision::{OFFLINE_PAUSE, RestartPolicy, Verdict};
 pub(crate) enum ReplicasChild {
     /// A replica.
     Partition(TopicIdPartition),
-    /// The fetcher for everything that one broker leads.
-    Fetcher(NodeId),
+    /// A fetcher.
+    Fetcher(FetcherKey),
+}
+
+/// Identifies a fetcher, which copies a part of what one broker leads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct FetcherKey {
+    leader: NodeId,
+    number: FetcherNumber,
 }
 
 fn policy_of(child: &ReplicasChild) -> RestartPolicy {
@@ -92,9 +101,11 @@ pub(crate) struct ReplicasState {
     mirror_services: Arc<dyn MirrorServices>,
     children: Children<ReplicasChild>,
     shared: BTreeMap<TopicIdPartition, Arc<PartitionShared>>,
-    fetchers: BTreeMap<NodeId, ReplicaFetcherHandle>,
-    /// Which leader each running follower copies from.
-    assigned: BTreeMap<TopicIdPartition, NodeId>,
+    /// How many fetchers share the partitions of one leader. Each starts with its first partition.
+    fetcher_count: u8,
+    fetchers: BTreeMap<FetcherKey, ReplicaFetcherHandle>,
+    /// Which fetcher copies for each running follower.
+    assigned: BTreeMap<TopicIdPartition, FetcherKey>,
     /// Partitions that ended too often, until a later start succeeds.
     offline: BTreeSet<TopicIdPartition>,
     /// Damaged replicas that are checking their leader.
@@ -123,6 +134,8 @@ impl Supervisor for ReplicasState {
         host.subscribe(Part::Replicas, &myself, ReplicasMsg::ImageChanged);
         let children =
             host.children(Part::Replicas.name(), &myself, ReplicasMsg::Child, policy_of);
+        let threads = host.runtimes.data.metrics().num_workers();
+        let fetcher_count = sizes::replica_fetchers(host.config.num_replica_fetchers, threads);
         let mut state = ReplicasState {
             host,
             partitions,
@@ -131,6 +144,7 @@ impl Supervisor for ReplicasState {
             mirror_services,
             children,
             shared: BTreeMap::new(),
+            fetcher_count,
             fetchers: BTreeMap::new(),
             assigned: BTreeMap::new(),
             offline: BTreeSet::new(),
@@ -166,7 +180,7 @@ impl Supervisor for ReplicasState {
     async fn restart(&mut self, child: ReplicasChild) -> ActorResult {
         match child {
             ReplicasChild::Partition(id) => self.spawn_partition(&self.host.image(), id),
-            ReplicasChild::Fetcher(leader) => self.spawn_fetcher(leader),
+            ReplicasChild::Fetcher(key) => self.spawn_fetcher(key),
         }
         Ok(())
     }
@@ -174,7 +188,7 @@ impl Supervisor for ReplicasState {
     fn on_child_running(&mut self, child: ReplicasChild, cell: ActorCell) {
         match child {
             ReplicasChild::Partition(id) => self.on_partition_running(id, cell),
-            ReplicasChild::Fetcher(leader) => self.on_fetcher_running(leader, cell),
+            ReplicasChild::Fetcher(key) => self.on_fetcher_running(key, cell),
         }
     }
 
@@ -195,8 +209,8 @@ impl Supervisor for ReplicasState {
                 }
                 self.report_if_offline(&image, id);
             }
-            ReplicasChild::Fetcher(leader) => {
-                self.fetchers.remove(&leader);
+            ReplicasChild::Fetcher(key) => {
+                self.fetchers.remove(&key);
             }
         }
         Ok(())
@@ -393,31 +407,33 @@ impl ReplicasState {
         }
     }
 
-    /// Assigns a running follower to the fetcher for its leader, or removes it there.
+    /// Assigns a running follower to its fetcher, or removes it there.
     fn assign(&mut self, image: &MetadataImage, id: TopicIdPartition) {
         let me = self.host.node_id();
         let wanted = image.topics.partition(id).and_then(|partition| {
             let leader = partition.leader.filter(|leader| *leader != me)?;
             self.partitions.get(&id).filter(|it| it.shared().is_current(image))?;
-            partition.is_replica(me).then_some((leader, partition.leader_epoch))
+            let number = FetcherNumber::of_partition(id, self.fetcher_count);
+            let key = FetcherKey { leader, number };
+            partition.is_replica(me).then_some((key, partition.leader_epoch))
         });
         let before = self.assigned.get(&id).copied();
         if let Some(old) = before
-            && wanted.map(|(leader, _)| leader) != Some(old)
+            && wanted.map(|(key, _)| key) != Some(old)
         {
             self.assigned.remove(&id);
             if let Some(fetcher) = self.fetchers.get(&old) {
                 fetcher.unassign(id);
             }
         }
-        let (Some((leader, leader_epoch)), Some(shared)) = (wanted, self.shared.get(&id)) else {
+        let (Some((key, leader_epoch)), Some(shared)) = (wanted, self.shared.get(&id)) else {
             return;
         };
-        self.assigned.insert(id, leader);
-        let child = ReplicasChild::Fetcher(leader);
-        match self.fetchers.get(&leader) {
+        self.assigned.insert(id, key);
+        let child = ReplicasChild::Fetcher(key);
+        match self.fetchers.get(&key) {
             Some(fetcher) => fetcher.assign(id, leader_epoch, Arc::clone(shared)),
-            None if !self.children.contains(&child) => self.spawn_fetcher(leader),
+            None if !self.children.contains(&child) => self.spawn_fetcher(key),
             // The fetcher is starting, and will get everything assigned to it then.
             None => {}
         }
@@ -425,8 +441,8 @@ impl ReplicasState {
 
     /// Ends a replica. Its log is deleted, or set aside if `keep_log`.
     fn remove(&mut self, image: &MetadataImage, id: TopicIdPartition, keep_log: bool) {
-        if let Some(leader) = self.assigned.remove(&id)
-            && let Some(fetcher) = self.fetchers.get(&leader)
+        if let Some(key) = self.assigned.remove(&id)
+            && let Some(fetcher) = self.fetchers.get(&key)
         {
             fetcher.unassign(id);
         }
@@ -478,11 +494,15 @@ impl ReplicasState {
         self.children.spawn(child, &shared.actor_name(), Partition::default(), args);
     }
 
-    fn spawn_fetcher(&mut self, leader: NodeId) {
+    fn spawn_fetcher(&mut self, key: FetcherKey) {
         let (host, partitions) = (Arc::clone(&self.host), self.partitions.running());
-        let args = ReplicaFetcherArgs { host, partitions, leader };
-        let child = ReplicasChild::Fetcher(leader);
-        let name = format!("replica-fetcher/{leader}");
+        let FetcherKey { leader, number } = key;
+        let args = ReplicaFetcherArgs { host, partitions, leader, number };
+        let child = ReplicasChild::Fetcher(key);
+        let name = match number.index {
+            0 => format!("replica-fetcher/{leader}"),
+            index => format!("replica-fetcher/{leader}-{index}"),
+        };
         self.children.spawn(child, &name, ReplicaFetcher::default(), args);
     }
 
@@ -501,10 +521,10 @@ impl ReplicasState {
         }
     }
 
-    fn on_fetcher_running(&mut self, leader: NodeId, cell: ActorCell) {
+    fn on_fetcher_running(&mut self, key: FetcherKey, cell: ActorCell) {
         let fetcher = ReplicaFetcherHandle::new(cell.into());
         let image = self.host.image();
-        for (id, _) in self.assigned.iter().filter(|(_, to)| **to == leader) {
+        for (id, _) in self.assigned.iter().filter(|(_, to)| **to == key) {
             if let (Some(shared), Some(partition)) =
                 (self.shared.get(id), image.topics.partition(*id))
                 && shared.is_current(&image)
@@ -512,7 +532,7 @@ impl ReplicasState {
                 fetcher.assign(*id, partition.leader_epoch, Arc::clone(shared));
             }
         }
-        self.fetchers.insert(leader, fetcher);
+        self.fetchers.insert(key, fetcher);
     }
 }
 

@@ -133,6 +133,8 @@ pub struct BrokerConfig {
     pub unclean_election_interval: Duration,
     /// `replica.fetch.*` and `replica.socket.timeout.ms`.
     pub replica_fetch: FetchConfig,
+    /// `num.replica.fetchers`; `None` if the node sizes it from its cores.
+    pub num_replica_fetchers: Option<u8>,
     /// `mirror.fetch.*`.
     mirror_fetch: FetchConfig,
     /// `offset*` and `group.*`.
@@ -206,6 +208,7 @@ impl BrokerConfig {
                 values.millis("replica.socket.timeout.ms"),
                 &values,
             ),
+            num_replica_fetchers: replication::fetchers(&layers, &values),
             mirror_fetch: fetch::read("mirror", values.millis("request.timeout.ms"), &values),
             groups: groups::read(&values, &mut faults),
             transactions: transactions::read(&values),

@@ -1,8 +1,10 @@
 //! Calls a broker because it leads partitions or coordinates keys, and stops waiting once it no
 //! longer does. The caller decides whether to retry.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use net::PeerLink;
 use protocol::api::{Request, Response};
 use protocol::ids::NodeId;
 use raft::MetadataImage;
@@ -17,14 +19,28 @@ use crate::host::peers::Plane;
 /// # Errors
 /// No response arrived within `timeout`, or before the leader was replaced. The request may still
 /// take effect.
-pub async fn call(
+pub fn call(
     host: &Host,
     leader: NodeId,
     request: Request,
     timeout: Duration,
     leads: impl Fn(&MetadataImage) -> bool,
+) -> impl Future<Output = Result<Response, Error>> {
+    call_on(host, host.peers.link(leader, Plane::Data), leader, request, timeout, leads)
+}
+
+/// Like [`call`], on a link to `leader` that the caller has chosen.
+///
+/// # Errors
+/// The same.
+pub async fn call_on(
+    host: &Host,
+    link: Arc<dyn PeerLink>,
+    leader: NodeId,
+    request: Request,
+    timeout: Duration,
+    leads: impl Fn(&MetadataImage) -> bool,
 ) -> Result<Response, Error> {
-    let link = host.peers.link(leader, Plane::Data);
     let unreachable = |why| Error::Unreachable { node: leader.0, why };
     tokio::select! {
         biased;

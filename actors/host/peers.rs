@@ -72,7 +72,7 @@ pub trait PeerService: Send + Sync {
     fn stopped(&self) -> &CancellationToken;
 
     /// Serves a request from the node `from`, in the newest version and without encoding.
-    /// `superseded` is cancelled when that node's next fetch arrives. Returns `None` if the
+    /// `superseded` is cancelled when the next fetch arrives on its link. Returns `None` if the
     /// request is not served, which would end a TCP connection.
     fn serve(
         self: Arc<Self>,
@@ -199,6 +199,9 @@ impl PublicAddresses {
     }
 }
 
+/// The peer and the purpose of a link, and the index of the replica fetcher that uses it.
+type LinkKey = (NodeId, Plane, u8);
+
 /// One node's links.
 pub struct Peers {
     from: NodeId,
@@ -209,7 +212,7 @@ pub struct Peers {
     addresses: Arc<Mutex<PublicAddresses>>,
     to_controllers: LinkSecurity,
     to_brokers: LinkSecurity,
-    links: Mutex<BTreeMap<(NodeId, Plane), Arc<dyn PeerLink>>>,
+    links: Mutex<BTreeMap<LinkKey, Arc<dyn PeerLink>>>,
 }
 
 impl fmt::Debug for Peers {
@@ -246,8 +249,19 @@ impl Peers {
 
     /// The link to a node, which may be this one.
     pub fn link(&self, to: NodeId, plane: Plane) -> Arc<dyn PeerLink> {
+        self.link_for((to, plane, 0))
+    }
+
+    /// The link of a replica fetcher to its leader. Each has its own, because a fetch ends the
+    /// wait of the previous one on its link. The first shares its link with other requests.
+    pub(crate) fn fetcher_link(&self, leader: NodeId, index: u8) -> Arc<dyn PeerLink> {
+        self.link_for((leader, Plane::Data, index))
+    }
+
+    fn link_for(&self, key: LinkKey) -> Arc<dyn PeerLink> {
+        let (to, plane, _) = key;
         let mut links = self.links.lock();
-        Arc::clone(links.entry((to, plane)).or_insert_with(|| self.connect(to, plane)))
+        Arc::clone(links.entry(key).or_insert_with(|| self.connect(to, plane)))
     }
 
     /// The cluster's nodes in this process.

@@ -57,10 +57,12 @@ pub(super) fn held_write_bytes(config: &BrokerConfig, memory: NodeMemory) -> usi
 /// Records and other large responses that clients have yet to read.
 pub(super) const RESPONSE_BYTES: Share = Share { divisor: 16, max: 256 * MIB };
 
-/// One response between a leader and a follower, in a cluster of this many brokers. A node sends
-/// one to each other broker and receives one from each, and never waits for clients to do so.
-pub(crate) fn replica_response_bytes(brokers: usize) -> Share {
-    Share { divisor: 32 * brokers.saturating_sub(1).max(1), max: usize::MAX }
+/// One response between a leader and a follower, in a cluster of this many brokers. The follower
+/// has this many fetchers for each leader. A node sends one response to each fetcher of the other
+/// brokers and receives one for each of its own, and never waits for clients to do so.
+pub(crate) fn replica_response_bytes(brokers: usize, fetchers: u8) -> Share {
+    let responses = brokers.saturating_sub(1).max(1) * usize::from(fetchers);
+    Share { divisor: 32 * responses, max: usize::MAX }
 }
 
 /// The uncommitted batches that leaders keep for their replication streams.
@@ -134,7 +136,13 @@ pub(crate) fn data_threads(processors: usize) -> Share {
     Share { divisor: 64 * MIB, max: processors }
 }
 
-/// The blocking threads beside them, which mostly read what is not in the page cache.
+/// The fetchers that a node runs for each leader: `num.replica.fetchers`, or else one for every
+/// four async threads. Each further one makes the requests smaller and more frequent.
+pub(crate) fn replica_fetchers(configured: Option<u8>, data_threads: usize) -> u8 {
+    configured.unwrap_or(u8::try_from(data_threads.div_ceil(4)).unwrap_or(u8::MAX).clamp(1, 8))
+}
+
+/// The blocking threads beside the async ones, which mostly read what is not in the page cache.
 pub(crate) fn blocking_threads(memory: NodeMemory) -> usize {
     // With fewer, long-running jobs could leave none to the disk.
     memory.size(Share { divisor: 32 * MIB, max: 32 }).max(12)
@@ -187,4 +195,24 @@ pub(super) fn pending_logins_max(memory: NodeMemory) -> usize {
 /// The logs may use half of the files that the process may open.
 fn half_of_open_files() -> usize {
     OpenFiles::of_process().limit()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn replica_fetchers_grow_with_the_threads_unless_they_are_set() {
+        let counts = [1, 4, 5, 16, 32, 4_096].map(|threads| replica_fetchers(None, threads));
+        assert_eq!(counts, [1, 1, 2, 4, 8, 8]);
+        assert_eq!([replica_fetchers(Some(1), 64), replica_fetchers(Some(12), 1)], [1, 12]);
+    }
+
+    #[test]
+    fn responses_of_all_replica_fetchers_share_one_budget() {
+        let mut memory = NodeMemory::default();
+        memory.process_bytes = Some(1_024 * MIB);
+        let sizes = [1, 2, 8].map(|fetchers| memory.size(replica_response_bytes(3, fetchers)));
+        assert_eq!(sizes, [16 * MIB, 8 * MIB, 2 * MIB]);
+    }
 }

@@ -80,8 +80,7 @@ impl ReplicasState {
     /// Makes the fetcher look up again where the log ends, and goes on if damage is left.
     pub(super) fn on_repair_ended(&mut self, id: TopicIdPartition) {
         self.repairs.remove(&id);
-        if let Some(fetcher) = self.assigned.get(&id).and_then(|leader| self.fetchers.get(leader))
-        {
+        if let Some(fetcher) = self.assigned.get(&id).and_then(|key| self.fetchers.get(key)) {
             fetcher.unassign(id);
         }
         let image = self.host.image();

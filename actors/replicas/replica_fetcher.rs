@@ -38,8 +38,8 @@ use tokio::time::Instant;
 use super::follower_throttle::{self, FollowerThrottle};
 use crate::error::Error;
 use crate::host::Host;
+use crate::host::fetcher_number::FetcherNumber;
 use crate::host::leader_client;
-use crate::host::peers::Plane;
 use crate::partition::{FollowerPosition, PartitionShared, Partitions, same_epochs};
 use crate::replicas::fetch_session::{FetchLimits, FetchPosition, FetchSession};
 use crate::runtime::clock::millis;
@@ -120,6 +120,8 @@ pub struct ReplicaFetcherArgs {
     pub partitions: Partitions,
     /// The broker it copies from.
     pub leader: NodeId,
+    /// Which of the fetchers for that broker it is.
+    pub number: FetcherNumber,
 }
 
 /// The actor; everything mutable is in [`ReplicaFetcherState`].
@@ -160,6 +162,7 @@ pub struct ReplicaFetcherState {
     host: Arc<Host>,
     partitions: Partitions,
     leader: NodeId,
+    number: FetcherNumber,
     myself: ActorRef<ReplicaFetcherMsg>,
     session: FetchSession,
     /// The registration under which the session was opened.
@@ -207,6 +210,7 @@ impl Worker for ReplicaFetcherState {
             host: args.host,
             partitions: args.partitions,
             leader: args.leader,
+            number: args.number,
             myself,
             session: FetchSession::default(),
             broker_epoch: BrokerEpoch::NONE,
@@ -371,7 +375,8 @@ impl ReplicaFetcherState {
 
     fn limits(&self) -> FetchLimits {
         let limits = FetchLimits::from(&self.host.config.replica_fetch);
-        let affordable = i32::try_from(self.host.replica_response_bytes_max()).unwrap_or(i32::MAX);
+        let affordable = self.host.replica_response_bytes_max(self.number.count);
+        let affordable = i32::try_from(affordable).unwrap_or(i32::MAX);
         FetchLimits { response_max_bytes: limits.response_max_bytes.min(affordable), ..limits }
     }
 
@@ -388,7 +393,8 @@ impl ReplicaFetcherState {
             ..FetchRequest::default()
         };
         let request = FetchRequest { replica_state, ..self.session.next_request(limits) };
-        let link = self.host.peers.link(self.leader, Plane::Data);
+        let request = Request::from(self.number.mark(request));
+        let link = self.host.peers.fetcher_link(self.leader, self.number.index);
         let (host, leader) = (Arc::clone(&self.host), self.leader);
         // A broker that has only handed over its partitions responds, so the session goes on.
         let leads = move |image: &MetadataImage| {
@@ -406,7 +412,8 @@ impl ReplicaFetcherState {
                     drop(link.call(Request::from(empty.clone()), timeout).await);
                 }
             };
-            let fetch = leader_client::call(&host, leader, request.into(), timeout, leads);
+            let fetch =
+                leader_client::call_on(&host, link.clone(), leader, request, timeout, leads);
             let result = tokio::select! {
                 biased;
                 result = fetch => result,

@@ -12,6 +12,7 @@ use protocol::ids::{
 };
 use storage::ReadUpTo;
 
+use crate::host::fetcher_number::FetcherNumber;
 use crate::partition::waiters::{MovedPartitions, Subscription, Waiters};
 use crate::partition::{ComparedLog, FollowerSession};
 use crate::runtime::clock::SharedMoment;
@@ -316,6 +317,9 @@ pub struct Continuation {
     pub forgotten: Vec<PartitionRef>,
 }
 
+/// A follower's node, and the one of its fetchers that uses a session.
+pub type FollowerFetcher = (NodeId, FetcherNumber);
+
 /// All sessions of a node.
 #[derive(Debug)]
 pub struct FetchSessions {
@@ -335,7 +339,7 @@ struct Cached {
     created_at: TimestampMs,
     used_at: TimestampMs,
     /// `None` for a client's session.
-    follower: Option<NodeId>,
+    follower: Option<FollowerFetcher>,
     /// The session's weight.
     size: usize,
     /// The same on a client's account; empty for a follower.
@@ -349,20 +353,24 @@ impl FetchSessions {
     }
 
     /// Stores a session if there is room or another one may be evicted. `random` picks its id.
-    /// A follower has one fetcher per leader, so its new session replaces any that it abandoned.
+    /// The new session of a follower's fetcher replaces any that this fetcher abandoned, and those
+    /// from before the follower restarted with another number of fetchers.
     pub fn open(
         &self,
         mut random: impl FnMut() -> u64,
         owner: Owner,
-        follower: Option<NodeId>,
+        follower: Option<FollowerFetcher>,
         now: TimestampMs,
         session: Arc<Mutex<Session>>,
     ) -> Option<i32> {
         let size = session.lock().weight;
         let mut cache = self.cache.lock();
         let of_replica = follower.is_some();
-        if of_replica {
-            cache.sessions.retain(|_, cached| cached.follower != follower);
+        if let Some((node, new)) = follower {
+            let is_abandoned = |(other, old): FollowerFetcher| {
+                other == node && (old.index == new.index || old.count != new.count)
+            };
+            cache.sessions.retain(|_, cached| !cached.follower.is_some_and(is_abandoned));
         }
         let mut grant = self.client_partitions.account(owner.clone()).grant();
         if !of_replica && !cache.charge(&mut grant, size, now) {
@@ -423,7 +431,7 @@ impl FetchSessions {
     }
 
     /// Whether a session exists, and was opened by this principal as this follower or as a client.
-    pub fn belongs_to(&self, id: i32, principal: &str, follower: Option<NodeId>) -> bool {
+    pub fn belongs_to(&self, id: i32, principal: &str, follower: Option<FollowerFetcher>) -> bool {
         let cache = self.cache.lock();
         let cached = cache.sessions.get(&id).filter(|cached| cached.follower == follower);
         let session = cached.map(|cached| Arc::clone(&cached.session));

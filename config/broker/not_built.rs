@@ -99,7 +99,6 @@ pub const BROKER_NOT_BUILT: &[Key] = &[
     tuning("num.network.threads", Int, Some("3")).at_least(1),
     tuning("num.recovery.threads.per.data.dir", Int, Some("2")).at_least(1),
     key("num.replica.alter.log.dirs.threads", Int, None),
-    tuning("num.replica.fetchers", Int, Some("1")).at_least(1),
     key("offsets.load.buffer.size", Int, Some("5242880")),
     key("offsets.topic.compression.codec", Int, Some("0")),
     key(

@@ -1,10 +1,12 @@
 //! The settings of replication within the cluster: the followers' fetches, their throttles, and
 //! whether consumers read from followers.
 
+use super::layers::Layers;
 use crate::resolved::Resolved;
 use crate::schema::Kind::{Int, Long, String};
 use crate::schema::{Key, Valid};
 
+const FETCHERS: &str = "num.replica.fetchers";
 const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
 const LEADER_RATE: &str = "leader.replication.throttled.rate";
 const LOG_DIRS_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
@@ -41,6 +43,14 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(0)
     .cluster_wide(),
+    Key::new(
+        FETCHERS,
+        Int,
+        Some("1"),
+        "The number of fetchers that a broker runs for each leader that it copies from. If it is \
+         unset, there is one for every four of the broker's cores, and at most 8.",
+    )
+    .valid(Valid::Between(1, 64)),
     Key::new(
         LOG_DIRS_RATE,
         Long,
@@ -108,6 +118,11 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(1),
 ];
+
+/// The number of fetchers for each leader, if the settings or the profile give one.
+pub(super) fn fetchers(layers: &Layers, values: &Resolved) -> Option<u8> {
+    layers.given(FETCHERS).and_then(|_| u8::try_from(values.number(FETCHERS)).ok())
+}
 
 /// Whether leaders send consumers to a follower in their rack.
 pub(super) fn selects_by_rack(values: &Resolved) -> bool {

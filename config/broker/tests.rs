@@ -295,3 +295,15 @@ fn unparsable_retention_setting_disables_deletion() {
         assert_eq!(deletes("segment.ms", "7000", &config), !keeps, "{name}");
     }
 }
+
+#[test]
+fn only_a_server_leaves_the_number_of_replica_fetchers_to_its_cores() {
+    let fetchers = |more: &[(&str, &str)], profile| {
+        BrokerConfig::from_settings(minimal(more), profile).unwrap().num_replica_fetchers
+    };
+    assert_eq!(fetchers(&[], Profile::Server), None);
+    assert_eq!(fetchers(&[], Profile::Dev), Some(1));
+    for profile in [Profile::Server, Profile::Dev] {
+        assert_eq!(fetchers(&[("num.replica.fetchers", "3")], profile), Some(3));
+    }
+}

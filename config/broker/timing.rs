@@ -31,6 +31,8 @@ impl Profile {
                 ("replica.lag.time.max.ms", "1000"),
                 ("replica.fetch.backoff.ms", "500"),
                 ("replica.socket.timeout.ms", "5000"),
+                // Chaos commands find the same actors on every machine.
+                ("num.replica.fetchers", "1"),
                 ("socket.connection.setup.timeout.ms", "3000"),
                 ("group.initial.rebalance.delay.ms", "0"),
                 ("group.consumer.assignment.interval.ms", "0"),

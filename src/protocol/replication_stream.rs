@@ -59,6 +59,8 @@ pub struct Hello {
     pub follower: NodeId,
     /// The epoch of its registration.
     pub broker_epoch: BrokerEpoch,
+    /// How many fetchers it runs for this leader, each with a stream of its own.
+    pub fetchers: u8,
     /// The leader sends no further batches while this many bytes are unacknowledged.
     pub window_bytes: i32,
     /// Maximum bytes of batches in one message, unless a single batch is larger.
@@ -117,6 +119,7 @@ impl ToLeader {
             ToLeader::Hello(hello) => put_frame(out, HELLO, 0, |out| {
                 out.put_i32(hello.follower.0);
                 out.put_i64(hello.broker_epoch.0);
+                out.put_u8(hello.fetchers);
                 out.put_i32(hello.window_bytes);
                 out.put_i32(hello.partition_bytes_max);
                 out.put_i32(hello.heartbeat_ms);
@@ -148,6 +151,7 @@ impl ToLeader {
             HELLO => ToLeader::Hello(Hello {
                 follower: NodeId(input.i32()?),
                 broker_epoch: BrokerEpoch(input.i64()?),
+                fetchers: input.i8()?.cast_unsigned(),
                 window_bytes: input.i32()?,
                 partition_bytes_max: input.i32()?,
                 heartbeat_ms: input.i32()?,
@@ -301,6 +305,7 @@ mod tests {
         let hello = Hello {
             follower: NodeId(2),
             broker_epoch: BrokerEpoch(8),
+            fetchers: 3,
             window_bytes: 1000,
             partition_bytes_max: 100,
             heartbeat_ms: 500,

@@ -23,11 +23,13 @@ use tokio::time::Instant;
 
 use super::serving_replica::{AllowedReplicas, check_unsealed, serving_replica};
 use crate::api::cluster::listener_view::leader_endpoints;
+use crate::host::fetcher_number::FetcherNumber;
 use crate::partition::waiters::MovedPartitions;
 use crate::request::access::{Access, Denial};
 use crate::request::context::RequestContext;
 use crate::request::fetch_session_cache::{
-    Continuation, DuePartition, FetchSpec, PartitionRef, Session, SessionPartition, TopicRef,
+    Continuation, DuePartition, FetchSpec, FollowerFetcher, PartitionRef, Session,
+    SessionPartition, TopicRef,
 };
 use crate::request::throttle::FetchQuota;
 use read::{Read, ReadOptions, Room, read_partition};
@@ -137,7 +139,7 @@ pub(crate) async fn fetch_except(
     let min_bytes = usize::try_from(request.min_bytes).unwrap_or(0).min(allowed_bytes);
     let mut options = ReadOptions::of(&context, &request, replica);
     options.bytes_max = options.bytes_max.min(allowed_bytes);
-    let follower = replica.map(|(follower, _)| follower);
+    let follower = replica.map(|(node, _)| (node, FetcherNumber::of_request(&request)));
     let (kind, session) = match open_session(&context, follower, request) {
         Ok(opened) => opened,
         Err(code) => {
@@ -301,13 +303,14 @@ fn bytes_max(context: &RequestContext, request: &FetchRequest, is_follower: bool
     let host = &context.broker.host;
     let requested = usize::try_from(request.max_bytes).unwrap_or(0);
     let allowed = requested.min(host.config.network.fetch_max_bytes);
-    if is_follower { allowed.min(host.replica_response_bytes_max()) } else { allowed }
+    let fetchers = FetcherNumber::of_request(request).count;
+    if is_follower { allowed.min(host.replica_response_bytes_max(fetchers)) } else { allowed }
 }
 
 /// Opens a session for a full request, or continues one with its changes.
 fn open_session(
     context: &RequestContext,
-    follower: Option<NodeId>,
+    follower: Option<FollowerFetcher>,
     request: FetchRequest,
 ) -> Result<(SessionKind, Arc<Mutex<Session>>), ErrorCode> {
     let sessions = &context.broker.fetch_sessions;
@@ -490,7 +493,7 @@ async fn read_all(
 
 fn respond(
     context: &RequestContext,
-    follower: Option<NodeId>,
+    follower: Option<FollowerFetcher>,
     kind: SessionKind,
     session: Arc<Mutex<Session>>,
     reads: Reads,

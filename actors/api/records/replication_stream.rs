@@ -308,8 +308,8 @@ impl Follower {
     fn window_bytes(&self) -> usize {
         let requested = usize::try_from(self.hello.window_bytes).unwrap_or(0);
         let host = &self.context.broker.host;
-        let allowed = host.config.network.fetch_max_bytes.min(host.replica_response_bytes_max());
-        requested.min(allowed).max(1)
+        let affordable = host.replica_response_bytes_max(self.hello.fetchers.max(1));
+        requested.min(affordable).min(host.config.network.fetch_max_bytes).max(1)
     }
 }
 

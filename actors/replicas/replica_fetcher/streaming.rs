@@ -21,7 +21,6 @@ use tokio::time::Instant;
 use super::response::{compaction_reach, epoch_start};
 use super::{ReplicaFetcherHandle, ReplicaFetcherMsg, ReplicaFetcherState, stream_task};
 use crate::error::Error;
-use crate::host::peers::Plane;
 use crate::partition::{FollowerPosition, PartitionHandle, PositionReply, ReplicaAppend};
 use crate::replicas::follower_throttle;
 use crate::runtime::runtimes::AbortOnDrop;
@@ -167,6 +166,7 @@ impl ReplicaFetcherState {
         let hello = Hello {
             follower: self.host.node_id(),
             broker_epoch: self.broker_epoch,
+            fetchers: self.number.count,
             window_bytes: limits.response_max_bytes,
             partition_bytes_max: limits.partition_max_bytes,
             heartbeat_ms: limits.wait_max_ms,
@@ -174,7 +174,7 @@ impl ReplicaFetcherState {
         let (number, fetcher) =
             (self.streaming.next_number(), ReplicaFetcherHandle::new(self.myself.clone()));
         let notify = move |event| fetcher.send(ReplicaFetcherMsg::Stream(number, event));
-        let link = self.host.peers.link(self.leader, Plane::Data);
+        let link = self.host.peers.fetcher_link(self.leader, self.number.index);
         let timeout = self.host.config.replica_fetch.request_timeout;
         let task = self.host.runtimes.spawn_data(stream_task::run(link, hello, timeout, notify));
         self.streaming.stream = Some(Stream {

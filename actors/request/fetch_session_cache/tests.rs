@@ -29,7 +29,8 @@ fn session(partitions: i32) -> Session {
 
 fn open(sessions: &FetchSessions, now: i64, replica: bool, partitions: i32) -> Option<i32> {
     let mut next = u64::try_from(sessions.len()).unwrap() + u64::try_from(now).unwrap() * 100;
-    let follower = replica.then_some(NodeId(i32::try_from(next).unwrap()));
+    let only = FetcherNumber { index: 0, count: 1 };
+    let follower = replica.then_some((NodeId(i32::try_from(next).unwrap()), only));
     let random = || {
         next += 1;
         next
@@ -109,6 +110,25 @@ fn a_replica_takes_a_clients_place_and_keeps_it_while_it_fetches() {
         assert_eq!(resume(&sessions, replica, epoch, now), Ok(()));
         assert!(open(&sessions, now + 1, false, 9).is_none());
     }
+}
+
+#[test]
+fn each_fetcher_of_a_follower_keeps_one_session() {
+    let (sessions, mut next) = (FetchSessions::new(10, Budget::new(usize::MAX)), 0_u64);
+    let mut open_as = |node, index, count| {
+        next += 1;
+        let follower = Some((NodeId(node), FetcherNumber { index, count }));
+        let session = Arc::new(Mutex::new(session(1)));
+        sessions.open(|| next, Owner::Process, follower, TimestampMs(0), session).unwrap()
+    };
+    let exist = |ids: [i32; 3]| ids.map(|id| !sessions.partitions(id).is_empty());
+    let ids = [open_as(1, 0, 2), open_as(1, 1, 2), open_as(2, 0, 2)];
+    assert_eq!(exist(ids), [true, true, true]);
+    open_as(1, 0, 2);
+    assert_eq!(exist(ids), [false, true, true], "a fetcher has restarted");
+    open_as(1, 0, 1);
+    assert_eq!(exist(ids), [false, false, true], "the follower has fewer fetchers");
+    assert_eq!(sessions.len(), 2);
 }
 
 #[test]

@@ -59,7 +59,7 @@ def test_ready_node_stays_ready_when_its_replicas_fall_behind():
         topic = harness.create_topic(cluster, "lagging", 1, [[1, 2]])
         produce(cluster, topic, 1)
         wait_ready(cluster.nodes[2])
-        cluster.chaos("pause", actors="node/2/replica-fetcher/1")
+        cluster.chaos("pause", actors="node/2/replica-fetcher/1*")
         produce(cluster, topic, 1)
         harness.eventually(
             lambda: list(servers.metadata(cluster.address(2)).partitions[topic, 0].isr) == [1])
