@@ -2,6 +2,7 @@
 
 mod acknowledged_is_kept;
 mod eligible_replicas;
+mod fetchers;
 mod follower_reads;
 mod min_isr;
 mod reassignments;

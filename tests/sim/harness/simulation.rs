@@ -89,8 +89,18 @@ pub fn run<T>(
     nodes: usize,
     story: impl AsyncFnOnce(&mut Simulation) -> T,
 ) -> (Trace, T) {
+    run_with_settings(seed, nodes, &[], story)
+}
+
+/// Like [`run`], with additional broker settings.
+pub fn run_with_settings<T>(
+    seed: u64,
+    nodes: usize,
+    settings: &[(&str, &str)],
+    story: impl AsyncFnOnce(&mut Simulation) -> T,
+) -> (Trace, T) {
     in_virtual_time(seed, Level::TRACE, async |trace: &Trace| {
-        let mut simulation = Simulation::start(seed, nodes, &[], trace).await;
+        let mut simulation = Simulation::start(seed, nodes, settings, trace).await;
         let outcome = story(&mut simulation).await;
         trace.end();
         simulation.end().await;

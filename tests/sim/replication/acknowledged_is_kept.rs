@@ -67,10 +67,16 @@ async fn story_with(
     }
 }
 
+/// Runs a story on nodes that have one, two or three fetchers for each leader, by the seed.
+fn simulate(seed: u64, nodes: usize, story: impl AsyncFnOnce(&mut Simulation)) -> Trace {
+    let fetchers = (1 + seed % 3).to_string();
+    let settings = [("num.replica.fetchers", fetchers.as_str())];
+    simulation::run_with_settings(seed, nodes, &settings, story).0
+}
+
 fn run(seed: u64, options: Options) -> Trace {
-    let (trace, ()) = simulation::run(seed, 3, async |simulation| {
-        Box::pin(story(simulation, options, &[])).await
-    });
+    let trace =
+        simulate(seed, 3, async |simulation| Box::pin(story(simulation, options, &[])).await);
     println!("seed {seed}: {} events, hash {:016x}", trace.len(), trace.hash());
     trace
 }
@@ -111,9 +117,7 @@ fn power_losses_keep_all_synced_records() {
 fn faults_lose_nothing_with_brokers_that_do_not_vote() {
     let options = Options { faults: 8, power_cuts: true };
     for seed in seeds(2) {
-        simulation::run(2_000 + seed, 5, async |cluster| {
-            Box::pin(story(cluster, options, &[])).await
-        });
+        simulate(2_000 + seed, 5, async |cluster| Box::pin(story(cluster, options, &[])).await);
     }
 }
 
@@ -122,7 +126,7 @@ fn faults_lose_nothing_with_brokers_that_do_not_vote() {
 fn a_lost_disk_among_other_faults_loses_nothing() {
     let (options, brokers) = (Options { faults: 6, power_cuts: true }, [NodeId(4), NodeId(5)]);
     for seed in seeds(1) {
-        simulation::run(5_000 + seed, 5, async |cluster| {
+        simulate(5_000 + seed, 5, async |cluster| {
             Box::pin(story(cluster, options, &brokers)).await;
         });
     }
@@ -131,7 +135,7 @@ fn a_lost_disk_among_other_faults_loses_nothing() {
 fn run_with_reassignments(seed: u64) {
     let options = Options { faults: 8, power_cuts: seed % 2 == 1 };
     let faults = async |it: &mut Simulation| nemesis::run_with_reassignments(it, options).await;
-    simulation::run(3_000 + seed, 4, async |it| Box::pin(story_with(it, options, faults)).await);
+    simulate(3_000 + seed, 4, async |it| Box::pin(story_with(it, options, faults)).await);
 }
 
 #[test]

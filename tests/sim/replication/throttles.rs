@@ -114,10 +114,13 @@ async fn catch_up(simulation: &mut Simulation, side: &str, replicas: &str, sende
     assert_eq!(progress(&client, "slow"), complete, "without the throttle");
 }
 
-fn run(side: &str, replicas: &str, senders: i64) {
+fn run(side: &str, replicas: &str, senders: i64, fetchers: &str) {
     simulation::in_virtual_time(1, tracing::Level::DEBUG, async |trace| {
-        let settings =
-            [("replica.fetch.max.bytes", "2200"), ("auto.leader.rebalance.enable", "false")];
+        let settings = [
+            ("replica.fetch.max.bytes", "2200"),
+            ("auto.leader.rebalance.enable", "false"),
+            ("num.replica.fetchers", fetchers),
+        ];
         let mut simulation = Simulation::start(1, 3, &settings, trace).await;
         Box::pin(catch_up(&mut simulation, side, replicas, senders)).await;
         trace.end();
@@ -128,13 +131,20 @@ fn run(side: &str, replicas: &str, senders: i64) {
 #[test]
 #[ignore = "slow: seconds of processor time"]
 fn leader_throttle_limits_only_listed_replicas_that_are_out_of_sync() {
-    run("leader", "*", 2);
+    run("leader", "*", 2, "1");
 }
 
 #[test]
 #[ignore = "long: a minute of virtual time, like the test of the leader"]
 fn follower_throttle_limits_only_listed_replicas_that_are_out_of_sync() {
-    run("follower", "0:3,1:3,2:3,3:3,4:3,5:3", 1);
+    run("follower", "0:3,1:3,2:3,3:3,4:3,5:3", 1, "1");
+}
+
+#[test]
+#[ignore = "long: two minutes of virtual time"]
+fn several_fetchers_share_the_throttled_rates() {
+    run("leader", "*", 2, "3");
+    run("follower", "*", 1, "3");
 }
 
 /// Replaces each node's disk as soon as the node before it is ready, as a rollout does.
