@@ -15,6 +15,7 @@ over_both_links! {
     #[ignore = "slow: takes over five seconds"]
     a_diverged_leader_truncates_and_all_logs_become_equal,
     a_node_copies_from_each_leader_with_one_fetcher,
+    in_sync_followers_need_no_fetch_also_after_a_cut,
 }
 
 over_local_links! {
@@ -203,6 +204,25 @@ async fn write(
         fixture.produce(id, &value).await;
         acknowledged.insert(value);
     }
+}
+
+async fn in_sync_followers_need_no_fetch_also_after_a_cut(links: LinkMode) {
+    let (mut fixture, id) = in_sync("stream", links, &[]).await;
+    let mut acknowledged = BTreeSet::new();
+    for round in 0..2 {
+        eventually("a write is replicated while no node has a fetch session", async || {
+            let name = format!("{round}-{}", acknowledged.len());
+            write(&fixture, id, &name, 1, &mut acknowledged).await;
+            let nodes = NODES.map(|node| fixture.node(node));
+            let isr = nodes[0].host.image().topics.partition(id).unwrap().isr.len();
+            isr == 3 && nodes.iter().all(|node| node.fetch_sessions.is_empty())
+        })
+        .await;
+        cut(&fixture, NODES[2], &NODES[..2], true);
+        cut(&fixture, NODES[2], &NODES[..2], false);
+    }
+    read_all_of(&fixture, id, &acknowledged).await;
+    fixture.cluster.stop().await;
 }
 
 /// Cuts a node off from others, or heals the links.

@@ -14,6 +14,7 @@ mod repair;
 mod retention;
 mod seeds;
 mod stop;
+mod tail;
 mod takeovers;
 mod transaction;
 mod writer;
