@@ -231,6 +231,8 @@ impl ReplicasState {
         self.watch_disk_space();
         self.set_strays_aside(&image);
         self.start_everything();
+        let (node, count) = (self.host.node_id(), self.shared.len());
+        tracing::info!(%node, count, "starting the replicas");
         let replicas = self.shared.values().cloned().collect();
         let queries = lost_tail::learn_ends(Arc::clone(&self.host), replicas);
         self._lost_tail_queries = Some(AbortOnDrop::new(self.host.runtimes.spawn_data(queries)));

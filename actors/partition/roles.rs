@@ -108,10 +108,7 @@ impl PartitionState {
             Role::Leader(_) | Role::Follower { .. } | Role::Idle => {
                 self.step_down();
                 let epoch = registration.leader_epoch;
-                tracing::info!(
-                    partition = %id, topic = %self.shared.topic, %epoch,
-                    log_end = %self.lease.view.log_end(), "leading"
-                );
+                self.log_leadership(epoch);
                 let partition_epoch = registration.partition_epoch;
                 let mut leader =
                     LeaderState::new(me, replicas, isr, epoch, partition_epoch, min_isr, now);
@@ -142,6 +139,18 @@ impl PartitionState {
         self.maybe_advance_high_watermark();
         self.complete_deletions();
         self.maybe_expand_isr(None);
+    }
+
+    /// Only a replica that has copied from another leader logs at INFO. The start of a node would
+    /// otherwise write a line for each of its partitions.
+    fn log_leadership(&self, epoch: LeaderEpoch) {
+        let (partition, topic) = (self.shared.id(), &self.shared.topic);
+        let log_end = self.lease.view.log_end();
+        if self.last_committed.is_some() {
+            tracing::info!(%partition, %topic, %epoch, %log_end, "leading");
+        } else {
+            tracing::debug!(%partition, %topic, %epoch, %log_end, "leading");
+        }
     }
 
     /// Asserts what must hold once a leader has applied an image, before it handles a write.

@@ -53,6 +53,14 @@ def test_level_is_set_inherited_and_deleted_until_a_restart(cluster, unique):
     assert levels(cluster.start(3), 3) == at_start
 
 
+def test_start_logs_one_line_for_all_partitions():
+    with servers.Cluster([servers.COMBINED]) as cluster:
+        harness.create_topic(cluster, "quiet", 20)
+        cluster.stop()
+        logged = cluster.start().processes[1].logged()
+    assert logged.count("starting the replicas") == 1 and "roles: leading" not in logged
+
+
 def test_nodes_of_one_process_share_their_levels(cluster):
     done = servers.run("kafka-configs", "--bootstrap-controller",
                        cluster.nodes[3].controller_address, "--broker-logger", 2, "--alter",
