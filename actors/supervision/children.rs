@@ -157,7 +157,10 @@ impl<K: Ord + Clone + Debug + Send + 'static> Children<K> {
 
     /// Starts an actor as the child `key`, in the background. `name` is its name in the tree.
     pub fn spawn<A: Actor>(&mut self, key: K, name: &str, actor: A, args: A::Arguments) {
-        self.start(key, name, |spawner| spawner.spawn(actor, args));
+        // A start's future is large. The box is allocated only when the task runs, so thousands of
+        // queued starts do not each hold one.
+        let start = |spawner: Spawner| async move { Box::pin(spawner.spawn(actor, args)).await };
+        self.start(key, name, start);
     }
 
     /// Like [`Children::spawn`], but waits for the start: for children that start quickly or that
@@ -360,11 +363,11 @@ impl<K: Ord + Clone + Debug + Send + 'static> Children<K> {
     }
 }
 
-impl<K: Debug> SupervisorMailbox<K> {
+impl<K: Clone + Debug> SupervisorMailbox<K> {
     fn send(&self, message: ChildMsg<K>) {
-        let child = format!("{:?}", message.key);
+        let child = message.key.clone();
         if !(self.send)(message) {
-            tracing::debug!(child, "the supervisor ended before its child");
+            tracing::debug!(?child, "the supervisor ended before its child");
         }
     }
 }
