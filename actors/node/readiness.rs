@@ -21,12 +21,20 @@ use crate::request::broker::Broker;
 /// The wait ends after this long without progress: one damaged log must not hold back the rest.
 const STALL_MAX: Duration = Duration::from_secs(5);
 
-/// Lengthens the pause between scans, so that they leave the CPU to the partitions that start.
+/// Lengthens the pause between scans, so that they leave the CPU to the replicas that catch up.
 const PAUSE_PER_STEP: Duration = Duration::from_micros(4);
+
+/// The longest time between two scans while partitions start.
+const SCAN_INTERVAL_MAX: Duration = Duration::from_secs(1);
+
+/// How often a partition that is starting is checked.
+const STARTING_POLL: Duration = Duration::from_millis(2);
 
 /// What the brokers still wait for.
 #[derive(Default)]
 struct Pending {
+    /// Partitions that their leader does not serve yet.
+    starting: Vec<(Arc<Broker>, TopicIdPartition)>,
     /// One entry for each missing step, so that the length shows progress.
     steps: Vec<TopicIdPartition>,
     /// Partitions whose preferred leader can take over now.
@@ -63,7 +71,22 @@ pub async fn wait_for_partitions(brokers: &[Arc<Broker>]) {
             // The next scan shows the outcome.
             drop(tokio::time::timeout_at(give_up, elect).await);
         }
-        tokio::time::sleep(pauses().max(scan_pause)).await;
+        if pending.starting.is_empty() {
+            tokio::time::sleep(pauses().max(scan_pause)).await;
+        } else {
+            // The next scan shows what is left.
+            let _ = tokio::time::timeout(SCAN_INTERVAL_MAX, wait_for_each(pending.starting)).await;
+        }
+    }
+}
+
+/// Waits for one partition after the other. Unlike a scan, this never returns to those that serve.
+async fn wait_for_each(starting: Vec<(Arc<Broker>, TopicIdPartition)>) {
+    tokio::time::sleep(STARTING_POLL).await;
+    for (broker, id) in starting {
+        while !is_ready(&broker, id).await {
+            tokio::time::sleep(STARTING_POLL).await;
+        }
     }
 }
 
@@ -87,12 +110,13 @@ fn warn_of_missing_disk(host: &Host) {
 }
 
 impl Pending {
-    async fn scan(&mut self, broker: &Broker, local: &[NodeId]) {
+    async fn scan(&mut self, broker: &Arc<Broker>, local: &[NodeId]) {
         let (host, image) = (&broker.host, broker.host.image());
         for topic in image.topics.iter() {
             for (index, partition) in &topic.partitions {
                 let id = TopicIdPartition { topic_id: topic.id, partition: *index };
                 if !is_ready(broker, id).await {
+                    self.starting.push((Arc::clone(broker), id));
                     self.steps.push(id);
                 }
                 // Without a leader although all replicas are here, it needs an operator.
