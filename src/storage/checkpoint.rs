@@ -209,21 +209,21 @@ fn checksum(text: &str) -> String {
     (0..u32::BITS).rev().map(|bit| if crc >> bit & 1 == 1 { '\t' } else { ' ' }).collect()
 }
 
-/// Checks that the text is complete and that its checksum matches.
-fn check(text: &str) -> Result<(), String> {
+/// Checks that the text is complete and that its checksum matches. Returns it without the padding
+/// and the checksum.
+fn check(text: &str) -> Result<&str, String> {
     let text = text.strip_suffix('\n').ok_or("the last line is incomplete")?;
     let checked = text.trim_end_matches([' ', '\t']);
     let blanks = &text[checked.len()..];
     if text.split_once('\n') == Some((VERSION, "0")) || blanks.ends_with(&checksum(checked)) {
-        return Ok(());
+        return Ok(checked);
     }
     Err("the checksum does not match the text".to_owned())
 }
 
 /// The entries of a checkpoint's text, each split into `N` fields. The error says what is wrong.
 pub(crate) fn parse_text<const N: usize>(text: &str) -> Result<Vec<[&str; N]>, String> {
-    check(text)?;
-    let mut lines = text.lines();
+    let mut lines = check(text)?.lines();
     let version = lines.next().unwrap_or_default().trim();
     if version != VERSION {
         return Err(format!("version {version:?}, not {VERSION}"));
