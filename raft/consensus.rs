@@ -24,7 +24,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{InitializeError, RaftError};
 use protocol::ids::NodeId;
 use protocol::messages::{FetchMetadataRequest, FetchMetadataResponse};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 use uuid::Uuid;
 
 mod error;
@@ -159,7 +159,7 @@ impl Consensus {
         config.enable_elect = !was_outdated;
         let publisher = Arc::new(Publisher::new());
         let state_machine = StateMachine::new(Arc::clone(&publisher), store);
-        let feed = state_machine.feed();
+        let (feed, snapshot_due) = (state_machine.feed(), state_machine.snapshot_due());
         let network =
             Network { own: options.raft_id, transport, call_timeout: options.timing.call_timeout };
         let config = Arc::new(config);
@@ -176,6 +176,7 @@ impl Consensus {
         if was_outdated {
             tokio::spawn(elect_when_complete(raft.clone(), lost.clone(), stop.subscribe()));
         }
+        tokio::spawn(build_snapshots(raft.clone(), snapshot_due, stop.subscribe()));
         let (timing, first) = (options.timing, options.first_heartbeat);
         tokio::spawn(leadership::track(raft.clone(), leadership_sender, stopping, timing, first));
         tokio::spawn(proposer::serve(raft.clone(), queue, timing));
@@ -444,6 +445,20 @@ async fn elect_when_complete(
         Ok(_) = lost.wait_for(Option::is_none) => {
             tracing::info!("the metadata store has caught up: this member may lead again");
             raft.runtime_config().elect(true);
+        }
+    }
+}
+
+/// Requests a snapshot whenever one is due by records: openraft counts only entries.
+async fn build_snapshots(raft: Raft, due: Arc<Notify>, mut stop: watch::Receiver<bool>) {
+    loop {
+        tokio::select! {
+            biased;
+            _stopped = stop.changed() => return,
+            () = due.notified() => {}
+        }
+        if raft.trigger().snapshot().await.is_err() {
+            return;
         }
     }
 }

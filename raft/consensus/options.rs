@@ -25,6 +25,10 @@ pub const SNAPSHOT_BYTES_MAX: usize = 1 << 30;
 /// Bytes of a snapshot sent per call.
 pub const SNAPSHOT_CHUNK_BYTES: usize = 256 << 10;
 
+/// A snapshot is also built after this many records. A few entries can hold that many: each stop
+/// and start of a broker changes all its partitions.
+pub(crate) const SNAPSHOT_AFTER_RECORDS: usize = 100_000;
+
 /// How to start consensus on one node.
 #[derive(Clone, Debug)]
 pub struct ConsensusOptions {

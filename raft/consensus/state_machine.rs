@@ -8,8 +8,10 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
+use tokio::sync::Notify;
 
 use super::feed::{Feed, Position};
+use super::options::SNAPSHOT_AFTER_RECORDS;
 use super::published::Publisher;
 use super::snapshot::{self, SnapshotBuilder};
 use super::store::handle::StoreHandle;
@@ -25,6 +27,9 @@ pub(crate) struct StateMachine {
     store: StoreHandle,
     last_applied: Option<LogId>,
     membership: StoredMembership,
+    /// The number of records that a restart would replay.
+    records_since_snapshot: usize,
+    snapshot_due: Arc<Notify>,
 }
 
 impl StateMachine {
@@ -35,7 +40,14 @@ impl StateMachine {
             store,
             last_applied: None,
             membership: StoredMembership::default(),
+            records_since_snapshot: 0,
+            snapshot_due: Arc::default(),
         }
+    }
+
+    /// Notified when [`SNAPSHOT_AFTER_RECORDS`] have been applied since the last snapshot.
+    pub(super) fn snapshot_due(&self) -> Arc<Notify> {
+        Arc::clone(&self.snapshot_due)
     }
 
     /// What observers fetch from.
@@ -76,6 +88,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 EntryPayload::Normal(batch) => {
                     self.replay(batch, entry.log_id.index)?;
                     records = Arc::clone(&batch.records);
+                    self.records_since_snapshot += batch.records.len();
                 }
                 EntryPayload::Membership(membership) => {
                     self.membership =
@@ -88,10 +101,14 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 responder.send(());
             }
         }
+        if self.records_since_snapshot >= SNAPSHOT_AFTER_RECORDS {
+            self.snapshot_due.notify_one();
+        }
         Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
+        self.records_since_snapshot = 0;
         SnapshotBuilder::new(
             self.store.clone(),
             self.publisher.image(),
@@ -110,6 +127,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let image = snapshot::decode(&self.store, meta, bytes.clone()).await?;
         snapshot::save(&self.store, meta, bytes).await?;
         let delta = MetadataDelta::of_snapshot(&self.publisher.image(), &image);
+        self.records_since_snapshot = 0;
         self.last_applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         let index = meta.last_log_id.map_or(0, |log_id| log_id.index);

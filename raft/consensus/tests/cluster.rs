@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use crate::consensus::options::SNAPSHOT_AFTER_RECORDS;
 use crate::consensus::test_cluster::*;
 use crate::consensus::*;
 
@@ -189,6 +190,17 @@ async fn memory_lagging_follower_catches_up_by_snapshot() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sled_lagging_follower_catches_up_by_snapshot() {
     lagging_follower_catches_up_by_snapshot(On::Sled).await;
+}
+
+#[tokio::test]
+async fn few_entries_with_many_records_cause_a_snapshot() {
+    let cluster = TestCluster::new(On::Memory, 1);
+    let nodes = cluster.form().await;
+    let leader = cluster.leader(&nodes).await;
+    let half = || vec![record("a", 1); SNAPSHOT_AFTER_RECORDS / 2];
+    leader.propose(half()).await.unwrap();
+    let last = leader.propose(half()).await.unwrap();
+    until(&leader, "a snapshot", |_| leader.metrics().snapshot >= Some(last)).await;
 }
 
 async fn deposed_leaders_proposal_fails(on: On) {
