@@ -1,7 +1,6 @@
-//! Slow work of a log directory, done outside its writer so that appends do not wait: syncing
-//! sealed segments, recovering logs that closed themselves, compaction, writing checkpoints,
-//! removing files, the large writes of mirrors, seeds. The writer receives each outcome as a
-//! command.
+//! Slow work of a writer, done on other threads so that appends do not wait: syncing sealed
+//! segments, recovering logs that closed themselves, compaction, writing checkpoints, removing
+//! files, the large writes of mirrors, seeds. The writer receives each outcome as a command.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -12,16 +11,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak, mpsc};
 use std::thread::JoinHandle;
 
-use parking_lot::Mutex;
+use parking_lot::{FairMutex, Mutex};
 
-use crate::checkpoints::{Changes, Checkpoints};
+use crate::checkpoints::SharedCheckpoints;
 use crate::command::{Command, Queue};
 use crate::compaction::{CompactionJob, CompactionOutcome};
 use crate::error::Error;
 use crate::hard_links;
 use crate::open_files::Files;
 use crate::partition_log::seed::{SeedJob, SeedOutcome};
-use crate::partition_log::{PartitionLog, Recovery, RecoveryOutcome};
+use crate::partition_log::{Recovery, RecoveryOutcome};
 use crate::pending_write::PendingWrite;
 use crate::sealed_segments::{SyncJob, SyncOutcome};
 use crate::segment::Segment;
@@ -43,7 +42,7 @@ pub(crate) enum Job {
     /// Replace a shared file with a copy, in the log of this slot.
     Unshare(usize, Arc<Segment>, Arc<Mutex<()>>),
     /// Write the checkpoint files.
-    Checkpoint(Arc<Mutex<Checkpoints>>, Box<Changes>),
+    Checkpoint(Arc<SharedCheckpoints>),
     /// Remove a file that no log uses.
     RemoveFile(PathBuf),
     /// Remove a directory that no log uses.
@@ -88,8 +87,8 @@ impl Job {
                 }
                 return Some(Outcome::Swapped(slot));
             }
-            Job::Checkpoint(checkpoints, changes) => {
-                if let Err(error) = checkpoints.lock().write(&files.disk, *changes) {
+            Job::Checkpoint(checkpoints) => {
+                if let Err(error) = checkpoints.write(&files.disk) {
                     tracing::warn!(%error, "checkpoints not written");
                 }
             }
@@ -168,7 +167,12 @@ pub(crate) struct Threads {
     workers: BTreeMap<ThreadKind, Worker>,
     /// Whether to drop jobs that have not started, and to end long ones.
     is_stopping: Arc<AtomicBool>,
+    compaction_turns: CompactionTurns,
 }
+
+/// A lock for each number of a compaction thread. The threads of that number of all writers take
+/// turns, because the limits on compactions, their memory and their rate apply to the directory.
+type CompactionTurns = Arc<Mutex<BTreeMap<usize, Arc<FairMutex<()>>>>>;
 
 struct Worker {
     /// The thread ends when this is dropped.
@@ -181,14 +185,18 @@ struct Worker {
 const STOPPING_THREADS: usize = 16;
 
 impl Background {
-    /// Background threads for the named directory. Outcomes go to `queue`.
-    pub(crate) fn threads(directory: &str, queue: &Arc<Queue>) -> Self {
-        Background::Threads(Threads {
+    /// Background threads for each writer of the named directory. Outcomes go to its queue.
+    pub(crate) fn threads(directory: &str, queues: &[Arc<Queue>]) -> Vec<Self> {
+        let is_stopping = Arc::new(AtomicBool::new(false));
+        let compaction_turns = CompactionTurns::default();
+        let threads = queues.iter().map(|queue| Threads {
             directory: directory.to_owned(),
             queue: Arc::downgrade(queue),
             workers: BTreeMap::new(),
-            is_stopping: Arc::default(),
-        })
+            is_stopping: Arc::clone(&is_stopping),
+            compaction_turns: Arc::clone(&compaction_turns),
+        });
+        threads.map(Background::Threads).collect()
     }
 
     /// Set when the directory closes: long jobs then end early.
@@ -210,17 +218,12 @@ impl Background {
         }
     }
 
-    /// Runs a step of the clean stop for every log; returns one of the errors.
-    pub(crate) fn stop_all(
-        &self,
-        logs: &mut [&mut PartitionLog],
-        step: fn(&mut PartitionLog) -> Result<(), Error>,
-    ) -> Result<(), Error> {
-        let threads = match self {
+    /// How many threads a clean stop may use.
+    pub(crate) fn stopping_threads(&self) -> usize {
+        match self {
             Background::Inline => 1,
             Background::Threads(_) => STOPPING_THREADS,
-        };
-        for_each_on_threads(logs.iter_mut().collect(), threads, |log| step(log))
+        }
     }
 }
 
@@ -267,12 +270,20 @@ impl Threads {
         thread.jobs.send(job).map_err(|mpsc::SendError(job)| job)
     }
 
+    /// The lock that a thread holds during each job, if it needs one.
+    fn turn_of(&self, kind: ThreadKind) -> Option<Arc<FairMutex<()>>> {
+        let ThreadKind::Compact(number) = kind else { return None };
+        Some(Arc::clone(self.compaction_turns.lock().entry(number).or_default()))
+    }
+
     fn start(&self, kind: ThreadKind, files: &Files) -> io::Result<Worker> {
         let (sender, jobs) = mpsc::channel::<Job>();
         let (queue, files) = (Weak::clone(&self.queue), files.clone());
         let is_stopping = Arc::clone(&self.is_stopping);
+        let turn = self.turn_of(kind);
         let run = move || {
             for job in jobs {
+                let _turn = turn.as_ref().map(|turn| turn.lock());
                 if is_stopping.load(Ordering::Acquire) {
                     return;
                 }
@@ -320,6 +331,7 @@ impl Background {
             queue: Weak::new(),
             workers: kinds.map(worker).into(),
             is_stopping: Arc::default(),
+            compaction_turns: Arc::default(),
         };
         (Background::Threads(threads), jobs)
     }

@@ -4,7 +4,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use protocol::ids::{Offset, TopicPartition};
 
 use crate::checkpoint::{
@@ -16,6 +18,76 @@ use crate::error::Error;
 use crate::log_id::LogId;
 use crate::partition_log::{LogCheckpoint, Stop};
 
+/// The checkpoint files, shared by the writers of a directory. Each writer publishes the
+/// checkpoints of its own logs, and every write includes the latest that all have published. So a
+/// writer publishes only what may reach the disk at any moment, and never needs another's logs.
+pub(crate) struct SharedCheckpoints {
+    /// Never locked while the disk is used.
+    published: Mutex<Published>,
+    /// Locked during a write.
+    files: Mutex<Checkpoints>,
+}
+
+#[derive(Clone)]
+struct Published {
+    /// Increases with every change; at least 1.
+    version: u64,
+    by_writer: Vec<Arc<Vec<(TopicPartition, LogCheckpoint)>>>,
+}
+
+impl Published {
+    fn sorted(&self) -> Vec<NamedCheckpoint<'_>> {
+        let logs = self.by_writer.iter().flat_map(|logs| logs.iter());
+        let mut logs: Vec<_> = logs.map(|(name, checkpoint)| (name, *checkpoint)).collect();
+        // A stable sort merges the parts, which are sorted already.
+        logs.sort_by_key(|(name, _)| *name);
+        logs
+    }
+}
+
+impl SharedCheckpoints {
+    /// Every writer must publish before the first write.
+    pub(crate) fn new(files: Checkpoints, writers: usize) -> Self {
+        let by_writer = (0..writers).map(|_| Arc::default()).collect();
+        let published = Mutex::new(Published { version: 1, by_writer });
+        Self { published, files: Mutex::new(files) }
+    }
+
+    /// Replaces the checkpoints of a writer's logs, which must be sorted by name.
+    pub(crate) fn publish(&self, writer: usize, logs: &[NamedCheckpoint<'_>]) {
+        let earlier = Arc::clone(&self.published.lock().by_writer[writer]);
+        if earlier.iter().map(|(name, checkpoint)| (name, *checkpoint)).eq(logs.iter().copied()) {
+            return;
+        }
+        let logs = logs.iter().map(|&(name, checkpoint)| (name.clone(), checkpoint)).collect();
+        let mut published = self.published.lock();
+        published.by_writer[writer] = Arc::new(logs);
+        published.version += 1;
+    }
+
+    /// Whether the files are out of date, and nobody is using them. Never waits for the disk.
+    pub(crate) fn needs_write(&self) -> bool {
+        let Some(mut files) = self.files.try_lock() else { return false };
+        let published = self.published.lock().clone();
+        if files.version != published.version && files.are_current(&published.sorted()) {
+            files.version = published.version;
+        }
+        files.version != published.version
+    }
+
+    /// Makes everything durable that was published so far. Writers that wait here at the same time
+    /// share one write.
+    pub(crate) fn write(&self, disk: &Disk) -> Result<(), Error> {
+        let mut files = self.files.lock();
+        let published = self.published.lock().clone();
+        if files.version != published.version {
+            files.write(disk, &published.sorted())?;
+            files.version = published.version;
+        }
+        Ok(())
+    }
+}
+
 /// The checkpoints of one directory, as last written or read.
 pub(crate) struct Checkpoints {
     recovery_points: CheckpointFile,
@@ -24,27 +96,8 @@ pub(crate) struct Checkpoints {
     lost_ends: CheckpointFile,
     /// Whether the recovery points were corrupt, so that every log must be checked.
     suspect: bool,
-    /// The number of the last [`Changes`] made, and of the last ones written.
-    made: u64,
-    written: u64,
-}
-
-/// New contents of checkpoint files, to be written later.
-pub(crate) struct Changes {
-    number: u64,
-    lost_ends: Option<OffsetCheckpoint>,
-    high_watermarks: Option<OffsetCheckpoint>,
-    log_starts: Option<OffsetCheckpoint>,
-    recovery_points: Option<OffsetCheckpoint>,
-}
-
-impl Changes {
-    /// Whether every file is up to date.
-    pub(crate) fn is_empty(&self) -> bool {
-        let files =
-            [&self.lost_ends, &self.high_watermarks, &self.log_starts, &self.recovery_points];
-        files.into_iter().all(Option::is_none)
-    }
+    /// The published version that the files are known to have; 0 if none.
+    version: u64,
 }
 
 /// A log's name and its checkpoint.
@@ -85,20 +138,18 @@ impl CheckpointFile {
         let mut written = self.written.iter();
         let same = |(log, offset)| written.next().is_some_and(|known| known == (log, &offset));
         let mut offsets = offsets;
-        offsets.all(same) && written.next().is_none()
+        !self.corrupt && offsets.all(same) && written.next().is_none()
     }
 
-    /// The file's new content; `None` if it has not changed.
-    fn change<'a>(
-        &self,
+    /// Replaces the file's content, unless it has not changed.
+    fn write<'a>(
+        &mut self,
+        disk: &Disk,
         offsets: impl Iterator<Item = (&'a TopicPartition, Offset)> + Clone,
-    ) -> Option<OffsetCheckpoint> {
-        let is_current = !self.corrupt && self.matches(offsets.clone());
-        (!is_current).then(|| offsets.map(|(log, offset)| (log.clone(), offset)).collect())
-    }
-
-    fn write(&mut self, disk: &Disk, change: Option<OffsetCheckpoint>) -> Result<(), Error> {
-        if let Some(offsets) = change {
+    ) -> Result<(), Error> {
+        if !self.matches(offsets.clone()) {
+            let offsets: OffsetCheckpoint =
+                offsets.map(|(log, offset)| (log.clone(), offset)).collect();
             write_offsets(disk, &self.path, &offsets)?;
             self.written = offsets;
             self.corrupt = false;
@@ -126,15 +177,7 @@ impl Checkpoints {
         let lost_ends = CheckpointFile::read(disk, dir.join(LOST_RECORDS_FILE))
             .map_err(|error| with_advice(error, LOST_ENDS_ADVICE))?;
         let suspect = recovery_points.corrupt;
-        Ok(Self {
-            recovery_points,
-            log_starts,
-            high_watermarks,
-            lost_ends,
-            suspect,
-            made: 0,
-            written: 0,
-        })
+        Ok(Self { recovery_points, log_starts, high_watermarks, lost_ends, suspect, version: 0 })
     }
 
     /// The logs that the files name besides `known`, which must be sorted; some more than once.
@@ -180,34 +223,22 @@ impl Checkpoints {
         }
     }
 
-    /// What has changed since the files were written. The logs must be sorted by name.
-    pub(crate) fn changes(&mut self, logs: &[NamedCheckpoint<'_>]) -> Changes {
-        self.made += 1;
-        Changes {
-            number: self.made,
-            lost_ends: self.lost_ends.change(pick(logs, |checkpoint| checkpoint.lost_end)),
-            high_watermarks: self
-                .high_watermarks
-                .change(pick(logs, |checkpoint| checkpoint.high_watermark)),
-            log_starts: self.log_starts.change(pick(logs, |checkpoint| checkpoint.log_start)),
-            recovery_points: self
-                .recovery_points
-                .change(pick(logs, |checkpoint| checkpoint.recovery_point)),
-        }
+    /// Whether every file is up to date. The logs must be sorted by name.
+    fn are_current(&self, logs: &[NamedCheckpoint<'_>]) -> bool {
+        self.lost_ends.matches(pick(logs, |checkpoint| checkpoint.lost_end))
+            && self.high_watermarks.matches(pick(logs, |checkpoint| checkpoint.high_watermark))
+            && self.log_starts.matches(pick(logs, |checkpoint| checkpoint.log_start))
+            && self.recovery_points.matches(pick(logs, |checkpoint| checkpoint.recovery_point))
     }
 
-    /// Writes changes, unless later ones have already been written.
+    /// Writes the files that have changed. The logs must be sorted by name.
     ///
     /// The recovery points come last: a log must not be trusted above its own end.
-    pub(crate) fn write(&mut self, disk: &Disk, changes: Changes) -> Result<(), Error> {
-        if changes.number < self.written {
-            return Ok(());
-        }
-        self.written = changes.number;
-        self.lost_ends.write(disk, changes.lost_ends)?;
-        self.high_watermarks.write(disk, changes.high_watermarks)?;
-        self.log_starts.write(disk, changes.log_starts)?;
-        self.recovery_points.write(disk, changes.recovery_points)
+    fn write(&mut self, disk: &Disk, logs: &[NamedCheckpoint<'_>]) -> Result<(), Error> {
+        self.lost_ends.write(disk, pick(logs, |checkpoint| checkpoint.lost_end))?;
+        self.high_watermarks.write(disk, pick(logs, |checkpoint| checkpoint.high_watermark))?;
+        self.log_starts.write(disk, pick(logs, |checkpoint| checkpoint.log_start))?;
+        self.recovery_points.write(disk, pick(logs, |checkpoint| checkpoint.recovery_point))
     }
 }
 

@@ -1,5 +1,5 @@
-//! The commands that clients of a log directory send to its writer, and the queue that orders
-//! them.
+//! The commands that clients of a log directory send to its writers, and the queue that orders
+//! those of one writer.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -64,8 +64,8 @@ pub enum OldLogFate {
     },
 }
 
-/// Receives the result of a command. Called on the writer's thread, so it must be quick and must
-/// not block.
+/// Receives the result of a command. Called on a writer's thread, so it must be quick and must not
+/// block.
 pub type Reply<T> = Box<dyn FnOnce(Result<T, Error>) + Send>;
 
 /// Whether `found` differs from `known` in exactly one character, as after a flipped bit in its

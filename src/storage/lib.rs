@@ -1,9 +1,9 @@
-//! Partition logs on disk: their files, their readers, and the single writer of each log
-//! directory. Uses `std::fs`, no async.
+//! Partition logs on disk: their files, their readers, and the writers of each log directory. Uses
+//! `std::fs`, no async.
 //!
-//! Start with [`LogDir`], which queues commands and grants leases. Its writer applies the commands
-//! to the logs, and [`ReadView`] serves reads. The other modules hold the log's file formats, the
-//! disk they are on, and the rules for producers and epochs.
+//! Start with [`LogDir`], which queues commands and grants leases. Each log has one writer, which
+//! applies the commands to it, and [`ReadView`] serves reads. The other modules hold the log's
+//! file formats, the disk they are on, and the rules for producers and epochs.
 
 pub mod lease;
 pub mod log_dir;

@@ -1,5 +1,5 @@
-//! The handle through which clients reach a log directory's writer. It manages the queue and the
-//! writer's lifecycle (opening, its thread, stopping, crashing), but never changes a log itself.
+//! The handle through which clients reach the writers of a log directory. It queues each command
+//! for the writer of its log (see `writer/assignment.rs`), but never changes a log itself.
 //!
 //! | name in the directory | content |
 //! |---|---|
@@ -15,18 +15,16 @@
 //! | `.ballast` | holds space on a disk that is filling, see `disk_space.rs` |
 //! | `.lock` | locked while a process uses the directory; has the machine's boot id |
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::thread::{JoinHandle, ThreadId};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use protocol::ids::{BrokerEpoch, LeaderEpoch, Offset, TimestampMs, TopicPartition};
 
 use crate::cleaning::Cleaning;
-use crate::command::{Command, LeaseRequest, Queue};
+use crate::command::{Command, LeaseRequest};
 use crate::config::{CleanupConfig, LogConfig};
 use crate::disk::Disk;
 use crate::disk_space::DiskSpace;
@@ -35,9 +33,11 @@ use crate::lease::{Append, Appended, Follows, Lease, Lineage, OldLogFate, Reply,
 use crate::log_id::LogId;
 use crate::open_files::OpenFiles;
 use crate::set_aside::registry::SetAsideFiles;
-use crate::writer::{CloseReply, Writer};
+use crate::writer::assignment::writer_of;
+use crate::writer::sync_timers::RunningTimers;
 
 mod open;
+mod writers;
 
 pub use crate::writer::sync_timers::StartSyncTimer;
 pub use open::holds_logs;
@@ -50,13 +50,13 @@ const CHECKPOINT_INTERVAL_MS: i64 = 5_000;
 /// Where commands run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Driver {
-    /// On the directory's own thread.
+    /// On a thread for each writer.
     Thread,
     /// On the caller's thread in [`LogDir::run_pending`], for simulations.
     Inline,
 }
 
-/// Called with the reason when a directory's writer has failed.
+/// Called with the reason when a writer has failed.
 pub type OnFailed = Arc<dyn Fn(&str) + Send + Sync>;
 
 /// Options for opening a directory.
@@ -64,13 +64,15 @@ pub type OnFailed = Arc<dyn Fn(&str) + Send + Sync>;
 pub struct LogDirOptions {
     /// Where commands run.
     pub driver: Driver,
+    /// How many writers share the logs; 0 counts as 1.
+    pub writers: usize,
     /// The process's open files, shared by all its directories.
     pub open_files: Arc<OpenFiles>,
     /// Settings for recovering logs, until a lease provides theirs.
     pub config: LogConfig,
     /// How often [`LogDir::tick`] writes the checkpoints.
     pub checkpoint_interval_ms: i64,
-    /// Called with the message when the writer has panicked. The directory is then closed, and its
+    /// Called with the message when a writer has panicked. The directory is then closed, and its
     /// logs accept nothing until it is reopened.
     pub on_failed: Option<OnFailed>,
     /// Called when a command was queued, so that [`LogDir::run_pending`] is called soon. Only with
@@ -84,6 +86,7 @@ impl Default for LogDirOptions {
     fn default() -> Self {
         Self {
             driver: Driver::Thread,
+            writers: 1,
             open_files: OpenFiles::new(OPEN_FILES),
             config: LogConfig::default(),
             checkpoint_interval_ms: CHECKPOINT_INTERVAL_MS,
@@ -96,8 +99,9 @@ impl Default for LogDirOptions {
 
 /// A handle to one log directory; cheap to clone.
 ///
-/// Commands are queued, and their replies are called on the writer's thread. Commands for one
-/// lease run in order; creating and deleting logs is ordered separately. Dropping the last handle
+/// Commands are queued, and their replies are called on a writer's thread. Commands for one lease
+/// run in order; creating and deleting logs is ordered separately. Commands for different logs may
+/// run at the same time, unless one log is the staging log of the other. Dropping the last handle
 /// is a [crash](LogDir::crash).
 #[derive(Clone)]
 pub struct LogDir {
@@ -107,7 +111,6 @@ pub struct LogDir {
 struct Shared {
     disk: Disk,
     path: PathBuf,
-    queue: Arc<Queue>,
     broker_epoch: Arc<AtomicI64>,
     previous_broker_epoch: Option<BrokerEpoch>,
     was_killed: bool,
@@ -118,14 +121,8 @@ struct Shared {
     set_aside: Arc<SetAsideFiles>,
     space: Arc<DiskSpace>,
     on_queued: Option<Arc<dyn Fn() + Send + Sync>>,
-    on_failed: Option<OnFailed>,
-    writer: WriterHandle,
-}
-
-/// Where the writer runs.
-enum WriterHandle {
-    Thread { id: ThreadId, thread: Mutex<Option<JoinHandle<()>>> },
-    Inline(Mutex<Option<Box<Writer>>>),
+    timers: Arc<RunningTimers>,
+    writers: writers::Writers,
 }
 
 impl LogDir {
@@ -154,7 +151,7 @@ impl LogDir {
     /// Has the free space measured before any later append. Call this regularly: only then does
     /// an idle directory notice that its disk is full, or has space again.
     pub fn measure_space(&self) {
-        self.push(Command::MeasureSpace);
+        self.push_to_all(|| Command::MeasureSpace);
     }
 
     /// The directory's path.
@@ -237,28 +234,40 @@ impl LogDir {
         lineage: Lineage,
         reply: Reply<Lease>,
     ) {
-        self.push(Command::Lease(Box::new(LeaseRequest { id, config, lineage, reply })));
+        let writer = self.writer_of(&id);
+        if let Lineage::Staging { live: other, .. } | Lineage::Swapped { staging: other, .. } =
+            &lineage
+        {
+            assert_eq!(writer, self.writer_of(other), "{id} and {other} need the same writer");
+        }
+        self.push(writer, Command::Lease(Box::new(LeaseRequest { id, config, lineage, reply })));
     }
 
     /// Makes a log durable at least up to `end`, in the background. Replies with the offset below
     /// which it is durable; that is lower only if the log ends below `end`.
     pub fn sync(&self, id: LogId, end: Offset, reply: Reply<Offset>) {
-        self.push(Command::Sync { id, end, reply });
+        self.push(self.writer_of(&id), Command::Sync { id, end, reply });
     }
 
     /// Applies new settings, from the next append on.
     pub fn configure(&self, lease: &Lease, config: LogConfig, reply: Reply<()>) {
-        self.push(Command::Configure { lease: lease.clone(), config, reply });
+        self.push(
+            self.writer_of(&lease.id),
+            Command::Configure { lease: lease.clone(), config, reply },
+        );
     }
 
     /// Replies once the earlier commands of this lease have run.
     pub fn settle(&self, lease: &Lease, reply: Reply<()>) {
-        self.push(Command::Settle { lease: lease.clone(), reply });
+        self.push(self.writer_of(&lease.id), Command::Settle { lease: lease.clone(), reply });
     }
 
     /// Appends batches.
     pub fn append(&self, lease: &Lease, append: Append, reply: Reply<Appended>) {
-        self.push(Command::Append { lease: lease.clone(), append, reply });
+        self.push(
+            self.writer_of(&lease.id),
+            Command::Append { lease: lease.clone(), append, reply },
+        );
     }
 
     /// Truncates the log to `to`, or lower if that is inside a batch. A log that ends at or below
@@ -267,13 +276,19 @@ impl LogDir {
     /// # Errors
     /// [`Error::OffsetOutOfRange`] if `to` is below the log's start: reset the log instead.
     pub fn truncate(&self, lease: &Lease, to: Offset, follows: Follows, reply: Reply<Truncated>) {
-        self.push(Command::Truncate { lease: lease.clone(), to, follows, reply });
+        self.push(
+            self.writer_of(&lease.id),
+            Command::Truncate { lease: lease.clone(), to, follows, reply },
+        );
     }
 
     /// Empties the log, which then starts (and ends) at `start`. A follower's log notes what it
     /// lacks until then, see [`ReadView::loss`](crate::ReadView::loss).
     pub fn reset(&self, lease: &Lease, start: Offset, follows: Follows, reply: Reply<Truncated>) {
-        self.push(Command::Reset { lease: lease.clone(), start, follows, reply });
+        self.push(
+            self.writer_of(&lease.id),
+            Command::Reset { lease: lease.clone(), start, follows, reply },
+        );
     }
 
     /// Removes everything from [`ReadView::repair_start`](crate::ReadView::repair_start) on from a
@@ -283,7 +298,10 @@ impl LogDir {
     /// # Errors
     /// [`Error::Contended`] if the damage is gone, or more has turned up below `from`.
     pub fn drop_damaged(&self, lease: &Lease, from: Offset, reply: Reply<Truncated>) {
-        self.push(Command::DropDamaged { lease: lease.clone(), from, reply });
+        self.push(
+            self.writer_of(&lease.id),
+            Command::DropDamaged { lease: lease.clone(), from, reply },
+        );
     }
 
     /// How many files were set aside because of damage since the directory was opened.
@@ -297,112 +315,134 @@ impl LogDir {
     /// # Errors
     /// [`Error::OffsetOutOfRange`] above the high watermark.
     pub fn set_log_start(&self, lease: &Lease, start: Offset, reply: Reply<Offset>) {
-        self.push(Command::SetLogStart { lease: lease.clone(), start, reply });
+        self.push(
+            self.writer_of(&lease.id),
+            Command::SetLogStart { lease: lease.clone(), start, reply },
+        );
     }
 
     /// Starts leader epoch `epoch` at the log's end. A new leader does this first, except on a
     /// mirror that is not stopped, whose epochs come only from its batches.
     pub fn start_leader_epoch(&self, lease: &Lease, epoch: LeaderEpoch, reply: Reply<()>) {
-        self.push(Command::StartLeaderEpoch { lease: lease.clone(), epoch, reply });
+        self.push(
+            self.writer_of(&lease.id),
+            Command::StartLeaderEpoch { lease: lease.clone(), epoch, reply },
+        );
     }
 
     /// Decides about the log that `id` has replaced in a takeover, which stays until then. Does
     /// nothing if there is none.
     pub fn dispose_of_old_log(&self, id: LogId, fate: OldLogFate) {
-        self.push(Command::DisposeOfOldLog(id, fate));
+        self.push(self.writer_of(&id), Command::DisposeOfOldLog(id, fate));
     }
 
     /// Lists the logs of some topics, after the leases that were requested so far. That includes
     /// logs that are being seeded, and [missing](Self::missing) ones, which have the zero id.
     pub fn list(&self, has_topic: fn(&str) -> bool, reply: Reply<Vec<LogId>>) {
-        self.push(Command::List { has_topic, reply });
+        self.request_from_all(
+            |reply| Command::List { has_topic, reply },
+            move |lists: Result<Vec<Vec<LogId>>, Error>| reply(lists.map(|lists| lists.concat())),
+        );
     }
 
     /// Deletes a log and its files; its leases become stale. Succeeds even if the log does not
     /// exist or belongs to another topic id; the zero id matches any log of the name.
     pub fn delete(&self, id: LogId, reply: Reply<()>) {
-        self.push(Command::Delete { id, reply });
+        self.push(self.writer_of(&id), Command::Delete { id, reply });
     }
 
     /// Renames the directory of a log that the cluster does not know, so that it is not served and
     /// a new log can have its name. It is removed after a month. Succeeds even if the log does not
     /// exist or belongs to another topic id.
     pub fn set_aside(&self, id: LogId, now: TimestampMs, reply: Reply<()>) {
-        self.push(Command::SetAside { id, now, reply });
+        self.push(self.writer_of(&id), Command::SetAside { id, now, reply });
     }
 
     /// Runs the periodic work due at `now`: retention, compaction, checkpoints, removal of files,
     /// expiry of producers. Nothing happens more often than this is called.
     pub fn tick(&self, now: TimestampMs, cleanup: CleanupConfig, reply: Reply<()>) {
-        self.push(Command::Tick { now, cleanup, reply });
+        self.request_from_all(
+            |reply| Command::Tick { now, cleanup, reply },
+            move |all| reply(all.map(drop)),
+        );
     }
 
     /// Runs retention or compaction on a log now. Replies whether that is complete; if not, the
     /// log was not ready or needs another pass, and the caller repeats the request.
     pub fn clean(&self, cleaning: Cleaning, reply: Reply<bool>) {
-        self.push(Command::Clean { cleaning: Box::new(cleaning), reply });
+        let writer = self.writer_of(&cleaning.id);
+        self.push(writer, Command::Clean { cleaning: Box::new(cleaning), reply });
     }
 
     /// Reports that the timer started with `delay` has expired, see [`StartSyncTimer`].
     pub fn sync_due(&self, delay: Duration) {
-        self.push(Command::SyncDue(delay));
+        self.shared.timers.on_expired(delay);
+        self.push_to_all(|| Command::SyncDue(delay));
     }
 
-    /// Stops the writer after the commands queued so far; later ones fail with
+    /// Stops the writers after the commands queued so far; later ones fail with
     /// [`Error::DirectoryClosed`]. A clean stop syncs every log and writes the clean-shutdown
     /// file, so that the next start has nothing to recover. Once the reply arrives, the directory
     /// may be reopened.
     pub fn close(&self, clean: bool, reply: Reply<()>) {
         self.shared.disk.skip_delays();
-        self.push(Command::Close { clean, reply });
+        self.request_from_all(
+            |reply| Command::Close { clean, reply },
+            move |all| reply(all.map(drop)),
+        );
     }
 
     /// Stops like a killed process: drops the queue without replying, closes the files unsynced,
-    /// writes no clean-shutdown file. Waits for a write in progress; then the directory may be
+    /// writes no clean-shutdown file. Waits for writes in progress; then the directory may be
     /// reopened.
     pub fn crash(&self) {
-        self.shared.crash();
+        self.shared.writers.crash(&self.shared.disk);
     }
 
     /// With [`Driver::Inline`], runs everything queued on this thread and returns whether there
     /// was anything. Does nothing with [`Driver::Thread`], or when called from a reply.
     pub fn run_pending(&self) -> bool {
-        let WriterHandle::Inline(writer) = &self.shared.writer else { return false };
-        let Some(mut slot) = writer.try_lock() else { return false };
-        let Some(writer) = &mut *slot else { return false };
-        let mut any = false;
-        loop {
-            let group = self.shared.queue.take_ready();
-            if group.commands.is_empty() {
-                return any;
-            }
-            any = true;
-            match catch_panic(|| writer.run(group)) {
-                Ok(None) => {}
-                Ok(Some(close)) => {
-                    *slot = None;
-                    drop(slot);
-                    finish(&self.shared.queue, &self.shared.path, close);
-                    return true;
-                }
-                Err(why) => {
-                    *slot = None;
-                    drop(slot);
-                    drop(self.shared.queue.close());
-                    report(self.shared.on_failed.as_ref(), &why);
-                    return true;
-                }
-            }
-            if self.shared.queue.is_closed() {
-                // A reply crashed the directory.
-                *slot = None;
-                return true;
-            }
-        }
+        self.shared.writers.run_pending()
     }
 
-    fn push(&self, command: Command) {
-        match self.shared.queue.push(command) {
+    fn writer_count(&self) -> usize {
+        self.shared.writers.queues().len()
+    }
+
+    fn writer_of(&self, id: &LogId) -> usize {
+        writer_of(&id.topic, id.partition, self.writer_count())
+    }
+
+    fn push_to_all(&self, command: impl Fn() -> Command) {
+        (0..self.writer_count()).for_each(|writer| self.push(writer, command()));
+    }
+
+    /// Queues a command for every writer. When the last one has replied, `reply` gets all results,
+    /// or one of the errors.
+    fn request_from_all<T: Send + 'static>(
+        &self,
+        command: impl Fn(Reply<T>) -> Command,
+        reply: impl FnOnce(Result<Vec<T>, Error>) + Send + 'static,
+    ) {
+        let count = self.writer_count();
+        let pending = Arc::new(Mutex::new((Vec::<Result<T, Error>>::new(), Some(reply))));
+        self.push_to_all(|| {
+            let pending = Arc::clone(&pending);
+            command(Box::new(move |result: Result<T, Error>| {
+                let mut pending = pending.lock();
+                pending.0.push(result);
+                if pending.0.len() < count {
+                    return;
+                }
+                let (results, reply) = (std::mem::take(&mut pending.0), pending.1.take());
+                drop(pending);
+                reply.expect("only the last writer replies")(results.into_iter().collect());
+            }))
+        });
+    }
+
+    fn push(&self, writer: usize, command: Command) {
+        match self.shared.writers.queues()[writer].push(command) {
             Ok(()) => {
                 if let Some(on_queued) = &self.shared.on_queued {
                     on_queued();
@@ -415,60 +455,10 @@ impl LogDir {
     }
 }
 
-impl Shared {
-    fn crash(&self) {
-        // Dropped without a reply: callers see their reply port close.
-        drop(self.queue.close());
-        self.disk.skip_delays();
-        match &self.writer {
-            // If it is locked, `run_pending` is running: it will see the closed queue and drop the
-            // writer.
-            WriterHandle::Inline(writer) => {
-                if let Some(mut writer) = writer.try_lock() {
-                    *writer = None;
-                }
-            }
-            WriterHandle::Thread { id, thread } if *id != std::thread::current().id() => {
-                let mut thread = thread.lock();
-                if thread.take().is_some_and(|thread| thread.join().is_err()) {
-                    tracing::error!(path = %self.path.display(), "the log writer had panicked");
-                }
-            }
-            // Called from a reply: the thread ends when the reply returns.
-            WriterHandle::Thread { .. } => {}
-        }
-    }
-}
-
 impl Drop for Shared {
     fn drop(&mut self) {
-        self.crash();
+        self.writers.crash(&self.disk);
     }
-}
-
-/// Runs the writer and returns the message of a panic, which is a bug. What its logs have in
-/// memory is then unknown, so the writer must not run again.
-fn catch_panic<T>(run: impl FnOnce() -> T) -> Result<T, String> {
-    catch_unwind(AssertUnwindSafe(run)).map_err(|panic| {
-        let text = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
-        let text = text.or_else(|| panic.downcast_ref::<String>().cloned());
-        text.unwrap_or_else(|| "it panicked without a message".to_owned())
-    })
-}
-
-fn report(on_failed: Option<&OnFailed>, why: &str) {
-    tracing::error!(why, "the log writer has failed");
-    if let Some(on_failed) = on_failed {
-        on_failed(why);
-    }
-}
-
-/// Closes a directory whose writer is gone.
-fn finish(queue: &Queue, path: &Path, close: CloseReply) {
-    for command in queue.close() {
-        command.refuse(Error::DirectoryClosed { path: path.to_owned() });
-    }
-    (close.reply)(close.outcome);
 }
 
 #[cfg(test)]

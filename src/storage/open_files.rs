@@ -283,12 +283,15 @@ pub(crate) struct Files {
     pub(crate) open: Arc<OpenFiles>,
     pub(crate) space: Arc<DiskSpace>,
     pub(crate) set_aside: Arc<SetAsideFiles>,
+    /// Whether a sync has failed since the directory was opened. Locked while the lock file is
+    /// changed, so that one writer cannot overwrite what another has recorded there.
+    pub(crate) sync_failed: Arc<Mutex<bool>>,
 }
 
 impl Files {
     pub(crate) fn new(disk: Disk, directory: &Path, open: Arc<OpenFiles>) -> Self {
         let space = Arc::new(DiskSpace::new(disk.clone(), directory));
-        Self { disk, open, space, set_aside: Arc::default() }
+        Self { disk, open, space, set_aside: Arc::default(), sync_failed: Arc::default() }
     }
 }
 

@@ -1,6 +1,6 @@
 //! The writer's side of a partition's log: the only code that changes its files and the readers'
 //! view. An append reaches the files first, then readers, then its caller; lease checks are left
-//! to the directory's writer.
+//! to the log's writer.
 //!
 //! A directory `<topic>-<partition>` holds, as Kafka's does:
 //!
@@ -172,11 +172,6 @@ impl PartitionLog {
     /// Whether the log lost records, or may have lost some.
     pub(crate) fn may_lack_records(&self) -> bool {
         self.is_unopened() || self.view.loss().is_some()
-    }
-
-    /// Whether a sync has failed since the log was opened.
-    pub(crate) fn has_failed_sync(&self) -> bool {
-        self.sync_failed
     }
 
     /// Drops producers that have expired.
@@ -508,6 +503,8 @@ impl PartitionLog {
 
 /// Records for the next start that a sync of a log has failed.
 fn record_failed_sync(files: &Files, dir: &Path) {
+    let mut sync_failed = files.sync_failed.lock();
+    *sync_failed = true;
     if let Some(parent) = dir.parent() {
         last_use::record_failed_sync(&files.disk, parent);
     }

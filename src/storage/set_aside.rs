@@ -136,11 +136,13 @@ pub(crate) fn find_old<'a>(
     logs: impl Iterator<Item = &'a PartitionLog>,
     now: TimestampMs,
 ) -> Vec<PathBuf> {
-    let directories = std::mem::take(&mut *files.set_aside.directories.lock());
+    let mut registered = files.set_aside.directories.lock();
+    registered.retain(|directory| files.disk.exists(directory).unwrap_or(true));
+    let directories = registered.clone();
+    drop(registered);
     let mut old = Vec::new();
     for log in logs.filter(|log| directories.contains(&*log.directory())) {
         let directory = log.directory();
-        files.set_aside.directories.lock().insert(directory.to_path_buf());
         if log.closed_because().is_some()
             || log.may_lack_records()
             || log.view.repair_start().is_some()

@@ -1,38 +1,36 @@
-//! The single writer for all logs in a directory: runs commands in order, combines appends to a
-//! log into one write, and maintains the directory's checkpoints. It blocks only on the disk; the
-//! periodic work is in `writer/upkeep.rs`.
+//! A writer, the only one that changes its share of a directory's logs: runs commands in order,
+//! combines appends to a log into one write, and maintains the checkpoints of its logs. It blocks
+//! only on the disk; the periodic work is in `writer/upkeep.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
 
-use parking_lot::Mutex;
-use protocol::ids::{BrokerEpoch, Offset, TopicPartition};
+use protocol::ids::{Offset, TopicPartition};
 
 use crate::background::{Background, Job, Outcome};
-use crate::checkpoint::mark_clean_shutdown;
-use crate::checkpoints::{Checkpoints, NamedCheckpoint};
+use crate::checkpoints::{NamedCheckpoint, SharedCheckpoints};
 use crate::command::{Command, Group};
 use crate::disk::DiskLock;
 use crate::error::Error;
-use crate::last_use;
 use crate::lease::{Lease, OldLogFate, Reply};
 use crate::open_files::Files;
 use crate::partition_log::{LogCheckpoint, PartitionLog, Stop};
 use crate::pending_write::PendingWrite;
-use crate::saved_states::SavedStates;
 
 use self::seeds::PendingSeed;
 use self::sync_requests::SyncRequest;
-use self::sync_timers::{StartSyncTimer, SyncTimers};
+use self::sync_timers::{RunningTimers, SyncTimers};
 use self::takeovers::Takeover;
 use self::truncations::PendingTruncation;
 use self::upkeep::Upkeep;
 use crate::log_id::LogId;
 
 mod appends;
+pub(crate) mod assignment;
 mod directories;
+pub(crate) mod lifecycle;
 mod seeds;
 mod swaps;
 mod sync_requests;
@@ -44,11 +42,10 @@ mod upkeep;
 /// Suffix of a directory that is being deleted: `t-0.7-delete`.
 pub(crate) const DELETE_SUFFIX: &str = "-delete";
 
-/// From this many changed logs on, a clean stop syncs the whole file system once, instead of
-/// several files of each log. That also waits for what other programs have written.
-pub(crate) const JOINT_SYNC_LOGS_MIN: usize = 1_000;
-
 pub(crate) struct Writer {
+    /// Its position among the directory's writers. The first one also does the work that belongs
+    /// to no log.
+    index: usize,
     pub(crate) path: PathBuf,
     pub(crate) files: Files,
     /// By slot; each lease holds its log's slot.
@@ -61,9 +58,6 @@ pub(crate) struct Writer {
     dirty: Vec<usize>,
     /// Slots of logs whose staged appends were handed to the copy thread instead.
     copying: BTreeMap<usize, Arc<PendingWrite>>,
-    /// The last number given to a lease or to a deleted log's directory.
-    last_number: u64,
-    checkpoints: Arc<Mutex<Checkpoints>>,
     /// Whether to write the checkpoints at the end of the group: a log was truncated or removed.
     checkpoints_due: bool,
     /// Whether the last attempt failed.
@@ -77,10 +71,8 @@ pub(crate) struct Writer {
     /// these logs: until then they prove to the next start that the logs were not lost. Each with
     /// its log's `file.delete.delay.ms`.
     deleted: Vec<(PathBuf, i64)>,
-    checkpoint_interval_ms: i64,
     upkeep: Upkeep,
     sync_timers: SyncTimers,
-    broker_epoch: Arc<AtomicI64>,
     /// Whether the lock file must still record the node's registration. That waits until the node
     /// has registered and every log is open.
     must_record_registration: bool,
@@ -98,73 +90,62 @@ pub(crate) struct Writer {
     old_logs: BTreeMap<LogId, OldLogFate>,
     /// Callers that wait for a running sync, by slot.
     sync_requests: BTreeMap<usize, Vec<SyncRequest>>,
-    /// A close that waits for recoveries, and whether it is a clean one.
-    closing: Option<(bool, Reply<()>)>,
+    /// A close that waits for recoveries.
+    closing: Option<CloseRequest>,
     pub(crate) background: Background,
+    /// The last field, so that the directory stays locked until the background threads have ended.
+    shared: Arc<SharedState>,
+}
+
+/// What the writers of a directory share. No append needs any of it.
+struct SharedState {
+    /// The last number given to a lease or to a deleted log's directory.
+    last_number: AtomicU64,
+    checkpoints: Arc<SharedCheckpoints>,
+    checkpoint_interval_ms: i64,
+    broker_epoch: Arc<AtomicI64>,
+    /// How many writers must still update their checkpoints before the lock file may record the
+    /// node's registration.
+    unregistered_writers: AtomicUsize,
     lock: DiskLock,
 }
 
 /// Sends a reply once what it reports is durable, or cannot be made so.
 type Confirmation = Box<dyn FnOnce(Result<(), Error>) + Send>;
 
-/// The pending reply to a close, sent after the writer is dropped, so that the caller can reopen
-/// the directory immediately.
-pub(crate) struct CloseReply {
+/// A request to close the directory, which is completed once all its writers have ended.
+pub(crate) struct CloseRequest {
+    pub(crate) clean: bool,
     pub(crate) reply: Reply<()>,
-    pub(crate) outcome: Result<(), Error>,
-}
-
-/// The initial state of a [`Writer`].
-pub(crate) struct WriterParts {
-    pub(crate) path: PathBuf,
-    pub(crate) files: Files,
-    pub(crate) logs: Vec<PartitionLog>,
-    pub(crate) missing: BTreeMap<TopicPartition, Offset>,
-    /// Directories whose deletion did not finish.
-    pub(crate) deleted: Vec<PathBuf>,
-    /// The highest number in their names, which must not be reused.
-    pub(crate) last_number: u64,
-    pub(crate) checkpoint_interval_ms: i64,
-    pub(crate) checkpoints: Checkpoints,
-    /// The broker epoch that a clean stop records.
-    pub(crate) broker_epoch: Arc<AtomicI64>,
-    pub(crate) background: Background,
-    pub(crate) start_sync_timer: Option<StartSyncTimer>,
-    pub(crate) lock: DiskLock,
 }
 
 impl Writer {
-    pub(crate) fn new(parts: WriterParts) -> Self {
-        let slots: BTreeMap<_, _> =
-            parts.logs.iter().enumerate().map(|(slot, log)| (log.id.key(), slot)).collect();
-        let is_gone = |log: &&TopicPartition| !parts.missing.contains_key(*log);
-        let removed: BTreeSet<_> =
-            parts.checkpoints.others(slots.keys()).filter(is_gone).cloned().collect();
-        // Write losses to their file now: an operator accepts a loss by removing that file.
-        let checkpoints_due = !removed.is_empty()
-            || !parts.deleted.is_empty()
-            || !parts.missing.is_empty()
-            || parts.logs.iter().any(|log| log.view.loss().is_some());
+    /// A writer without logs.
+    fn new(
+        index: usize,
+        path: PathBuf,
+        files: Files,
+        timers: Arc<RunningTimers>,
+        background: Background,
+        shared: Arc<SharedState>,
+    ) -> Self {
         Self {
-            checkpoints: Arc::new(Mutex::new(parts.checkpoints)),
-            path: parts.path,
-            files: parts.files,
-            logs: parts.logs.into_iter().map(Some).collect(),
+            index,
+            path,
+            files,
+            logs: Vec::new(),
             free_slots: Vec::new(),
-            slots,
-            missing: parts.missing,
+            slots: BTreeMap::new(),
+            missing: BTreeMap::new(),
             dirty: Vec::new(),
             copying: BTreeMap::new(),
-            last_number: parts.last_number,
-            checkpoints_due,
+            checkpoints_due: false,
             checkpoints_owed: false,
             unconfirmed: Vec::new(),
-            removed,
-            deleted: parts.deleted.into_iter().map(|directory| (directory, 0)).collect(),
-            checkpoint_interval_ms: parts.checkpoint_interval_ms,
+            removed: BTreeSet::new(),
+            deleted: Vec::new(),
             upkeep: Upkeep::default(),
-            sync_timers: SyncTimers::new(parts.start_sync_timer),
-            broker_epoch: parts.broker_epoch,
+            sync_timers: SyncTimers::new(timers),
             must_record_registration: false,
             waiting: BTreeMap::new(),
             swapping: BTreeMap::new(),
@@ -174,53 +155,33 @@ impl Writer {
             old_logs: BTreeMap::new(),
             sync_requests: BTreeMap::new(),
             closing: None,
-            background: parts.background,
-            lock: parts.lock,
-        }
-    }
-
-    /// Records the machine's boot id in the lock file. After a kill within the same boot, a log
-    /// that ends below its checkpoints has lost records, so the checkpoints are first updated to
-    /// what recovery found.
-    pub(crate) fn record_boot(&mut self, is_registered: bool) {
-        // What a power cut took from an unopened log is not known yet.
-        let is_unknown = self.logs.iter().flatten().any(PartitionLog::is_unopened);
-        self.must_record_registration = !is_registered || is_unknown;
-        if is_unknown {
-            return;
-        }
-        let sync_failed = self.logs.iter().flatten().any(PartitionLog::has_failed_sync);
-        let recorded = self.write_checkpoints().and_then(|()| {
-            last_use::record(&self.files.disk, &self.path, is_registered, sync_failed)
-        });
-        if let Err(error) = recorded {
-            tracing::warn!(%error, "the next start will treat a kill as a power cut");
+            background,
+            shared,
         }
     }
 
     /// Runs a group of commands. Consecutive appends to a log are written together. Returns `Some`
-    /// if the directory was closed; the remaining commands were then refused.
-    pub(crate) fn run(&mut self, group: Group) -> Option<CloseReply> {
+    /// if the writer was closed; the remaining commands were then refused.
+    pub(crate) fn run(&mut self, group: Group) -> Option<CloseRequest> {
         let mut commands = group.commands.into_iter();
         while let Some(command) = commands.next() {
             if let Command::Close { clean, reply } = command {
-                self.closing = Some((clean, reply));
+                self.closing = Some(CloseRequest { clean, reply });
             } else if self.closing.is_some() && !matches!(command, Command::Done(_)) {
                 command.refuse(self.is_closed());
             } else {
                 self.run_one(command);
             }
             // A clean stop includes the logs that are being recovered.
-            if let Some((clean, reply)) =
-                self.closing.take_if(|(clean, _)| !*clean || self.waiting.is_empty())
+            if let Some(close) =
+                self.closing.take_if(|close| !close.clean || self.waiting.is_empty())
             {
                 self.refuse_waiting();
                 commands.for_each(|command| command.refuse(self.is_closed()));
                 self.checkpoints_due |= !self.removed.is_empty();
                 self.write_staged();
                 self.flush();
-                let outcome = if clean { self.stop_cleanly() } else { Ok(()) };
-                return Some(CloseReply { reply, outcome });
+                return Some(close);
             }
         }
         if !group.has_more_directories {
@@ -234,6 +195,11 @@ impl Writer {
     #[cfg(test)]
     pub(crate) fn log(&mut self, slot: usize) -> &mut PartitionLog {
         self.logs[slot].as_mut().expect("the slot of a log")
+    }
+
+    /// A number that no other lease or deleted directory has.
+    fn next_number(&self) -> u64 {
+        self.shared.last_number.fetch_add(1, Ordering::Relaxed) + 1
     }
 
     fn is_closed(&self) -> Error {
@@ -419,52 +385,20 @@ impl Writer {
         checkpoints
     }
 
+    /// Makes the current checkpoints of this writer's logs part of the next write of the files.
+    fn publish_checkpoints(&self) {
+        self.shared.checkpoints.publish(self.index, &self.current());
+    }
+
     fn write_checkpoints(&mut self) -> Result<(), Error> {
-        let mut files = self.checkpoints.lock();
-        let changes = files.changes(&self.current());
-        files.write(&self.files.disk, changes)?;
-        drop(files);
+        self.publish_checkpoints();
+        self.shared.checkpoints.write(&self.files.disk)?;
         self.checkpoints_owed = false;
         self.removed.clear();
         for (directory, delay_ms) in std::mem::take(&mut self.deleted) {
             self.remove_later(Job::RemoveDirectory(directory), delay_ms);
         }
         Ok(())
-    }
-
-    /// Completes and syncs the logs that have changed; returns one of the errors.
-    fn stop_logs(&mut self) -> Result<(), Error> {
-        let mut logs: Vec<_> =
-            self.logs.iter_mut().flatten().filter(|log| log.is_unfinished()).collect();
-        if logs.len() < JOINT_SYNC_LOGS_MIN || !self.lock.can_sync_file_system() {
-            return self.background.stop_all(&mut logs, PartitionLog::stop_cleanly);
-        }
-        let (mut logs, mut elsewhere): (Vec<_>, Vec<_>) =
-            logs.into_iter().partition(|log| self.lock.shares_file_system(&log.directory()));
-        let stopped = self.background.stop_all(&mut elsewhere, PartitionLog::stop_cleanly);
-        let completed = self.background.stop_all(&mut logs, PartitionLog::complete_files);
-        // A failure names no file, so it counts for every log.
-        let synced =
-            self.lock.sync_file_system().map_err(|error| Error::io("sync", &self.path, &error));
-        let ended = logs.into_iter().map(|log| log.end_stop(synced.clone()));
-        ended.fold(stopped.and(completed), Result::and)
-    }
-
-    /// Makes every log durable and saves their states, then writes the clean-shutdown file.
-    fn stop_cleanly(&mut self) -> Result<(), Error> {
-        // A closed log prevents the clean-shutdown file, but the others are still synced.
-        let stopped = self.stop_logs();
-        self.write_checkpoints()?;
-        stopped?;
-        let states = self.logs.iter().flatten().map(|log| (&log.id, log.saved_state()));
-        SavedStates::write(&self.files.disk, &self.path, states)?;
-        let broker_epoch = BrokerEpoch(self.broker_epoch.load(Ordering::Acquire));
-        mark_clean_shutdown(&self.files.disk, &self.path, broker_epoch)?;
-        if broker_epoch == BrokerEpoch::NONE {
-            return Ok(());
-        }
-        // If the file is removed, the next start must not take this stop for a kill.
-        last_use::record(&self.files.disk, &self.path, false, false)
     }
 }
 

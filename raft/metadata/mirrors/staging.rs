@@ -35,6 +35,7 @@ pub fn is_staging_name(name: &str) -> bool {
     name.rsplit_once(NAME_SEPARATOR).is_some_and(|(_, number)| number.parse::<u64>().is_ok())
 }
 
+/// The log directory relies on this form to give a staging log the writer of its live log.
 fn staging_name(live: &str, incarnation: MirrorIncarnation) -> TopicName {
     TopicName::from(format!("{live:.NAME_CHARS_MAX$}{NAME_SEPARATOR}{incarnation}"))
 }

@@ -47,6 +47,7 @@ struct State {
     syncs: u64,
     fail_write_at: Option<u64>,
     panic_write_at: Option<u64>,
+    before_write: Option<Box<dyn FnOnce() + Send>>,
     fail_sync_at: Option<u64>,
     halt_at_sync: Option<u64>,
     /// The number of changes of any kind so far.
@@ -175,6 +176,11 @@ impl MemoryDisk {
     pub fn panic_at_write(&self, nth: u64) {
         let mut state = self.state.lock();
         state.panic_write_at = Some(state.writes + nth);
+    }
+
+    /// Makes the next write call `hook` first. If that blocks, only this write hangs.
+    pub fn before_next_write(&self, hook: impl FnOnce() + Send + 'static) {
+        self.state.lock().before_write = Some(Box::new(hook));
     }
 
     /// While `true`, no file can grow.

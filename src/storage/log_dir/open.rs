@@ -1,5 +1,5 @@
 //! Opens a log directory: takes the lock, reads the clean-shutdown file and checkpoints, opens
-//! every log and starts the writer. Never runs a command.
+//! every log and starts the writers. Never runs a command.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -10,7 +10,8 @@ use std::sync::atomic::AtomicI64;
 use parking_lot::Mutex;
 use protocol::ids::{BrokerEpoch, Offset, TopicId, TopicPartition};
 
-use super::{Driver, LogDirOptions, OnFailed, Shared, WriterHandle, catch_panic, finish, report};
+use super::writers::Writers;
+use super::{Driver, LogDirOptions, Shared};
 use crate::background::{Background, for_each_on_threads};
 use crate::checkpoint::{
     CleanShutdown, LOG_START_FILE, PartitionMetadata, read_partition_metadata, take_clean_shutdown,
@@ -25,7 +26,9 @@ use crate::log_names;
 use crate::open_files::Files;
 use crate::partition_log::{Opening, PartitionLog, Stop};
 use crate::saved_states::SavedStates;
-use crate::writer::{DELETE_SUFFIX, Writer, WriterParts};
+use crate::writer::DELETE_SUFFIX;
+use crate::writer::lifecycle::{WriterParts, create_writers, record_boot};
+use crate::writer::sync_timers::RunningTimers;
 
 /// Maximum number of threads that open logs. Each log has some small files to read, so with a cold
 /// page cache the time depends on how many reads the disk has in flight, not on the cores.
@@ -41,7 +44,7 @@ pub(super) fn open(disk: Disk, path: &Path, options: LogDirOptions) -> Result<Sh
     files.space.measure();
     let (last_use, sync_failed) = last_use::read(&disk, path)?;
     let checkpoints = Checkpoints::read(&disk, path)?;
-    // From here on, every stop is unclean unless the writer records a clean one.
+    // From here on, every stop is unclean unless the writers record a clean one.
     let clean_shutdown = take_clean_shutdown(&disk, path)?;
     let previous_broker_epoch = clean_shutdown.map(|mark| mark.broker_epoch);
     let stop = last_stop(clean_shutdown, last_use);
@@ -52,16 +55,17 @@ pub(super) fn open(disk: Disk, path: &Path, options: LogDirOptions) -> Result<Sh
     let missing = find_missing(path, checkpoints.ends_of_others(&found, stop), &deleted);
     let incomplete = find_incomplete(path, &logs, clean_shutdown);
     let missing_logs = missing.keys().cloned().collect();
-    let queue = Arc::new(Queue::default());
+    let queues: Vec<Arc<Queue>> = (0..options.writers.max(1)).map(|_| Arc::default()).collect();
+    let timers = Arc::new(RunningTimers::new(options.start_sync_timer.clone()));
     let broker_epoch = Arc::new(AtomicI64::new(BrokerEpoch::NONE.0));
     let name = path.file_name().map_or("logs".into(), |name| name.to_string_lossy());
-    let background = match options.driver {
-        Driver::Inline => Background::Inline,
-        Driver::Thread => Background::threads(&name, &queue),
+    let backgrounds: Vec<Background> = match options.driver {
+        Driver::Inline => queues.iter().map(|_| Background::Inline).collect(),
+        Driver::Thread => Background::threads(&name, &queues),
     };
     let is_intact = clean_shutdown.is_some() || (found.is_empty() && missing.is_empty());
     let Files { set_aside, space, .. } = files.clone();
-    let mut writer = Writer::new(WriterParts {
+    let mut writers = create_writers(WriterParts {
         path: path.to_owned(),
         files,
         logs,
@@ -71,27 +75,22 @@ pub(super) fn open(disk: Disk, path: &Path, options: LogDirOptions) -> Result<Sh
         checkpoint_interval_ms: options.checkpoint_interval_ms,
         checkpoints,
         broker_epoch: Arc::clone(&broker_epoch),
-        background,
-        start_sync_timer: options.start_sync_timer.clone(),
+        backgrounds,
+        timers: Arc::clone(&timers),
         lock,
     });
-    writer.flush();
     let was_registered = previous_broker_epoch.is_some_and(|it| it != BrokerEpoch::NONE);
     match last_use {
         // What could not be synced has been written again.
-        LastUse::SameBoot if sync_failed => writer.record_boot(true),
+        LastUse::SameBoot if sync_failed => record_boot(&mut writers, true),
         LastUse::SameBoot => {}
-        LastUse::OtherBoot if is_intact => writer.record_boot(true),
-        LastUse::OtherBoot | LastUse::Unregistered => writer.record_boot(was_registered),
+        LastUse::OtherBoot if is_intact => record_boot(&mut writers, true),
+        LastUse::OtherBoot | LastUse::Unregistered => record_boot(&mut writers, was_registered),
     }
-    let writer = match options.driver {
-        Driver::Inline => WriterHandle::Inline(Mutex::new(Some(Box::new(writer)))),
-        Driver::Thread => start_thread(writer, &queue, path, &name, options.on_failed.clone())?,
-    };
+    let writers = Writers::start(writers, queues, &disk, path, &options)?;
     Ok(Shared {
         disk,
         path: path.to_owned(),
-        queue,
         broker_epoch,
         previous_broker_epoch,
         was_killed: stop == Stop::Killed && last_use == LastUse::SameBoot,
@@ -100,9 +99,9 @@ pub(super) fn open(disk: Disk, path: &Path, options: LogDirOptions) -> Result<Sh
         incomplete,
         set_aside,
         space,
-        on_failed: options.on_failed,
         on_queued: options.on_queued.filter(|_| options.driver == Driver::Inline),
-        writer,
+        timers,
+        writers,
     })
 }
 
@@ -144,56 +143,6 @@ fn make_directory(disk: &Disk, path: &Path) -> Result<(), Error> {
     disk.create_dir(path).map_err(|error| Error::io("create", path, &error))?;
     let sync = |dir: &&Path| disk.sync_dir(dir).map_err(|error| Error::io("sync", dir, &error));
     parents.iter().rev().try_for_each(sync)
-}
-
-/// Closes the queue when the writer's thread ends, even after a panic, so that no caller waits for
-/// a dead writer.
-struct CloseOnExit(Arc<Queue>);
-
-impl Drop for CloseOnExit {
-    fn drop(&mut self) {
-        drop(self.0.close());
-    }
-}
-
-fn start_thread(
-    mut writer: Writer,
-    queue: &Arc<Queue>,
-    path: &Path,
-    name: &str,
-    on_failed: Option<OnFailed>,
-) -> Result<WriterHandle, Error> {
-    let queue = CloseOnExit(Arc::clone(queue));
-    let dir = path.to_owned();
-    let run = move || {
-        let queue = queue;
-        let ended = catch_panic(|| {
-            while let Some(group) = queue.0.take_next() {
-                if let Some(close) = writer.run(group) {
-                    return Some(close);
-                }
-            }
-            None
-        });
-        // Dropping the writer may take long: it waits for a recovery. So report a failure first.
-        match ended {
-            Ok(close) => {
-                drop(writer);
-                if let Some(close) = close {
-                    finish(&queue.0, &dir, close);
-                }
-            }
-            Err(why) => {
-                drop(queue.0.close());
-                report(on_failed.as_ref(), &why);
-            }
-        }
-    };
-    let thread = std::thread::Builder::new()
-        .name(format!("log-{name}"))
-        .spawn(run)
-        .map_err(|error| Error::io("starting the writer", path, &error))?;
-    Ok(WriterHandle::Thread { id: thread.thread().id(), thread: Mutex::new(Some(thread)) })
 }
 
 /// The remaining directories of deleted logs.

@@ -13,6 +13,7 @@ mod recovery;
 mod repair;
 mod retention;
 mod seeds;
+mod several_writers;
 mod stop;
 mod tail;
 mod takeovers;
@@ -38,7 +39,7 @@ use crate::lease::Follows;
 use crate::origin::Origin;
 use crate::read_view::{ReadBatches, ReadUpTo, Serving, ServingRole, TimestampedOffset};
 
-/// A directory on an in-memory disk, whose writer runs on the test's thread.
+/// A directory on an in-memory disk, whose writers run on the test's thread.
 pub(crate) struct Bench {
     pub(crate) disk: MemoryDisk,
     pub(crate) dir: LogDir,
@@ -48,15 +49,23 @@ pub(crate) const DIR: &str = "/logs";
 
 impl Bench {
     pub(crate) fn new() -> Self {
+        Self::with_writers(1)
+    }
+
+    pub(crate) fn with_writers(writers: usize) -> Self {
         let disk = MemoryDisk::new();
-        let dir = open(&disk);
+        let dir = open_with_writers(&disk, writers).unwrap();
         Self { disk, dir }
+    }
+
+    fn reopen(&mut self) {
+        self.dir = open_with_writers(&self.disk, self.dir.writer_count()).unwrap();
     }
 
     /// Kills the process: written bytes survive, memory does not.
     pub(crate) fn kill(&mut self) {
         self.dir.crash();
-        self.dir = open(&self.disk);
+        self.reopen();
     }
 
     /// Cuts the power: only synced data survives.
@@ -68,26 +77,26 @@ impl Bench {
     pub(crate) fn cut_power_after(&mut self, crash: impl FnOnce(&MemoryDisk)) {
         self.dir.crash();
         crash(&self.disk);
-        self.dir = open(&self.disk);
+        self.reopen();
     }
 
     pub(crate) fn stop_and_start(&mut self) {
         call(&self.dir, |reply| self.dir.close(true, reply)).unwrap();
-        self.dir = open(&self.disk);
+        self.reopen();
     }
 
     /// Stops cleanly, and lets somebody else change the files before the next start.
     pub(crate) fn stop_and_change(&mut self, change: impl FnOnce(&Disk)) {
         call(&self.dir, |reply| self.dir.close(true, reply)).unwrap();
         change(&Disk::Memory(self.disk.clone()));
-        self.dir = open(&self.disk);
+        self.reopen();
     }
 
     /// Stops cleanly, and cuts the power before the system has written anything by itself.
     pub(crate) fn stop_and_cut_power(&mut self) {
         call(&self.dir, |reply| self.dir.close(true, reply)).unwrap();
         self.disk.crash();
-        self.dir = open(&self.disk);
+        self.reopen();
     }
 
     pub(crate) fn lease_with(&self, config: LogConfig) -> Lease {
@@ -135,8 +144,16 @@ pub(crate) fn open(disk: &MemoryDisk) -> LogDir {
 }
 
 pub(crate) fn try_open(disk: &MemoryDisk) -> Result<LogDir, Error> {
-    let options =
-        LogDirOptions { driver: Driver::Inline, config: small(), ..LogDirOptions::default() };
+    open_with_writers(disk, 1)
+}
+
+fn open_with_writers(disk: &MemoryDisk, writers: usize) -> Result<LogDir, Error> {
+    let options = LogDirOptions {
+        driver: Driver::Inline,
+        writers,
+        config: small(),
+        ..LogDirOptions::default()
+    };
     LogDir::open(Disk::Memory(disk.clone()), Path::new(DIR), options)
 }
 

@@ -1,4 +1,4 @@
-//! Creates, opens and deletes the logs of a directory, and grants their leases.
+//! Creates, opens and deletes the logs of a writer, and grants their leases.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -48,10 +48,10 @@ impl Writer {
         }
         log.config = config;
         self.sync_timers.watch(slot, log);
-        self.last_number += 1;
-        log.view.begin_incarnation(self.last_number);
         let view = Arc::clone(&log.view);
-        reply(Ok(Lease { id, incarnation: self.last_number, view, slot }));
+        let incarnation = self.next_number();
+        view.begin_incarnation(incarnation);
+        reply(Ok(Lease { id, incarnation, view, slot }));
     }
 
     /// Finds or creates the log for a lease.
@@ -181,9 +181,9 @@ impl Writer {
     }
 
     /// An unused name for a directory that the next start removes.
-    pub(super) fn deleted_directory(&mut self, id: &LogId) -> PathBuf {
-        self.last_number += 1;
-        self.path.join(id.marked_directory_name(&format!(".{}{DELETE_SUFFIX}", self.last_number)))
+    pub(super) fn deleted_directory(&self, id: &LogId) -> PathBuf {
+        let number = self.next_number();
+        self.path.join(id.marked_directory_name(&format!(".{number}{DELETE_SUFFIX}")))
     }
 
     /// Makes the names of the logs' directories durable.

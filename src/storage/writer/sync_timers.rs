@@ -5,30 +5,50 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
+
 use super::Writer;
 use crate::background::Job;
 use crate::partition_log::PartitionLog;
 
 /// Starts a timer that passes its delay to [`LogDir::sync_due`](crate::LogDir::sync_due) when it
-/// expires. Called on the writer's thread, so it must not block.
+/// expires. Called on a writer's thread, so it must not block.
 pub type StartSyncTimer = Arc<dyn Fn(Duration) + Send + Sync>;
 
-pub(super) struct SyncTimers {
+/// The timers of a directory. Each expiry reaches all writers, so they share one for each delay.
+pub(crate) struct RunningTimers {
     start: Option<StartSyncTimer>,
+    delays: Mutex<BTreeSet<Duration>>,
+}
+
+impl RunningTimers {
+    pub(crate) fn new(start: Option<StartSyncTimer>) -> RunningTimers {
+        RunningTimers { start, delays: Mutex::default() }
+    }
+
+    /// Must be called before the writers are notified.
+    pub(crate) fn on_expired(&self, delay: Duration) {
+        self.delays.lock().remove(&delay);
+    }
+}
+
+/// The logs of one writer that wait for a timer.
+pub(super) struct SyncTimers {
+    running: Arc<RunningTimers>,
     /// The slots of the logs that wait for each running timer, by its delay.
     waiting: BTreeMap<Duration, BTreeSet<usize>>,
 }
 
 impl SyncTimers {
-    pub(super) fn new(start: Option<StartSyncTimer>) -> SyncTimers {
-        SyncTimers { start, waiting: BTreeMap::new() }
+    pub(super) fn new(running: Arc<RunningTimers>) -> SyncTimers {
+        SyncTimers { running, waiting: BTreeMap::new() }
     }
 
     /// Makes sure that a timer runs for the log, if it needs one.
     pub(super) fn watch(&mut self, slot: usize, log: &PartitionLog) {
-        let (Some(delay), Some(start)) = (log.sync_delay(), &self.start) else { return };
+        let (Some(delay), Some(start)) = (log.sync_delay(), &self.running.start) else { return };
         let slots = self.waiting.entry(delay).or_default();
-        if slots.is_empty() {
+        if slots.is_empty() && self.running.delays.lock().insert(delay) {
             start(delay);
         }
         slots.insert(slot);

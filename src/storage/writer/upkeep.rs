@@ -1,13 +1,13 @@
-//! The periodic work of a log directory: retention, compaction, checkpoints, and the removal of
+//! The periodic work of a writer: retention, compaction, checkpoints, and the removal of
 //! files that no log uses any more. Decides when each is due; never runs a client's command.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
-use protocol::ids::{BrokerEpoch, Offset, TimestampMs};
+use protocol::ids::{Offset, TimestampMs};
 
 use super::Writer;
+use super::lifecycle::record_registration;
 use crate::background::Job;
 use crate::cleaning::{Cleaning, CleaningKind};
 use crate::compaction::pace::Pace;
@@ -34,7 +34,7 @@ pub(super) struct Upkeep {
     strays_removed_at: Option<TimestampMs>,
     retention_checked_at: Option<TimestampMs>,
     compaction_checked_at: Option<TimestampMs>,
-    /// The threads that are compacting a log.
+    /// The threads that are compacting a log, or waiting for their turn to do so.
     compacting: BTreeSet<usize>,
     /// Requested compactions by thread: how far each must get, and who waits for it.
     requested: BTreeMap<usize, (Offset, Reply<bool>)>,
@@ -72,21 +72,22 @@ impl Writer {
         }
         let interval = strays::REMOVAL_INTERVAL_MS;
         if is_due(&mut self.upkeep.strays_removed_at, now, interval, true) {
-            let old = strays::find_old(&self.files.disk, &self.path, now)?;
-            old.into_iter().for_each(|directory| self.start(Job::RemoveDirectory(directory)));
+            if self.index == 0 {
+                let old = strays::find_old(&self.files.disk, &self.path, now)?;
+                old.into_iter().for_each(|directory| self.start(Job::RemoveDirectory(directory)));
+            }
             let old = set_aside::find_old(&self.files, self.logs.iter().flatten(), now);
             old.into_iter().for_each(|file| self.start(Job::RemoveFile(file)));
         }
-        let interval = self.checkpoint_interval_ms;
+        let interval = self.shared.checkpoint_interval_ms;
         if is_due(&mut self.upkeep.checkpointed_at, now, interval, true) {
             if self.removed.is_empty() && self.deleted.is_empty() {
                 self.refresh_checkpoints();
             } else {
                 self.write_checkpoints()?;
             }
-            let broker_epoch = BrokerEpoch(self.broker_epoch.load(Ordering::Acquire));
-            if self.must_record_registration && broker_epoch != BrokerEpoch::NONE {
-                self.record_boot(true);
+            if self.must_record_registration {
+                record_registration(self);
             }
         }
         Ok(())
@@ -94,7 +95,9 @@ impl Writer {
 
     pub(super) fn on_measure_space(&mut self) {
         self.files.space.measure();
-        self.files.space.keep_ballast();
+        if self.index == 0 {
+            self.files.space.keep_ballast();
+        }
     }
 
     pub(super) fn on_clean(&mut self, cleaning: &Cleaning, reply: Reply<bool>) {
@@ -262,10 +265,9 @@ impl Writer {
 
     /// Brings the checkpoints up to date in the background, unless that is still going on.
     fn refresh_checkpoints(&mut self) {
-        let checkpoints = Arc::clone(&self.checkpoints);
-        let changes = checkpoints.try_lock().map(|mut files| files.changes(&self.current()));
-        if let Some(changes) = changes.filter(|changes| !changes.is_empty()) {
-            self.start(Job::Checkpoint(checkpoints, Box::new(changes)));
+        self.publish_checkpoints();
+        if self.shared.checkpoints.needs_write() {
+            self.start(Job::Checkpoint(Arc::clone(&self.shared.checkpoints)));
         }
     }
 }

@@ -39,6 +39,10 @@ impl MemoryFile {
     ) -> io::Result<()> {
         let position = in_memory(position)?;
         let bytes = Vec::from_iter(parts.iter().map(|part| &**part)).concat();
+        let hook = self.state()?.before_write.take();
+        if let Some(hook) = hook {
+            hook();
+        }
         let mut state = self.state()?;
         state.check_running()?;
         state.writes += 1;

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use parking_lot::{MappedMutexGuard, MutexGuard};
+use parking_lot::MappedMutexGuard;
 use proptest::prelude::*;
 use protocol::batch::{BatchBuilder, BatchHeader, RecordBatch};
 use protocol::control::{
@@ -12,7 +12,7 @@ use protocol::control::{
 };
 use protocol::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
 
-use super::writer::{Replies, finish_all, hold_jobs, partition};
+use super::writer::{Replies, finish_all, hold_jobs, only_writer, partition};
 use super::{Bench, DIR, advance, call, client, produced, read_all, replica, small};
 use crate::background::{Job, Outcome};
 use crate::compaction::reach::CompactionReach;
@@ -452,10 +452,7 @@ fn compaction_shrinks_the_log_and_merges_its_segments() {
 fn a_reader_with_an_old_segment_finds_its_replacement() {
     let run = filled();
     let old = run.lease.view.segments();
-    let WriterHandle::Inline(writer) = &run.bench.dir.shared.writer else {
-        panic!("the bench has no thread")
-    };
-    let files = writer.lock().as_ref().unwrap().files.clone();
+    let files = only_writer(&run.bench).files.clone();
     compact(&run.bench, 2_000);
     (0..20).for_each(|check| files.open.close_idle(TimestampMs(check * 5_000)));
     assert!(matches!(
@@ -571,10 +568,7 @@ fn segments_deleted_meanwhile_do_not_stop_a_compaction() {
 
 /// The writer's side of the log.
 fn log_of(run: &Run) -> MappedMutexGuard<'_, PartitionLog> {
-    let WriterHandle::Inline(writer) = &run.bench.dir.shared.writer else {
-        panic!("the bench has no thread")
-    };
-    MutexGuard::map(writer.lock(), |writer| writer.as_mut().unwrap().log(run.lease.slot))
+    MappedMutexGuard::map(only_writer(&run.bench), |writer| writer.log(run.lease.slot))
 }
 
 #[test]

@@ -7,7 +7,7 @@ use super::transaction::{aborted, marker, transactional};
 use super::writer::partition;
 use super::*;
 use crate::saved_states::SAVED_STATES_FILE;
-use crate::writer::JOINT_SYNC_LOGS_MIN;
+use crate::writer::lifecycle::JOINT_SYNC_LOGS_MIN;
 
 /// Leases enough logs for a stop to sync them all at once.
 fn leases(bench: &Bench) -> impl Iterator<Item = Lease> {
@@ -17,7 +17,7 @@ fn leases(bench: &Bench) -> impl Iterator<Item = Lease> {
 }
 
 fn many_changed_logs() -> Bench {
-    let bench = Bench::new();
+    let bench = Bench::with_writers(3);
     for lease in leases(&bench) {
         bench.append(&lease, replica(batch_at(0, 3, 7))).unwrap();
     }

@@ -64,7 +64,7 @@ impl Bench {
 
 #[test]
 fn takeover_keeps_records_and_high_watermark_and_ends_both_earlier_leases() {
-    let mut bench = Bench::new();
+    let mut bench = Bench::with_writers(3);
     let (old, staging) = bench.staged_to(END);
     bench.append(&staging, replica(batch_at(END, 1, 7))).unwrap();
     let expected = contents(&staging);
@@ -83,7 +83,7 @@ fn takeover_keeps_records_and_high_watermark_and_ends_both_earlier_leases() {
 fn crash_at_any_step_of_a_takeover_keeps_the_staged_records() {
     for end in [END, END - 5] {
         at_every_step(|step, crash| {
-            let mut bench = Bench::new();
+            let mut bench = Bench::with_writers(3);
             let expected = contents(&bench.staged_to(end).1);
             bench.disk.halt_at_change(step);
             drop(bench.take_over());
@@ -104,7 +104,7 @@ fn crash_at_any_step_of_a_takeover_keeps_the_staged_records() {
 #[test]
 fn takeover_without_a_staging_log_reports_a_loss_and_keeps_the_old_log_until_it_has_caught_up() {
     at_every_step(|step, crash| {
-        let mut bench = Bench::new();
+        let mut bench = Bench::with_writers(3);
         bench.filled_live();
         // This also takes the record of the old log's incarnation.
         bench.cut_power();
@@ -126,7 +126,7 @@ fn takeover_without_a_staging_log_reports_a_loss_and_keeps_the_old_log_until_it_
 #[test]
 fn takeover_that_fails_at_any_step_succeeds_with_the_next_lease() {
     for step in 1.. {
-        let mut bench = Bench::new();
+        let mut bench = Bench::with_writers(3);
         let expected = contents(&bench.staged_to(END).1);
         bench.disk.halt_at_change(step);
         drop(bench.take_over());

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::sync::mpsc;
 
+use parking_lot::{MappedMutexGuard, MutexGuard};
 use protocol::ids::{Offset, PartitionIndex, TopicName};
 
 use super::{Bench, DIR, advance, call, client, id, produced, read_all, small};
@@ -10,15 +11,19 @@ use crate::background::{Background, Job};
 use crate::disk::MemoryDisk;
 use crate::log_dir::*;
 use crate::open_files::Files;
+use crate::writer::Writer;
 use crate::{Origin, WritePriority};
+
+/// The writer of a bench that has only one.
+pub(super) fn only_writer(bench: &Bench) -> MappedMutexGuard<'_, Writer> {
+    assert_eq!(bench.dir.writer_count(), 1);
+    MutexGuard::map(bench.dir.shared.writers.inline.lock(), |all| all[0].as_mut().unwrap())
+}
 
 /// Holds back the writer's background jobs.
 pub(super) fn hold_jobs(bench: &Bench) -> mpsc::Receiver<Job> {
     let (background, jobs) = Background::held_back();
-    let WriterHandle::Inline(writer) = &bench.dir.shared.writer else {
-        panic!("the bench has no thread")
-    };
-    writer.lock().as_mut().unwrap().background = background;
+    only_writer(bench).background = background;
     jobs
 }
 
@@ -26,7 +31,7 @@ pub(super) fn hold_jobs(bench: &Bench) -> mpsc::Receiver<Job> {
 pub(super) fn finish(bench: &Bench, job: Job) {
     let files = Files::new(Disk::Memory(bench.disk.clone()), Path::new(DIR), OpenFiles::new(10));
     if let Some(outcome) = job.run(&files) {
-        bench.dir.push(Command::Done(outcome));
+        bench.dir.push(0, Command::Done(outcome));
         bench.dir.run_pending();
     }
 }
@@ -96,11 +101,8 @@ fn closing_directory_refuses_new_logs_and_completes_deletions() {
 
 /// Runs what the writer would run before it checks the queue again.
 fn run_group(bench: &Bench) {
-    let WriterHandle::Inline(writer) = &bench.dir.shared.writer else {
-        panic!("the bench has no thread")
-    };
-    let group = bench.dir.shared.queue.take_ready();
-    assert!(writer.lock().as_mut().unwrap().run(group).is_none());
+    let group = bench.dir.shared.writers.queues()[0].take_ready();
+    assert!(only_writer(bench).run(group).is_none());
 }
 
 /// Queues the deletion of 31 logs, one of which has 60 records.
