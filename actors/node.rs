@@ -51,7 +51,7 @@ pub(crate) struct NodeArgs {
     pub cluster_id: Option<String>,
     /// The disk of its logs.
     pub disk: Disk,
-    /// How the log writer runs: on a thread, or inline in a simulation.
+    /// How the log writers run: on threads, or inline in a simulation.
     pub driver: Driver,
     /// Where Raft keeps its log and vote.
     pub store: Store,
@@ -69,6 +69,12 @@ pub(crate) struct NodeArgs {
 }
 
 impl NodeArgs {
+    /// How many writers share the node's logs. In a simulation, only the settings decide that.
+    fn log_writers(&self, memory: NodeMemory) -> usize {
+        let threads = memory.size(sizes::data_threads(self.data_threads.unwrap_or(1)));
+        sizes::log_writers(&self.config, threads)
+    }
+
     fn start_runtimes(&self, memory: NodeMemory) -> std::io::Result<NodeRuntimes> {
         let Some(threads) = self.data_threads else { return Ok(NodeRuntimes::shared_current()) };
         let node = self.config.node_id;
@@ -86,7 +92,7 @@ impl NodeArgs {
 pub(crate) enum NodeMsg {
     /// A part's start has finished, or its restart is due.
     Child(ChildMsg<Part>),
-    /// The log writer panicked, with this message.
+    /// A log writer panicked, with this message.
     LogWriterFailed(String),
     /// End at once, like a killed process: queues are dropped, nothing is synced.
     Crash {
@@ -384,7 +390,7 @@ impl NodeState {
         if let Ok(log_dir) = self.host.log_dir() {
             match self.args.driver {
                 Driver::Inline => log_dir.crash(),
-                // Blocks until the write in progress is done.
+                // Blocks until the writes in progress are done.
                 Driver::Thread => {
                     let crashed = tokio::task::spawn_blocking(move || log_dir.crash());
                     if let Err(error) = crashed.await {

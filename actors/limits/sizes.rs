@@ -148,6 +148,12 @@ pub(crate) fn blocking_threads(memory: NodeMemory) -> usize {
     memory.size(Share { divisor: 32 * MIB, max: 32 }).max(12)
 }
 
+/// Threads that write logs, on a node with this many async threads. The async threads need the
+/// other half of the processors.
+pub(crate) fn log_writers(config: &BrokerConfig, data_threads: usize) -> usize {
+    config.network.io_threads.map_or((data_threads / 2).clamp(1, 8), |threads| threads.min(64))
+}
+
 /// Threads that work on large requests at a time. An account gets at most one.
 pub(super) const LARGE_REQUEST_THREADS_MAX: usize = 2;
 
@@ -199,7 +205,33 @@ fn half_of_open_files() -> usize {
 
 #[cfg(test)]
 mod tests {
+    use config::{Profile, Properties};
+
     use super::*;
+
+    fn config(profile: Profile, more: &[(&str, &str)]) -> BrokerConfig {
+        let required = [
+            ("node.id", "1"),
+            ("process.roles", "broker,controller"),
+            ("listeners", "PLAINTEXT://127.0.0.1:9092,CONTROLLER://127.0.0.1:9093"),
+            ("controller.listener.names", "CONTROLLER"),
+            ("controller.quorum.voters", "1@127.0.0.1:9093"),
+            ("log.dirs", "/data"),
+        ];
+        let all = required.iter().chain(more);
+        let settings: Properties =
+            all.map(|&(key, value)| (key.to_owned(), value.to_owned())).collect();
+        BrokerConfig::from_settings(settings, profile).unwrap()
+    }
+
+    #[test]
+    fn log_writers_follow_the_processors_of_a_server_unless_they_are_set() {
+        let writers = |config: BrokerConfig| [1, 2, 8, 96].map(|it| log_writers(&config, it));
+        assert_eq!(writers(config(Profile::Server, &[])), [1, 1, 4, 8]);
+        assert_eq!(writers(config(Profile::Dev, &[])), [1; 4]);
+        assert_eq!(writers(config(Profile::Dev, &[("num.io.threads", "3")])), [3; 4]);
+        assert_eq!(writers(config(Profile::Server, &[("num.io.threads", "500")])), [64; 4]);
+    }
 
     #[test]
     fn replica_fetchers_grow_with_the_threads_unless_they_are_set() {

@@ -1,5 +1,5 @@
 //! Opens the node's log directory, which recovers the logs, and sends it periodic ticks. The logs
-//! and their writer thread are in the `storage` crate; if that thread fails, the node stops.
+//! and their writer threads are in the `storage` crate; if one of those fails, the node stops.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
@@ -44,9 +44,11 @@ pub struct LogManagerArgs {
     pub path: PathBuf,
     /// The disk they are on.
     pub disk: Disk,
-    /// How the writer runs: on a thread, or inline in a simulation.
+    /// How the writers run: on threads, or inline in a simulation.
     pub driver: Driver,
-    /// Ends the node when the writer fails.
+    /// How many writers share the logs.
+    pub writers: usize,
+    /// Ends the node when a writer fails.
     pub on_failed: OnFailed,
 }
 
@@ -64,13 +66,14 @@ impl Worker for LogManagerState {
     type Args = LogManagerArgs;
 
     async fn start(myself: ActorRef<Self::Msg>, args: Self::Args) -> ActorResult<Self> {
-        let LogManagerArgs { host, path, disk, driver, on_failed } = args;
+        let LogManagerArgs { host, path, disk, driver, writers, on_failed } = args;
         // A killed owner leaves the directory open, and its successor takes it over.
         let log_dir = match host.log_dir() {
             Ok(open) => open,
             Err(_not_open) => {
                 let mut options = LogDirOptions {
                     driver,
+                    writers,
                     config: host.settings().log_config(""),
                     on_failed: Some(on_failed),
                     start_sync_timer: Some(sync_timer(Arc::downgrade(&host))),
@@ -114,7 +117,7 @@ impl Worker for LogManagerState {
     }
 }
 
-/// Runs an inline writer as a task, which replaces the writer's thread in a simulation.
+/// Runs inline writers in one task, which replaces their threads in a simulation.
 fn drive_inline(host: &Host, log_dir: Weak<LogDir>, queued: Arc<Notify>) {
     let stopped = host.stopped.clone();
     host.runtimes.spawn_data(async move {
@@ -168,7 +171,7 @@ impl LogManagerState {
             now,
             cleanup(&self.host),
             Box::new(move |result| {
-                // On the writer's thread.
+                // On a writer's thread.
                 panic_point("log-writer", node);
                 if let Err(error) = result {
                     tracing::warn!(%error, "the log directory's checkpoints were not written");

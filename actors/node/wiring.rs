@@ -104,8 +104,9 @@ pub(super) async fn spawn(
                     tracing::debug!("the node ended before its log writer");
                 }
             });
+            let writers = args.log_writers(host.memory);
             let (path, NodeArgs { disk, driver, .. }) = (host.config.log_dir.clone(), args);
-            let args = LogManagerArgs { host, path, disk, driver, on_failed };
+            let args = LogManagerArgs { host, path, disk, driver, writers, on_failed };
             spawner.spawn(LogManager::default(), args).await
         }
         Part::Controller if !host.config.roles.controller => {

@@ -1,4 +1,4 @@
-//! Limits and timeouts of connections.
+//! Limits and timeouts of connections, and the threads that write what they receive.
 
 use std::time::Duration;
 
@@ -56,6 +56,14 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(1),
     Key::new(
+        "num.io.threads",
+        Int,
+        None,
+        "The number of threads that write logs; each partition belongs to one of them. By \
+         default, a node has one for every two processors, up to 8. It never uses more than 64.",
+    )
+    .at_least(1),
+    Key::new(
         "queued.max.request.bytes",
         Long,
         Some("-1"),
@@ -106,6 +114,8 @@ pub struct NetworkConfig {
     pub controller_quota_windows: QuotaWindows,
     /// `connections.max.idle.ms`; `None` means never.
     pub connections_max_idle: Option<Duration>,
+    /// `num.io.threads`; `None` lets the node choose.
+    pub io_threads: Option<usize>,
     /// `queued.max.request.bytes`; `None` lets the node choose.
     pub queued_max_request_bytes: Option<usize>,
     /// `max.incremental.fetch.session.cache.slots`.
@@ -128,6 +138,9 @@ pub(super) fn read(values: &Resolved) -> NetworkConfig {
         quota_windows: quotas::windows("quota.window", values),
         controller_quota_windows: quotas::windows("controller.quota.window", values),
         connections_max_idle: (idle >= 0).then(|| Duration::from_millis(idle.unsigned_abs())),
+        io_threads: values
+            .optional_number("num.io.threads")
+            .map(|_| values.size("num.io.threads")),
         queued_max_request_bytes: usize::try_from(values.number("queued.max.request.bytes")).ok(),
         fetch_session_slots: values.size("max.incremental.fetch.session.cache.slots"),
         fetch_max_bytes: values.size("fetch.max.bytes"),

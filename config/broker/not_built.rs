@@ -95,7 +95,6 @@ pub const BROKER_NOT_BUILT: &[Key] = &[
     key("metrics.num.samples", Int, Some("2")),
     key("metrics.recording.level", String, Some("INFO")),
     key("metrics.sample.window.ms", Long, Some("30000")),
-    tuning("num.io.threads", Int, Some("8")).at_least(1),
     tuning("num.network.threads", Int, Some("3")).at_least(1),
     tuning("num.recovery.threads.per.data.dir", Int, Some("2")).at_least(1),
     key("num.replica.alter.log.dirs.threads", Int, None),

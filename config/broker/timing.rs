@@ -52,6 +52,8 @@ impl Profile {
                 ("share.coordinator.state.topic.num.partitions", "6"),
                 // Test suites delete what they created, and expect the space back.
                 ("log.segment.delete.delay.ms", "0"),
+                // Every thread wakes regularly, even while its node is idle.
+                ("num.io.threads", "1"),
             ],
         }
     }

@@ -143,7 +143,7 @@ fn the_standard_authorizer_turns_acls_on() {
 #[test]
 fn harmless_settings_are_named_without_their_values_and_refused_if_strict() {
     let known = [
-        "num.io.threads",
+        "num.network.threads",
         "ssl.keystore.password",
         "transaction.abort.timed.out.transaction.cleanup.interval.ms",
         "rsm.config.secret",

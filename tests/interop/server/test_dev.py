@@ -441,12 +441,12 @@ def test_only_a_debug_build_has_fail_points_and_says_that_it_is_unoptimised(tmp_
 
 
 def test_settings_without_effect_get_one_warning_and_are_refused_if_strict(tmp_path):
-    settings = ["--override", "num.io.threads=2", "--override", "ssl.key.password=hunter2"]
+    settings = ["--override", "num.network.threads=2", "--override", "ssl.key.password=hunter2"]
     with running(tmp_path, "--port", 0, *settings) as (_, process):
         log = process.log.read_text()
-    (warning,) = [line for line in log.splitlines() if "num.io.threads" in line]
+    (warning,) = [line for line in log.splitlines() if "num.network.threads" in line]
     assert "ssl.key.password" in warning and "hunter2" not in log
-    assert_one_sentence(dev("--port", 0, "--strict", *settings[:2]), "num.io.threads")
+    assert_one_sentence(dev("--port", 0, "--strict", *settings[:2]), "num.network.threads")
 
 
 def advertised(address):

@@ -45,7 +45,7 @@ def test_broker_starts_takes_a_write_and_commits_an_offset(entry, tmp_path):
             text = (tmp_path / "server.properties").read_text()
             cluster.bootstrap = re.search(r"PLAIN://([\d.:]+)", text)[1]
         write_read_and_commit(cluster, harness.create_topic(cluster, "orders", 1))
-        for name in {"max.request.size", "num.io.threads"} & set(entry["settings"]):
+        for name in {"max.request.size", "num.network.threads"} & set(entry["settings"]):
             assert server.logged().count(name) == 1, server.logged()
     finally:
         server.kill()

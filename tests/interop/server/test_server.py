@@ -102,7 +102,7 @@ def test_sigterm_ends_a_server_that_is_still_waiting(role):
 
 def test_every_log_line_is_json_with_log_format_json(cluster, node):
     cluster.arguments = ["--log-format", "json"]
-    node.settings["num.io.threads"] = 8
+    node.settings["num.network.threads"] = 8
     process = cluster.start().processes[1]
     cluster.stop()
     entries = [json.loads(line) for line in process.logged().splitlines()]
@@ -161,12 +161,12 @@ def test_check_refuses_two_files_that_share_a_setting(key):
 
 
 def test_ignored_settings_are_one_warning_and_strict_refuses_them(cluster, node):
-    node.settings.update({"num.io.threads": 8, "num.partitons": 3})
+    node.settings.update({"num.network.threads": 8, "num.partitons": 3})
     message = refusal("server", node.file(), "--strict")
-    assert "num.io.threads" in message and "num.partitons" in message
-    assert "num.io.threads" in succeeds("server", node.file(), "--check").stderr
+    assert "num.network.threads" in message and "num.partitons" in message
+    assert "num.network.threads" in succeeds("server", node.file(), "--check").stderr
     lines = cluster.start().processes[1].logged().splitlines()
-    (warning,) = [line for line in lines if "num.io.threads" in line]
+    (warning,) = [line for line in lines if "num.network.threads" in line]
     assert " WARN " in warning and "num.partitons" in warning and "num.partitions" in warning
 
 

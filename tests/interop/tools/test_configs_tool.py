@@ -38,7 +38,7 @@ def test_harmless_settings_are_stored_and_logged_once():
     with harness.Heliograph(nodes=1, environment={"RUST_LOG": "info"}) as cluster:
         for entity, setting in [
             *((f"--topic {create_topic(cluster, name, 1)}", "preallocate=true") for name in "ab"),
-            ("--broker 1", "num.io.threads=9"),
+            ("--broker 1", "num.network.threads=9"),
             ("--entity-type client-metrics --entity-name all", "interval.ms=5000"),
         ]:
             must(cluster, *entity.split(), "--alter", "--add-config", setting)

@@ -185,10 +185,11 @@ impl Simulation {
             http_port: 0,
             clients: Default::default(),
             dir: PathBuf::from("/simulated"),
-            // Often, so that retention and compaction coincide with every kind of fault.
             overrides: [
+                // Often, so that retention and compaction coincide with every kind of fault.
                 ("log.cleaner.backoff.ms", "1000"),
                 ("log.retention.check.interval.ms", "1000"),
+                ("num.io.threads", if seed.is_multiple_of(2) { "3" } else { "1" }),
             ]
             .iter()
             .chain(settings)
