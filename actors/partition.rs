@@ -178,20 +178,32 @@ pub(crate) struct FollowerFetch {
     pub session: FollowerSession,
 }
 
-/// A follower's fetch session, as the leader of one of its partitions sees it. Its fetches leave
-/// out partitions that did not move.
+/// A follower's fetch session or replication stream, as the leader of one of its partitions sees
+/// it. Its messages leave out partitions that did not move.
 #[derive(Debug, Clone, Default)]
 pub struct FollowerSession {
     last_fetch: SharedMoment,
     /// Dropped when the session removes the partition, or ends.
     membership: Weak<()>,
+    is_stream: bool,
 }
 
 impl FollowerSession {
     /// A session that last fetched at `last_fetch`, as long as `membership` lives.
     pub(crate) fn new(last_fetch: &SharedMoment, membership: &Arc<()>) -> FollowerSession {
         let membership = Arc::downgrade(membership);
-        FollowerSession { last_fetch: last_fetch.clone(), membership }
+        FollowerSession { last_fetch: last_fetch.clone(), membership, is_stream: false }
+    }
+
+    /// The same for a stream, whose last message arrived at `last_message`.
+    pub(crate) fn of_stream(last_message: &SharedMoment, membership: &Arc<()>) -> FollowerSession {
+        FollowerSession { is_stream: true, ..FollowerSession::new(last_message, membership) }
+    }
+
+    /// When the follower last showed that it follows the partition. A stream ends with its
+    /// connection, which a session survives, so its messages count even after that.
+    fn last_sign(&self) -> Option<TimestampMs> {
+        if self.is_stream { Some(self.last_fetch.get()) } else { self.last_fetch() }
     }
 
     /// When the session last fetched anything; `None` if it no longer has the partition.

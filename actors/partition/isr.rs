@@ -86,7 +86,7 @@ impl ReplicaSet {
         }
         for progress in self.followers.values_mut() {
             if progress.log_end == Some(before)
-                && let Some(at) = progress.session.last_fetch()
+                && let Some(at) = progress.session.last_sign()
             {
                 progress.caught_up_at = at;
             }
@@ -95,7 +95,8 @@ impl ReplicaSet {
 
     /// Records a follower's fetch at `log_end`. Returns false if it is not a replica of this
     /// partition, or if a later incarnation of its broker has fetched already: a waiting fetch of
-    /// an earlier one may be processed again.
+    /// an earlier one may be processed again. The same holds for a stream that reports less than
+    /// is known: the follower has given that stream up, and reports a loss only with a Fetch.
     pub fn on_fetch(
         &mut self,
         follower: NodeId,
@@ -108,7 +109,9 @@ impl ReplicaSet {
         let Some(progress) = self.followers.get_mut(&follower) else {
             return false;
         };
-        if BrokerEpoch(0) <= broker_epoch && broker_epoch < progress.broker_epoch {
+        if BrokerEpoch(0) <= broker_epoch && broker_epoch < progress.broker_epoch
+            || session.is_stream && Some(log_end) < progress.log_end
+        {
             return false;
         }
         // As in Kafka: caught up now if it has everything, else caught up at its previous fetch if
@@ -453,5 +456,38 @@ mod tests {
         replicas.on_leader_end(Offset(11));
         assert!(!replicas.is_fetching(A, TimestampMs(60_000), 1_000));
         assert_eq!(replicas.lagging(TimestampMs(60_100), 1_000), [A].into());
+    }
+
+    /// A leader whose log ends at 10, with one follower in the ISR.
+    fn leader_at_ten() -> (ReplicaSet, NodeId) {
+        let (me, follower) = (NodeId(1), NodeId(2));
+        let mut set = ReplicaSet::new(me, [me, follower], [me, follower].into(), TimestampMs(0));
+        set.on_leader_end(Offset(10));
+        (set, follower)
+    }
+
+    #[test]
+    fn only_a_fetch_lowers_the_position_of_a_follower() {
+        let (mut set, follower) = leader_at_ten();
+        let stream = FollowerSession::of_stream(&Default::default(), &std::sync::Arc::default());
+        let fetch = FollowerSession::default();
+        let mut report = |session: &FollowerSession, end| {
+            set.on_fetch(follower, BrokerEpoch(1), Offset(end), session, TimestampMs(0));
+            set.committed_end().unwrap().0
+        };
+        let ends = [(&stream, 5), (&fetch, 10), (&stream, 5), (&fetch, 5)];
+        assert_eq!(ends.map(|(session, end)| report(session, end)), [5, 10, 10, 5]);
+    }
+
+    #[test]
+    fn follower_of_a_closed_stream_may_lag_from_its_last_message_on() {
+        let (mut set, follower) = leader_at_ten();
+        let last_message = crate::runtime::clock::SharedMoment::default();
+        let closed = FollowerSession::of_stream(&last_message, &std::sync::Arc::default());
+        set.on_fetch(follower, BrokerEpoch(1), Offset(10), &closed, TimestampMs(0));
+        last_message.set(TimestampMs(60_000));
+        set.on_leader_end(Offset(11));
+        assert!(set.lagging(TimestampMs(61_000), 1_000).is_empty());
+        assert_eq!(set.lagging(TimestampMs(61_001), 1_000), [follower].into());
     }
 }

@@ -304,6 +304,8 @@ impl ReplicaFetcherState {
         }
         match position {
             Ok(_) => {
+                // After two lookups, the first one's result may have led to streaming by now.
+                self.streaming.remove(id);
                 self.update_position(id);
                 self.wake();
             }

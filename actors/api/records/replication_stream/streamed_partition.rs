@@ -131,7 +131,7 @@ impl StreamedPartition {
             broker_epoch: follower.hello.broker_epoch,
             log_end: self.bounds.end,
             log_start: self.bounds.start,
-            session: FollowerSession::new(&follower.last_message, &self.membership),
+            session: FollowerSession::of_stream(&follower.last_message, &self.membership),
         })
     }
 
