@@ -97,6 +97,20 @@ async fn the_link_of_a_silent_caller_is_closed() {
     assert!(received.ends_with(&keepalive::frame().repeat(10)));
 }
 
+#[tokio::test(start_paused = true)]
+async fn controller_listener_opens_no_replication_stream() {
+    let nodes = TestNodes::start(1, "").await;
+    for (listener, code) in [(ListenerPurpose::InterBroker, 0), (ListenerPurpose::Controller, 42)]
+    {
+        let (stream, connection) = connection_to(&nodes);
+        tokio::spawn(Connection { listener, ..connection }.run());
+        let options = ConnectionOptions::default();
+        let caller = net::Connection::open(stream, "node:1", &options).await.unwrap();
+        let open = OpenLinkRequest { node_id: 1, is_stream: true }.into();
+        assert_eq!(caller.call(&open, HOUR).await.unwrap().error_code(), code);
+    }
+}
+
 #[derive(Default)]
 struct WakeFlag(AtomicBool);
 
