@@ -78,7 +78,8 @@ pub(super) const KEYS: &[Key] = &[
         "replica.fetch.min.bytes",
         Int,
         Some("1"),
-        "Bytes a leader waits for before it answers a follower's fetch.",
+        "Bytes a leader waits for before it answers a follower's fetch. Above 1, followers keep \
+         fetching when they are in sync, and leaders do not stream to them.",
     )
     .at_least(0),
     Key::new(

@@ -117,7 +117,8 @@ impl ReplicaFetcherState {
     /// may be in flight.
     pub(super) fn move_to_stream(&mut self) {
         let Streaming { stream, reopens_at, candidates, .. } = &self.streaming;
-        if candidates.is_empty() {
+        // A stream would not wait for more bytes.
+        if candidates.is_empty() || self.host.config.replica_fetch.min_bytes > 1 {
             return;
         }
         let now = Instant::now();

@@ -25,7 +25,11 @@ const SETTLED: Duration = Duration::from_secs(3);
 
 /// Runs a story on three nodes with two fetchers for each leader.
 fn run(story: impl AsyncFnOnce(&Simulation, &Client)) -> Trace {
-    let settings = [("num.replica.fetchers", "2")];
+    run_with_min_bytes("1", story)
+}
+
+fn run_with_min_bytes(min_bytes: &str, story: impl AsyncFnOnce(&Simulation, &Client)) -> Trace {
+    let settings = [("num.replica.fetchers", "2"), ("replica.fetch.min.bytes", min_bytes)];
     let (trace, ()) = simulation::run_with_settings(1, 3, &settings, async |simulation| {
         let random = Entropy::seeded(simulation.random.next_u64());
         let client = Client::new("client", &simulation.running, random, &simulation.trace);
@@ -89,6 +93,7 @@ async fn pause_each_fetcher(simulation: &Simulation, client: &Client) {
 #[test]
 fn paused_fetcher_delays_only_its_own_partitions() {
     run(pause_each_fetcher);
+    run_with_min_bytes("2", pause_each_fetcher);
 }
 
 #[test]
@@ -101,8 +106,8 @@ fn run_with_several_fetchers_repeats() {
 }
 
 #[test]
-fn each_fetcher_has_one_session_also_after_a_kill() {
-    run(async |simulation, _| {
+fn fetchers_that_wait_for_more_bytes_keep_one_session_each_also_after_a_kill() {
+    run_with_min_bytes("2", async |simulation, _| {
         for _ in 0..2 {
             let actors = "node/*/replica-fetcher/*".to_owned();
             let killed = simulation.chaos().execute(Command::Kill { actors }).await.unwrap().hit;
