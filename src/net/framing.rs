@@ -7,6 +7,7 @@
 //! immediately, and only the first few bytes are copied.
 
 use std::future::poll_fn;
+use std::mem::MaybeUninit;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,7 +16,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use protocol::frame::{FrameDecoder, PREFIX_BYTES};
-use tokio::io::AsyncRead;
+use tokio::io::{AsyncRead, ReadBuf};
 use tokio::time::Instant;
 
 use crate::budget::{Account, Grant};
@@ -205,9 +206,11 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
 
     fn poll_read(&mut self, context: &mut Context<'_>) -> Poll<std::io::Result<usize>> {
         let arrived = self.buffer.len();
+        if self.probes && arrived == 0 {
+            return self.poll_probe(context);
+        }
         let has_grant = !self.grant.is_none();
-        let size = if self.probes && arrived == 0 { PROBE_BYTES } else { FLOOR_BYTES };
-        let room = size.saturating_sub(arrived).max(1);
+        let room = FLOOR_BYTES.saturating_sub(arrived).max(1);
         let wanted = if self.whole <= FLOOR_BYTES {
             (self.whole - arrived).max(ROOM_BYTES_MIN).min(room)
         } else if has_grant {
@@ -224,6 +227,16 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             self.buffer = BytesMut::from(self.buffer.as_ref());
         }
         polled
+    }
+
+    /// Reads the first bytes of a frame to the stack. A connection is polled several times for each
+    /// frame, and most of those polls then need no allocation.
+    fn poll_probe(&mut self, context: &mut Context<'_>) -> Poll<std::io::Result<usize>> {
+        let mut bytes = [MaybeUninit::uninit(); PROBE_BYTES];
+        let mut probe = ReadBuf::uninit(&mut bytes);
+        let polled = Pin::new(&mut self.stream).poll_read(context, &mut probe);
+        self.buffer = BytesMut::from(probe.filled());
+        polled.map_ok(|()| self.buffer.len())
     }
 
     /// Whether a frame that arrives slowly holds memory that others need.
