@@ -63,6 +63,9 @@ use leader::LeaderState;
 /// Longest interval between checks of the followers while there is something to check.
 const TICK_MAX: Duration = Duration::from_millis(500);
 
+/// Ticks fire at this many moments in each interval, so that busy partitions share wake-ups.
+const TICK_SLOTS: u32 = 20;
+
 /// Where an appended batch landed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AppendResult {
@@ -408,8 +411,8 @@ pub(crate) struct PartitionState {
     /// Guards the writes of a mirror partition, and those that a full disk has refused. It is
     /// cleared whenever the leadership or the mirror's state machine ends.
     producer_order: ProducerOrder,
-    /// When the next tick is due, if one is scheduled.
-    tick_at: Option<Instant>,
+    /// Whether a tick is scheduled.
+    has_tick: bool,
     myself: ActorRef<PartitionMsg>,
 }
 
@@ -440,7 +443,7 @@ impl Worker for PartitionState {
             mirror: None,
             forwarding: None,
             producer_order: ProducerOrder::default(),
-            tick_at: None,
+            has_tick: false,
             myself,
         };
         state.commit_verified_records();
@@ -503,7 +506,7 @@ impl Worker for PartitionState {
                 self.on_epoch_started(leader_epoch, result);
             }
             PartitionMsg::Tick => {
-                self.tick_at = None;
+                self.has_tick = false;
                 self.on_tick();
                 self.on_forwarding(ForwardingEvent::Tick);
             }
@@ -524,18 +527,15 @@ impl PartitionState {
     /// Schedules a tick if time alone can give this partition something to do. Idle partitions
     /// need none.
     fn schedule_tick(&mut self) {
-        if !self.leader_needs_tick()
-            && !self.forwarding.as_deref().is_some_and(ForwardingRunner::needs_tick)
-        {
+        let forwards = || self.forwarding.as_deref().is_some_and(ForwardingRunner::needs_tick);
+        if self.has_tick || !(self.leader_needs_tick() || forwards()) {
             return;
         }
         let longest = self.host.config.timing.replica_lag_time_max / 2;
         let pause = longest.clamp(Duration::from_millis(1), TICK_MAX);
-        let at = Instant::now() + pause;
-        if self.tick_at.is_none_or(|due| at < due) {
-            self.tick_at = Some(at);
-            self.myself.send_after(pause, || PartitionMsg::Tick);
-        }
+        self.has_tick = true;
+        self.myself
+            .send_after(self.host.clock.align(pause, pause / TICK_SLOTS), || PartitionMsg::Tick);
     }
 
     /// Fails the actor if its log closed itself: the lease of the restarted actor reopens the log.

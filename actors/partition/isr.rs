@@ -469,7 +469,7 @@ mod tests {
     #[test]
     fn only_a_fetch_lowers_the_position_of_a_follower() {
         let (mut set, follower) = leader_at_ten();
-        let stream = FollowerSession::of_stream(&Default::default(), &std::sync::Arc::default());
+        let stream = FollowerSession::of_stream(&SharedMoment::default(), &Arc::default());
         let fetch = FollowerSession::default();
         let mut report = |session: &FollowerSession, end| {
             set.on_fetch(follower, BrokerEpoch(1), Offset(end), session, TimestampMs(0));
@@ -482,8 +482,8 @@ mod tests {
     #[test]
     fn follower_of_a_closed_stream_may_lag_from_its_last_message_on() {
         let (mut set, follower) = leader_at_ten();
-        let last_message = crate::runtime::clock::SharedMoment::default();
-        let closed = FollowerSession::of_stream(&last_message, &std::sync::Arc::default());
+        let last_message = SharedMoment::default();
+        let closed = FollowerSession::of_stream(&last_message, &Arc::default());
         set.on_fetch(follower, BrokerEpoch(1), Offset(10), &closed, TimestampMs(0));
         last_message.set(TimestampMs(60_000));
         set.on_leader_end(Offset(11));
