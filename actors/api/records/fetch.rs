@@ -1,7 +1,7 @@
 //! Fetch: reads partitions through their views, and waits while there is too little data. It uses
 //! a partition's mailbox only to report a follower's position to the leader.
 
-pub(super) mod read;
+mod read;
 mod read_replica;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,6 +21,7 @@ use raft::acl::{Operation, ResourceType};
 use storage::ReadUpTo;
 use tokio::time::Instant;
 
+use super::follower_rules::{COMMIT_WAIT, may_replicate, window_bytes};
 use super::serving_replica::{AllowedReplicas, check_unsealed, serving_replica};
 use crate::api::cluster::listener_view::leader_endpoints;
 use crate::host::fetcher_number::FetcherNumber;
@@ -45,11 +46,6 @@ const ENDPOINTS_FROM: i16 = 16;
 
 /// Longer names are truncated, because sessions keep them. They are still too long for a topic.
 const NAME_BYTES_MAX: usize = 256;
-
-/// How long a follower waits to learn that the records it has reported are committed. Only then
-/// does it protect them from a leader that has lost them. Under load the next records arrive
-/// sooner, so this costs one more message only when writes pause.
-pub(super) const COMMIT_WAIT: Duration = Duration::from_millis(20);
 
 /// Everything read for one request, in response order.
 #[derive(Default)]
@@ -258,11 +254,6 @@ fn replica_of(
     }
 }
 
-/// Whether the caller may act as a follower.
-pub(super) fn may_replicate(context: &RequestContext) -> bool {
-    context.is_broker() && context.access().check_cluster(Operation::ClusterAction).is_ok()
-}
-
 fn refuse_all(context: &RequestContext, request: FetchRequest, code: ErrorCode) -> FetchResponse {
     let by_id = context.version >= TOPIC_IDS_FROM;
     let mut session = Session::new(by_id, partitions_of(request, by_id));
@@ -301,10 +292,10 @@ fn max_wait(request: &FetchRequest) -> Duration {
 
 fn bytes_max(context: &RequestContext, request: &FetchRequest, is_follower: bool) -> usize {
     let host = &context.broker.host;
-    let requested = usize::try_from(request.max_bytes).unwrap_or(0);
-    let allowed = requested.min(host.config.network.fetch_max_bytes);
-    let fetchers = FetcherNumber::of_request(request).count;
-    if is_follower { allowed.min(host.replica_response_bytes_max(fetchers)) } else { allowed }
+    if is_follower {
+        return window_bytes(host, request.max_bytes, FetcherNumber::of_request(request).count);
+    }
+    usize::try_from(request.max_bytes).unwrap_or(0).min(host.config.network.fetch_max_bytes)
 }
 
 /// Opens a session for a full request, or continues one with its changes.

@@ -21,8 +21,7 @@ use protocol::replication_stream::{Follow, FollowNumber, Hello, LogBounds, ToFol
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::fetch::read::is_registered;
-use super::fetch::{COMMIT_WAIT, may_replicate};
+use super::follower_rules::{COMMIT_WAIT, is_registered, may_replicate, window_bytes};
 use crate::partition::waiters::MovedPartitions;
 use crate::request::context::RequestContext;
 use crate::runtime::clock::SharedMoment;
@@ -265,7 +264,12 @@ impl Stream {
 
     /// Adds an append of each ready partition to the output, as far as the window allows.
     async fn send_ready(&mut self) {
-        let window = self.follower.window_bytes();
+        if self.ready.is_empty() {
+            return;
+        }
+        let Follower { context, hello, .. } = &self.follower;
+        let window =
+            window_bytes(&context.broker.host, hello.window_bytes, hello.fetchers.max(1)).max(1);
         while self.in_flight_bytes < window
             && let Some(number) = self.ready.pop_front()
         {
@@ -300,16 +304,6 @@ impl Stream {
         if let Some(partition) = self.partitions.remove(&number) {
             self.ids.remove(&partition.id());
         }
-    }
-}
-
-impl Follower {
-    /// How many bytes may be unacknowledged. One batch may exceed that.
-    fn window_bytes(&self) -> usize {
-        let requested = usize::try_from(self.hello.window_bytes).unwrap_or(0);
-        let host = &self.context.broker.host;
-        let affordable = host.replica_response_bytes_max(self.hello.fetchers.max(1));
-        requested.min(affordable).min(host.config.network.fetch_max_bytes).max(1)
     }
 }
 

@@ -7,14 +7,13 @@ use std::time::Duration;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicIdPartition};
 use protocol::messages::fetch_response::{
-    AbortedTransaction, CompactionReach, EpochEndOffset, EpochStart, LeaderIdAndEpoch,
-    PartitionData,
+    AbortedTransaction, EpochEndOffset, LeaderIdAndEpoch, PartitionData,
 };
 use raft::MetadataImage;
 use storage::{ReadUpTo, ReadView};
 
 use super::read_replica::preferred_read_replica;
-use crate::api::records::epochs::end_offset_for_epoch;
+use crate::api::records::follower_rules::{FetchStart, history_from, is_registered, start_of};
 use crate::api::records::serving_replica::{AllowedReplicas, ServingReplica, read_error_code};
 use crate::host::replication_throttle::Throttle;
 use crate::partition::reads::{FetchRead, read_cached_first};
@@ -176,7 +175,7 @@ fn refuse_position(
     spec: &FetchSpec,
     data: &mut PartitionData,
 ) -> bool {
-    match start_of(view, spec, options.replica.is_some()) {
+    match start_of(view, spec.offset, spec.last_fetched_epoch, options.replica.is_some()) {
         FetchStart::Readable if !leaves_hole(context, options, handle, view, spec) => {
             return false;
         }
@@ -326,58 +325,6 @@ fn describe_history(data: &mut PartitionData, view: &ReadView, from: Offset) {
     (data.newer_epochs, data.compaction_reaches) = history_from(view, from);
 }
 
-/// The epochs that begin at `from` or later, and how far compaction may have read above it.
-pub(crate) fn history_from(
-    view: &ReadView,
-    from: Offset,
-) -> (Vec<EpochStart>, Vec<CompactionReach>) {
-    let epochs = view.epochs_from(from).into_iter();
-    let epochs =
-        epochs.map(|one| EpochStart { leader_epoch: one.epoch.0, start_offset: one.start.0 });
-    let reaches = view.compaction_above(from).into_iter().map(|reach| CompactionReach {
-        end_offset: reach.end.0,
-        leader_epoch: reach.epoch.0,
-        at_source: reach.at_source,
-    });
-    (epochs.collect(), reaches.collect())
-}
-
-/// How a fetcher's position relates to this log.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum FetchStart {
-    /// The log has everything the fetcher has.
-    Readable,
-    /// The logs diverge (KIP-595): the largest epoch that both may have, and where it ends here.
-    Diverging(LeaderEpoch, Offset),
-    /// The position is outside this log.
-    OutOfRange,
-}
-
-/// Compares a fetcher's position with the log. Nothing is compared below the log start: what the
-/// fetcher has is gone here, so it restarts at the log start.
-pub(crate) fn start_of(view: &ReadView, spec: &FetchSpec, is_replica: bool) -> FetchStart {
-    let log_start = view.log_start();
-    if spec.offset < log_start {
-        return FetchStart::OutOfRange;
-    }
-    let requested = spec.last_fetched_epoch;
-    if requested >= LeaderEpoch(0) {
-        match end_offset_for_epoch(view, requested) {
-            Some((epoch, end)) if epoch < requested || end < spec.offset => {
-                return FetchStart::Diverging(epoch, end);
-            }
-            Some(_) => {}
-            None if requested > view.serving().leader_epoch => return FetchStart::OutOfRange,
-            // The log is empty from its start on: nothing can diverge.
-            None if spec.offset == log_start => {}
-            // A replica must truncate what the leader does not have.
-            None if is_replica => return FetchStart::Diverging(LeaderEpoch::NONE, log_start),
-            None => return FetchStart::OutOfRange,
-        }
-    }
-    if spec.offset > view.log_end() { FetchStart::OutOfRange } else { FetchStart::Readable }
-}
-
 fn bounds(partition: PartitionIndex, view: &ReadView) -> PartitionData {
     PartitionData {
         partition_index: partition.0,
@@ -445,15 +392,4 @@ impl Read {
             has_more: self.has_more,
         }
     }
-}
-
-/// Whether a fetch comes from the follower's registered incarnation. One from any other must
-/// neither acknowledge writes nor keep the follower out of the ISR.
-pub(crate) fn is_registered(
-    context: &RequestContext,
-    follower: NodeId,
-    epoch: BrokerEpoch,
-) -> bool {
-    let image = context.broker.host.image();
-    image.cluster.broker(follower).is_some_and(|known| known.epoch == epoch)
 }

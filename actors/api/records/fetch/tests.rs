@@ -14,8 +14,9 @@ use protocol::messages::{
 use raft::{MetadataRecord, PartitionChange};
 use storage::{Follows, Lease, Serving, ServingRole};
 
-use super::read::{FetchStart, report_position, start_of};
+use super::read::report_position;
 use super::*;
+use crate::api::records::follower_rules::{FetchStart, start_of};
 use crate::partition::{ComparedLog, PartitionHandle, PartitionMsg, PartitionShared};
 use crate::request::listener_purpose::ListenerPurpose;
 use crate::test_nodes::{TestNodes, WAIT_TIMEOUT, at, record, stored};
@@ -227,16 +228,7 @@ async fn a_fetch_begins_where_the_log_has_what_the_fetcher_has() {
     let nodes = TestNodes::start(1, "").await;
     let view = emptied(&nodes).await.view;
     let start = |offset: i64, epoch: i32, is_replica: bool| {
-        let spec = FetchSpec {
-            offset: Offset(offset),
-            leader_epoch: LeaderEpoch::NONE,
-            last_fetched_epoch: LeaderEpoch(epoch),
-            log_start: Offset::NONE,
-            compare_from: Offset::NONE,
-            wants_mirror_epoch: false,
-            bytes_max: 1,
-        };
-        start_of(&view, &spec, is_replica)
+        start_of(&view, Offset(offset), LeaderEpoch(epoch), is_replica)
     };
     for is_replica in [true, false] {
         for epoch in [-1, 3] {

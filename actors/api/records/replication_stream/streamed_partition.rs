@@ -9,13 +9,12 @@ use protocol::replication_stream::{Append, Follow, FollowNumber, LogBounds};
 use storage::{ReadUpTo, ReadView, Serving, Tail};
 
 use super::Follower;
-use crate::api::records::fetch::read::{FetchStart, history_from, start_of};
+use crate::api::records::follower_rules::{FetchStart, history_from, start_of};
 use crate::api::records::serving_replica::{AllowedReplicas, ServingReplica, serving_replica};
 use crate::host::replication_throttle::Throttle;
 use crate::partition::reads::FetchRead;
 use crate::partition::waiters::Subscription;
 use crate::partition::{ComparedLog, FollowerFetch, FollowerSession, PartitionHandle};
-use crate::request::fetch_session_cache::FetchSpec;
 
 /// What a partition needs from its stream.
 pub(super) enum Due {
@@ -69,17 +68,8 @@ impl StreamedPartition {
         let ServingReplica { handle, view, serving } =
             serving_replica(running, &image, id, leader_epoch, AllowedReplicas::Leader).ok()?;
         let truncations = view.truncations();
-        let spec = FetchSpec {
-            offset: bounds.end,
-            leader_epoch,
-            last_fetched_epoch: last_epoch,
-            log_start: bounds.start,
-            compare_from: Offset::NONE,
-            wants_mirror_epoch: false,
-            bytes_max: 0,
-        };
         if serving.leader_epoch != leader_epoch
-            || start_of(&view, &spec, true) != FetchStart::Readable
+            || start_of(&view, bounds.end, last_epoch, true) != FetchStart::Readable
         {
             return None;
         }
