@@ -55,7 +55,7 @@ use crate::runtime::mailbox::respond;
 use crate::runtime::runtimes::AbortOnDrop;
 use crate::supervision::supervisor::ActorResult;
 use crate::supervision::worker::{Worker, WorkerActor};
-pub(crate) use follower::PositionReply;
+pub(crate) use follower::PositionCallback;
 pub(crate) use handle::{PartitionHandle, PartitionShared, Partitions, PendingLease};
 use isr_change::{IsrChanges, IsrUnchanged};
 use leader::LeaderState;
@@ -165,9 +165,9 @@ pub(crate) struct ComparedLog {
     pub truncations: u64,
 }
 
-/// What a leader needs to know about a follower's fetch.
+/// A follower's position, from its Fetch or from its acknowledgement on a stream.
 #[derive(Debug)]
-pub(crate) struct FollowerFetch {
+pub(crate) struct PositionReport {
     /// What its position was compared with.
     pub compared: ComparedLog,
     /// The follower.
@@ -205,7 +205,7 @@ impl FollowerSession {
 
     /// When the follower last showed that it follows the partition. A stream ends with its
     /// connection, which a session survives, so its messages count even after that.
-    fn last_sign(&self) -> Option<TimestampMs> {
+    fn last_contact(&self) -> Option<TimestampMs> {
         if self.is_stream { Some(self.last_fetch.get()) } else { self.last_fetch() }
     }
 
@@ -306,7 +306,7 @@ pub(crate) enum PartitionMsg {
     /// Report where this replica's log ends, once its earlier changes are done.
     Position(RpcReplyPort<Result<FollowerPosition, Error>>),
     /// Batches from the leader.
-    ReplicaAppend(ReplicaAppend, PositionReply),
+    ReplicaAppend(ReplicaAppend, PositionCallback),
     /// The leader's and this follower's logs differ from here on.
     Diverged(Divergence, RpcReplyPort<Result<FollowerPosition, Error>>),
     /// The follower's log end is outside the leader's log: start over at the leader's log start.
@@ -318,8 +318,8 @@ pub(crate) enum PartitionMsg {
         /// The log's position afterwards.
         reply: RpcReplyPort<Result<FollowerPosition, Error>>,
     },
-    /// A follower fetched from this leader at this offset.
-    FollowerFetched(FollowerFetch),
+    /// A follower has reported where its log ends.
+    PositionReported(PositionReport),
     /// The image changed in something that affects this partition.
     ImageChanged,
     /// The controller responded to a request to change the ISR.
@@ -491,11 +491,11 @@ impl Worker for PartitionState {
             PartitionMsg::OutOfRange { leader_epoch, leader_log_start, reply } => {
                 self.on_out_of_range(leader_epoch, leader_log_start, reply.into());
             }
-            PartitionMsg::FollowerFetched(fetch) => {
+            PartitionMsg::PositionReported(fetch) => {
                 if self.leading_epoch() == Some(fetch.compared.leader_epoch)
                     && self.lease.view.truncations() == fetch.compared.truncations
                 {
-                    self.on_follower_fetched(&fetch);
+                    self.on_position_report(&fetch);
                 }
             }
             PartitionMsg::ImageChanged => self.on_image_changed(),

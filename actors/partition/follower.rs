@@ -25,35 +25,35 @@ use crate::host::replica_reports::LEADER_REPORT_TIMEOUT;
 use crate::runtime::mailbox;
 
 /// Receives a follower's position after a change of its log, usually on the writer's thread.
-pub(crate) struct PositionReply(Box<dyn FnOnce(Result<FollowerPosition, Error>) + Send>);
+pub(crate) struct PositionCallback(Box<dyn FnOnce(Result<FollowerPosition, Error>) + Send>);
 
-impl PositionReply {
+impl PositionCallback {
     /// `receive` must be quick. It is dropped without a call if the actor or the writer ends.
     pub(crate) fn new(
         receive: impl FnOnce(Result<FollowerPosition, Error>) + Send + 'static,
-    ) -> PositionReply {
-        PositionReply(Box::new(receive))
+    ) -> PositionCallback {
+        PositionCallback(Box::new(receive))
     }
 }
 
-impl From<RpcReplyPort<Result<FollowerPosition, Error>>> for PositionReply {
-    fn from(port: RpcReplyPort<Result<FollowerPosition, Error>>) -> PositionReply {
-        PositionReply::new(move |position| mailbox::respond(port, position))
+impl From<RpcReplyPort<Result<FollowerPosition, Error>>> for PositionCallback {
+    fn from(port: RpcReplyPort<Result<FollowerPosition, Error>>) -> PositionCallback {
+        PositionCallback::new(move |position| mailbox::respond(port, position))
     }
 }
 
-impl fmt::Debug for PositionReply {
+impl fmt::Debug for PositionCallback {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("PositionReply")
+        f.write_str("PositionCallback")
     }
 }
 
-fn respond(reply: PositionReply, position: Result<FollowerPosition, Error>) {
+fn respond(reply: PositionCallback, position: Result<FollowerPosition, Error>) {
     (reply.0)(position);
 }
 
 /// The first of two commands that fails replies, or else the second.
-type SharedReply = Arc<Mutex<Option<PositionReply>>>;
+type SharedReply = Arc<Mutex<Option<PositionCallback>>>;
 
 fn respond_once(reply: &SharedReply, position: Result<FollowerPosition, Error>) {
     if let Some(reply) = reply.lock().take() {
@@ -79,7 +79,7 @@ impl PartitionState {
         }
     }
 
-    pub(super) fn on_position(&self, reply: PositionReply) {
+    pub(super) fn on_position(&self, reply: PositionCallback) {
         let log_dir = match self.host.log_dir() {
             Ok(log_dir) => log_dir,
             Err(error) => return respond(reply, Err(error)),
@@ -91,7 +91,7 @@ impl PartitionState {
         log_dir.settle(&self.lease, Box::new(settled));
     }
 
-    pub(super) fn on_replica_append(&mut self, append: ReplicaAppend, reply: PositionReply) {
+    pub(super) fn on_replica_append(&mut self, append: ReplicaAppend, reply: PositionCallback) {
         let ready = self.check_following(append.leader_epoch).and_then(|()| self.host.log_dir());
         let log_dir = match ready {
             Ok(log_dir) => log_dir,
@@ -201,7 +201,7 @@ impl PartitionState {
         log_dir.set_log_start(&self.lease, to, Box::new(raised));
     }
 
-    pub(super) fn on_diverged(&mut self, divergence: Divergence, reply: PositionReply) {
+    pub(super) fn on_diverged(&mut self, divergence: Divergence, reply: PositionCallback) {
         let common = divergence.common;
         let to = divergence_point(&self.lease.view, common.epoch, common.end_offset);
         let allowed = self
@@ -257,7 +257,7 @@ impl PartitionState {
         &mut self,
         leader_epoch: LeaderEpoch,
         EpochStart { epoch, start: leader_log_start }: EpochStart,
-        reply: PositionReply,
+        reply: PositionCallback,
     ) {
         if let Err(error) = self.check_following(leader_epoch) {
             return respond(reply, Err(error));
@@ -283,7 +283,12 @@ impl PartitionState {
         }
     }
 
-    pub(super) fn on_drop_damaged(&self, epoch: LeaderEpoch, from: Offset, reply: PositionReply) {
+    pub(super) fn on_drop_damaged(
+        &self,
+        epoch: LeaderEpoch,
+        from: Offset,
+        reply: PositionCallback,
+    ) {
         match self.check_following(epoch).and_then(|()| self.host.log_dir()) {
             Ok(log_dir) => log_dir.drop_damaged(&self.lease, from, self.after_truncation(reply)),
             Err(error) => respond(reply, Err(error)),
@@ -296,7 +301,7 @@ impl PartitionState {
         log_dir: &LogDir,
         leader_log_start: Offset,
         why: &'static str,
-        reply: PositionReply,
+        reply: PositionCallback,
     ) {
         let log_end = self.lease.view.log_end();
         tracing::info!(
@@ -312,7 +317,7 @@ impl PartitionState {
     }
 
     /// Truncates the log to `to`, and replies with its new position.
-    fn truncate(&self, to: Offset, follows: Follows, reply: PositionReply) {
+    fn truncate(&self, to: Offset, follows: Follows, reply: PositionCallback) {
         let log_dir = match self.host.log_dir() {
             Ok(log_dir) => log_dir,
             Err(error) => return respond(reply, Err(error)),
@@ -348,7 +353,7 @@ impl PartitionState {
 
     /// Replies to a truncation of this follower's log. Until then, the replica does not lead: the
     /// truncation may leave it without a record.
-    fn after_truncation(&self, reply: PositionReply) -> Reply<Truncated> {
+    fn after_truncation(&self, reply: PositionCallback) -> Reply<Truncated> {
         assert!(self.leading_epoch().is_none(), "a leader never truncates to match a replica");
         let (view, myself) = (Arc::clone(&self.lease.view), self.myself.clone());
         let in_progress = Arc::clone(&self.running_truncations);

@@ -29,8 +29,8 @@ use super::mirror::stop_report::StopReport;
 use super::mirror::totals::MirrorTotals;
 use super::waiters::Waiters;
 use super::{
-    AppendRequest, AppendResult, Deletion, Divergence, FollowerFetch, FollowerPosition,
-    PartitionMsg, PositionReply, ReplicaAppend, SourceBounds,
+    AppendRequest, AppendResult, Deletion, Divergence, FollowerPosition, PartitionMsg,
+    PositionCallback, PositionReport, ReplicaAppend, SourceBounds,
 };
 use crate::error::Error;
 use crate::host::Host;
@@ -398,7 +398,7 @@ impl PartitionHandle {
     }
 
     /// Like [`PartitionHandle::replica_append`], for a caller that does not wait.
-    pub(crate) fn send_replica_append(&self, append: ReplicaAppend, reply: PositionReply) {
+    pub(crate) fn send_replica_append(&self, append: ReplicaAppend, reply: PositionCallback) {
         self.send(PartitionMsg::ReplicaAppend(append, reply));
     }
 
@@ -447,8 +447,8 @@ impl PartitionHandle {
 
     /// Reports a follower's progress to the leader. Returns false if the actor is gone; report it
     /// again to its successor.
-    pub(crate) fn follower_fetched(&self, fetch: FollowerFetch) -> bool {
-        self.actor.cast(PartitionMsg::FollowerFetched(fetch)).is_ok()
+    pub(crate) fn report_position(&self, fetch: PositionReport) -> bool {
+        self.actor.cast(PartitionMsg::PositionReported(fetch)).is_ok()
     }
 
     /// Notifies the partition of a change in the image that affects it.

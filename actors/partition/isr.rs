@@ -86,7 +86,7 @@ impl ReplicaSet {
         }
         for progress in self.followers.values_mut() {
             if progress.log_end == Some(before)
-                && let Some(at) = progress.session.last_sign()
+                && let Some(at) = progress.session.last_contact()
             {
                 progress.caught_up_at = at;
             }
@@ -95,8 +95,8 @@ impl ReplicaSet {
 
     /// Records a follower's fetch at `log_end`. Returns false if it is not a replica of this
     /// partition, or if a later incarnation of its broker has fetched already: a waiting fetch of
-    /// an earlier one may be processed again. The same holds for a stream that reports less than
-    /// is known: the follower has given that stream up, and reports a loss only with a Fetch.
+    /// an earlier one may be processed again. Also returns false if a stream reports a lower
+    /// offset than is known. That report is stale: only a Fetch may lower a position.
     pub fn on_fetch(
         &mut self,
         follower: NodeId,

@@ -24,7 +24,7 @@ use super::min_isr::MinIsr;
 use super::mirror::MirrorInput;
 use super::pending::PendingAcks;
 use super::{
-    Acks, AppendResult, FollowerFetch, FollowerPosition, PartitionMsg, PartitionState, Role,
+    Acks, AppendResult, FollowerPosition, PartitionMsg, PartitionState, PositionReport, Role,
     SourceBounds,
 };
 use crate::error::{ActorRefusal, Error};
@@ -351,8 +351,8 @@ impl PartitionState {
         );
     }
 
-    pub(super) fn on_follower_fetched(&mut self, fetch: &FollowerFetch) {
-        let FollowerFetch { replica, broker_epoch, log_end, .. } = *fetch;
+    pub(super) fn on_position_report(&mut self, fetch: &PositionReport) {
+        let PositionReport { replica, broker_epoch, log_end, .. } = *fetch;
         let now = self.host.clock.now();
         let Role::Leader(leader) = &mut self.role else {
             return;

@@ -64,7 +64,7 @@ async fn pending_isr_members_still_count_after_an_actor_restart() {
     let leader = nodes.node(1).partitions.get(&id).unwrap();
     let view = leader.shared().view().unwrap();
     let compared = ComparedLog { leader_epoch: LeaderEpoch(0), truncations: view.truncations() };
-    leader.follower_fetched(FollowerFetch {
+    leader.report_position(PositionReport {
         compared,
         replica: NodeId(2),
         broker_epoch: BrokerEpoch(1),
@@ -243,7 +243,7 @@ async fn truncation_at_a_mirror_leader_makes_no_follower_count_for_more_than_it_
     };
     let fetched = |truncations: u64, log_end: i64| {
         let compared = ComparedLog { leader_epoch: view.serving().leader_epoch, truncations };
-        leader.follower_fetched(FollowerFetch {
+        leader.report_position(PositionReport {
             compared,
             replica: NodeId(2),
             broker_epoch: BrokerEpoch(1),

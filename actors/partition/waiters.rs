@@ -104,7 +104,8 @@ impl Waiters {
         });
     }
 
-    /// Wakes all waiters: the partition changed its role, or its actor is gone.
+    /// Wakes all waiters, and makes followers report their positions again: after a change of the
+    /// role, a shrink of the ISR, or the end of a stream or of the actor.
     pub(crate) fn wake_all(&self) {
         let mut waiting = self.waiting.lock();
         waiting.generation += 1;

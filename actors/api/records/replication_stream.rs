@@ -7,7 +7,7 @@
 //!
 //! As with Fetch, each partition has one append in flight, and idle partitions cost nothing.
 
-mod streamed_partition;
+mod sent_partition;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::pin::pin;
@@ -25,7 +25,7 @@ use super::follower_rules::{COMMIT_WAIT, is_registered, may_replicate, window_by
 use crate::partition::waiters::MovedPartitions;
 use crate::request::context::RequestContext;
 use crate::runtime::clock::SharedMoment;
-use streamed_partition::{Due, StreamedPartition};
+use sent_partition::{Due, SentPartition};
 
 /// A stream ends when its follower has sent or read nothing for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
@@ -64,7 +64,7 @@ pub(crate) async fn serve(context: RequestContext, stream: BoxedStream) {
         let ToLeader::Hello(hello) = ToLeader::decode(first.ok_or(Ended::Closed)?.bytes)? else {
             return Err(Ended::OutOfOrder);
         };
-        Stream::new(context, hello).run(frames, writing).await
+        LeaderStream::new(context, hello).run(frames, writing).await
     });
     let stopped = pin!(stopped.cancelled());
     tokio::select! {
@@ -75,7 +75,7 @@ pub(crate) async fn serve(context: RequestContext, stream: BoxedStream) {
 }
 
 /// What the partitions of a stream share.
-struct Follower {
+struct StreamContext {
     context: RequestContext,
     hello: Hello,
     moved: Arc<MovedPartitions>,
@@ -83,9 +83,9 @@ struct Follower {
     last_message: SharedMoment,
 }
 
-struct Stream {
-    follower: Follower,
-    partitions: BTreeMap<FollowNumber, StreamedPartition>,
+struct LeaderStream {
+    follower: StreamContext,
+    partitions: BTreeMap<FollowNumber, SentPartition>,
     ids: BTreeSet<TopicIdPartition>,
     /// Partitions that may have something to send, in the order of their turns.
     ready: VecDeque<FollowNumber>,
@@ -93,7 +93,7 @@ struct Stream {
     in_flight: BTreeMap<FollowNumber, usize>,
     in_flight_bytes: usize,
     /// Partitions whose follower does not know yet that its records are committed.
-    uncommitted: BTreeSet<FollowNumber>,
+    awaiting_high_watermark: BTreeSet<FollowNumber>,
     /// When those are sent their high watermarks, if no batches have brought them by then.
     commit_at: Option<Instant>,
     heartbeat_at: Instant,
@@ -130,17 +130,17 @@ impl Output {
     }
 }
 
-impl Stream {
-    fn new(context: RequestContext, hello: Hello) -> Stream {
+impl LeaderStream {
+    fn new(context: RequestContext, hello: Hello) -> LeaderStream {
         let (moved, last_message) = Default::default();
-        Stream {
-            follower: Follower { context, hello, moved, last_message },
+        LeaderStream {
+            follower: StreamContext { context, hello, moved, last_message },
             partitions: BTreeMap::new(),
             ids: BTreeSet::new(),
             ready: VecDeque::new(),
             in_flight: BTreeMap::new(),
             in_flight_bytes: 0,
-            uncommitted: BTreeSet::new(),
+            awaiting_high_watermark: BTreeSet::new(),
             commit_at: None,
             heartbeat_at: Instant::now(),
             silence: Duration::ZERO,
@@ -186,7 +186,7 @@ impl Stream {
 
     /// Checks what a Fetch checks for each request, whenever the metadata has changed.
     fn check_follower(&mut self) -> Result<(), Ended> {
-        let Follower { context, hello, .. } = &self.follower;
+        let StreamContext { context, hello, .. } = &self.follower;
         let version = Some(context.broker.host.image_version());
         let is_allowed = std::mem::replace(&mut self.checked_in, version) == version
             || may_replicate(context)
@@ -197,12 +197,12 @@ impl Stream {
     fn on_timer(&mut self) -> Result<(), Ended> {
         let now = Instant::now();
         if self.commit_at.take_if(|at| *at <= now).is_some() {
-            self.ready.extend(std::mem::take(&mut self.uncommitted));
+            self.ready.extend(std::mem::take(&mut self.awaiting_high_watermark));
         }
         if now < self.heartbeat_at {
             return Ok(());
         }
-        let Follower { context, hello, .. } = &self.follower;
+        let StreamContext { context, hello, .. } = &self.follower;
         if context.login.as_ref().is_some_and(|login| !login.admits(None)) {
             return Err(Ended::NotAllowed);
         }
@@ -213,7 +213,8 @@ impl Stream {
         let interval = interval.clamp(HEARTBEAT_MIN, HEARTBEAT_MAX);
         (self.heartbeat_at, self.silence) = (now + interval, self.silence + interval);
         ToFollower::encode_heartbeat(&mut self.output.headers);
-        // These do not wait for their logs, and an acknowledgement may never come.
+        // Partitions with an append in flight are not subscribed to their logs, so check here
+        // whether they must end.
         Vec::from_iter(self.in_flight.keys().copied()).into_iter().for_each(|it| self.check(it));
         Ok(())
     }
@@ -232,7 +233,7 @@ impl Stream {
     fn on_follow(&mut self, follow: &Follow) {
         let is_new =
             !self.ids.contains(&follow.id) && !self.partitions.contains_key(&follow.number);
-        let partition = is_new.then(|| StreamedPartition::begin(&self.follower, follow));
+        let partition = is_new.then(|| SentPartition::begin(&self.follower, follow));
         let Some(partition) = partition.flatten() else { return self.end(follow.number) };
         self.ids.insert(follow.id);
         self.partitions.insert(follow.number, partition);
@@ -255,7 +256,7 @@ impl Stream {
             Due::Nothing => {}
             Due::Append => self.ready.push_back(number),
             Due::Commit => {
-                self.uncommitted.insert(number);
+                self.awaiting_high_watermark.insert(number);
                 self.commit_at.get_or_insert_with(|| Instant::now() + COMMIT_WAIT);
             }
             Due::End => self.end(number),
@@ -267,7 +268,7 @@ impl Stream {
         if self.ready.is_empty() {
             return;
         }
-        let Follower { context, hello, .. } = &self.follower;
+        let StreamContext { context, hello, .. } = &self.follower;
         let window =
             window_bytes(&context.broker.host, hello.window_bytes, hello.fetchers.max(1)).max(1);
         while self.in_flight_bytes < window

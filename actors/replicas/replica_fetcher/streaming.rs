@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use super::response::{compaction_reach, epoch_start};
 use super::{ReplicaFetcherHandle, ReplicaFetcherMsg, ReplicaFetcherState, stream_task};
 use crate::error::Error;
-use crate::partition::{FollowerPosition, PartitionHandle, PositionReply, ReplicaAppend};
+use crate::partition::{FollowerPosition, PartitionHandle, PositionCallback, ReplicaAppend};
 use crate::replicas::follower_throttle;
 use crate::runtime::runtimes::AbortOnDrop;
 
@@ -139,14 +139,14 @@ impl ReplicaFetcherState {
             {
                 stream.numbers.insert(id, number);
                 stream.partitions.insert(number, partition);
-                // Whenever it returns, the leader's log may have been replaced.
+                // The leader's log may be replaced before this partition returns to Fetch.
                 follower.is_compared = false;
             }
         }
         outbox.flush();
     }
 
-    /// A candidate, if it is in sync, lacks nothing that it once had, and has served its pause.
+    /// Returns the partition if it is in the ISR, has lost no records, and its backoff has ended.
     fn streamable(&self, id: TopicIdPartition, now: Instant) -> Option<StreamedPartition> {
         let follower = self.followers.get(&id)?;
         let handle = self.partitions.get(&id)?;
@@ -266,7 +266,7 @@ impl StreamedPartition {
             let is_due = |position: FollowerPosition| awaits_ack || position.log_end != from;
             reply.set(position.map(|position| is_due(position).then(|| bounds_of(&view))));
         };
-        self.handle.send_replica_append(command, PositionReply::new(on_appended));
+        self.handle.send_replica_append(command, PositionCallback::new(on_appended));
     }
 }
 

@@ -74,7 +74,7 @@ impl Tail {
     /// Adds the batches from `from` on to `out`, as long as they are in memory, end within the log
     /// and fit into `bytes_max`. Returns the offset after them.
     ///
-    /// The first write counts as fitting only if it does: it may consist of many batches.
+    /// Unlike a read of the file, this never exceeds `bytes_max`, even for the first write.
     pub fn read(
         &self,
         view: &ReadView,

@@ -85,7 +85,7 @@ pub(crate) fn create_writers(parts: WriterParts) -> Vec<Writer> {
         writers[index].removed.insert(log);
     }
     writers[0].deleted = parts.deleted.into_iter().map(|directory| (directory, 0)).collect();
-    // Before any writer writes the files, or those would lack the logs of the others.
+    // All writers must publish first, or the checkpoint files would omit some logs.
     writers.iter().for_each(Writer::publish_checkpoints);
     for writer in &mut writers {
         writer.checkpoints_due = checkpoints_due;

@@ -17,7 +17,7 @@ use crate::api::records::follower_rules::{FetchStart, history_from, is_registere
 use crate::api::records::serving_replica::{AllowedReplicas, ServingReplica, read_error_code};
 use crate::host::replication_throttle::Throttle;
 use crate::partition::reads::{FetchRead, read_cached_first};
-use crate::partition::{ComparedLog, FollowerFetch, PartitionHandle};
+use crate::partition::{ComparedLog, PartitionHandle, PositionReport};
 use crate::request::context::RequestContext;
 use crate::request::fetch_session_cache::{
     DuePartition, FetchSpec, LastReported, PositionRecipient, ReadOutcome,
@@ -306,7 +306,7 @@ pub(super) fn report_position(
     let generation = handle.shared().waiters.generation();
     let recipient = PositionRecipient { generation, compared };
     let send = || {
-        handle.follower_fetched(FollowerFetch {
+        handle.report_position(PositionReport {
             compared,
             replica,
             broker_epoch,

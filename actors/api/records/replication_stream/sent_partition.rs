@@ -8,18 +8,18 @@ use protocol::ids::{Offset, TopicIdPartition};
 use protocol::replication_stream::{Append, Follow, FollowNumber, LogBounds};
 use storage::{ReadUpTo, ReadView, Serving, Tail};
 
-use super::Follower;
+use super::StreamContext;
 use crate::api::records::follower_rules::{FetchStart, history_from, start_of};
 use crate::api::records::serving_replica::{AllowedReplicas, ServingReplica, serving_replica};
 use crate::host::replication_throttle::Throttle;
 use crate::partition::reads::FetchRead;
 use crate::partition::waiters::Subscription;
-use crate::partition::{ComparedLog, FollowerFetch, FollowerSession, PartitionHandle};
+use crate::partition::{ComparedLog, FollowerSession, PartitionHandle, PositionReport};
 
 /// What a partition needs from its stream.
 pub(super) enum Due {
     Nothing,
-    /// [`StreamedPartition::next_append`], at its next turn.
+    /// [`SentPartition::next_append`], at its next turn.
     Append,
     /// The same a little later, because only the high watermark would be new.
     Commit,
@@ -39,7 +39,7 @@ enum Stage {
     InFlight(Offset),
 }
 
-pub(super) struct StreamedPartition {
+pub(super) struct SentPartition {
     number: FollowNumber,
     handle: PartitionHandle,
     view: Arc<ReadView>,
@@ -59,9 +59,9 @@ pub(super) struct StreamedPartition {
     stage: Stage,
 }
 
-impl StreamedPartition {
+impl SentPartition {
     /// Begins to stream, if this node leads in the follower's epoch, and has all of its log.
-    pub(super) fn begin(follower: &Follower, follow: &Follow) -> Option<StreamedPartition> {
+    pub(super) fn begin(follower: &StreamContext, follow: &Follow) -> Option<SentPartition> {
         let (broker, Follow { number, id, leader_epoch, last_epoch, bounds }) =
             (&follower.context.broker, *follow);
         let (running, image) = (broker.partitions.get(&id), broker.host.image());
@@ -74,7 +74,7 @@ impl StreamedPartition {
             return None;
         }
         let waiters = &handle.shared().waiters;
-        Some(StreamedPartition {
+        Some(SentPartition {
             number,
             subscription: waiters.subscribe(ReadUpTo::LogEnd, &follower.moved, number),
             tail: view.keep_tail(&broker.budgets.log_tail_bytes),
@@ -100,7 +100,7 @@ impl StreamedPartition {
     }
 
     /// Takes an acknowledgement. Returns false if it is not that of the append in flight.
-    pub(super) fn on_appended(&mut self, follower: &Follower, bounds: LogBounds) -> bool {
+    pub(super) fn on_appended(&mut self, follower: &StreamContext, bounds: LogBounds) -> bool {
         if !matches!(self.stage, Stage::InFlight(end) if end == bounds.end) {
             return false;
         }
@@ -109,13 +109,13 @@ impl StreamedPartition {
     }
 
     /// Sends the follower's position to the leader's actor. Returns false if that is gone.
-    fn report_position(&self, follower: &Follower) -> bool {
+    fn report_position(&self, follower: &StreamContext) -> bool {
         let (replica, leader_epoch) = (follower.hello.follower, self.serving.leader_epoch);
         if follower.serves_consumers() {
             let offsets = self.bounds.start..=self.bounds.end;
             self.handle.shared().follower_ranges.record(replica, leader_epoch, offsets);
         }
-        self.handle.follower_fetched(FollowerFetch {
+        self.handle.report_position(PositionReport {
             compared: ComparedLog { leader_epoch, truncations: self.truncations },
             replica,
             broker_epoch: follower.hello.broker_epoch,
@@ -126,7 +126,7 @@ impl StreamedPartition {
     }
 
     /// What is due. Unless an append is in flight, the stream also learns of the log's next move.
-    pub(super) fn check(&mut self, follower: &Follower) -> Due {
+    pub(super) fn check(&mut self, follower: &StreamContext) -> Due {
         if !matches!(self.stage, Stage::InFlight(_)) {
             // Subscribe before reading, so that no change in between is missed. Every bound of a
             // log is above −1.
@@ -156,7 +156,7 @@ impl StreamedPartition {
 
     /// Checks the log. If the leader's actor has had a change of its role or of the ISR, also
     /// checks the follower, and reports its position again.
-    fn may_continue(&mut self, follower: &Follower) -> bool {
+    fn may_continue(&mut self, follower: &StreamContext) -> bool {
         let generation = Some(self.handle.shared().waiters.generation());
         if !self.is_same_log() {
             return false;
@@ -177,7 +177,7 @@ impl StreamedPartition {
     /// `room` bytes, unless the first one is larger.
     pub(super) async fn next_append(
         &mut self,
-        follower: &Follower,
+        follower: &StreamContext,
         room: usize,
     ) -> Result<Option<(Append, Vec<Bytes>)>, MustEnd> {
         if matches!(self.stage, Stage::InFlight(_)) {
@@ -231,9 +231,9 @@ impl StreamedPartition {
     }
 }
 
-impl Drop for StreamedPartition {
-    /// The follower may have sent a Fetch already, which a late message on this stream has
-    /// overtaken. So that Fetch has to report its position again.
+impl Drop for SentPartition {
+    /// A late acknowledgement may have overwritten the position from a newer Fetch. This makes
+    /// that Fetch report it again.
     fn drop(&mut self) {
         if self.reported_in.is_some() && self.is_same_log() {
             self.handle.shared().waiters.wake_all();
@@ -241,7 +241,7 @@ impl Drop for StreamedPartition {
     }
 }
 
-impl Follower {
+impl StreamContext {
     /// Whether consumers may be sent to followers. They read up to the follower's high watermark,
     /// so it learns of a new one at once.
     fn serves_consumers(&self) -> bool {
