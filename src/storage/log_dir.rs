@@ -251,23 +251,17 @@ impl LogDir {
 
     /// Applies new settings, from the next append on.
     pub fn configure(&self, lease: &Lease, config: LogConfig, reply: Reply<()>) {
-        self.push(
-            self.writer_of(&lease.id),
-            Command::Configure { lease: lease.clone(), config, reply },
-        );
+        self.push_for(lease, Command::Configure { lease: lease.clone(), config, reply });
     }
 
     /// Replies once the earlier commands of this lease have run.
     pub fn settle(&self, lease: &Lease, reply: Reply<()>) {
-        self.push(self.writer_of(&lease.id), Command::Settle { lease: lease.clone(), reply });
+        self.push_for(lease, Command::Settle { lease: lease.clone(), reply });
     }
 
     /// Appends batches.
     pub fn append(&self, lease: &Lease, append: Append, reply: Reply<Appended>) {
-        self.push(
-            self.writer_of(&lease.id),
-            Command::Append { lease: lease.clone(), append, reply },
-        );
+        self.push_for(lease, Command::Append { lease: lease.clone(), append, reply });
     }
 
     /// Truncates the log to `to`, or lower if that is inside a batch. A log that ends at or below
@@ -276,19 +270,13 @@ impl LogDir {
     /// # Errors
     /// [`Error::OffsetOutOfRange`] if `to` is below the log's start: reset the log instead.
     pub fn truncate(&self, lease: &Lease, to: Offset, follows: Follows, reply: Reply<Truncated>) {
-        self.push(
-            self.writer_of(&lease.id),
-            Command::Truncate { lease: lease.clone(), to, follows, reply },
-        );
+        self.push_for(lease, Command::Truncate { lease: lease.clone(), to, follows, reply });
     }
 
     /// Empties the log, which then starts (and ends) at `start`. A follower's log notes what it
     /// lacks until then, see [`ReadView::loss`](crate::ReadView::loss).
     pub fn reset(&self, lease: &Lease, start: Offset, follows: Follows, reply: Reply<Truncated>) {
-        self.push(
-            self.writer_of(&lease.id),
-            Command::Reset { lease: lease.clone(), start, follows, reply },
-        );
+        self.push_for(lease, Command::Reset { lease: lease.clone(), start, follows, reply });
     }
 
     /// Removes everything from [`ReadView::repair_start`](crate::ReadView::repair_start) on from a
@@ -298,10 +286,7 @@ impl LogDir {
     /// # Errors
     /// [`Error::Contended`] if the damage is gone, or more has turned up below `from`.
     pub fn drop_damaged(&self, lease: &Lease, from: Offset, reply: Reply<Truncated>) {
-        self.push(
-            self.writer_of(&lease.id),
-            Command::DropDamaged { lease: lease.clone(), from, reply },
-        );
+        self.push_for(lease, Command::DropDamaged { lease: lease.clone(), from, reply });
     }
 
     /// How many files were set aside because of damage since the directory was opened.
@@ -315,19 +300,13 @@ impl LogDir {
     /// # Errors
     /// [`Error::OffsetOutOfRange`] above the high watermark.
     pub fn set_log_start(&self, lease: &Lease, start: Offset, reply: Reply<Offset>) {
-        self.push(
-            self.writer_of(&lease.id),
-            Command::SetLogStart { lease: lease.clone(), start, reply },
-        );
+        self.push_for(lease, Command::SetLogStart { lease: lease.clone(), start, reply });
     }
 
     /// Starts leader epoch `epoch` at the log's end. A new leader does this first, except on a
     /// mirror that is not stopped, whose epochs come only from its batches.
     pub fn start_leader_epoch(&self, lease: &Lease, epoch: LeaderEpoch, reply: Reply<()>) {
-        self.push(
-            self.writer_of(&lease.id),
-            Command::StartLeaderEpoch { lease: lease.clone(), epoch, reply },
-        );
+        self.push_for(lease, Command::StartLeaderEpoch { lease: lease.clone(), epoch, reply });
     }
 
     /// Decides about the log that `id` has replaced in a takeover, which stays until then. Does
@@ -411,6 +390,10 @@ impl LogDir {
 
     fn writer_of(&self, id: &LogId) -> usize {
         writer_of(&id.topic, id.partition, self.writer_count())
+    }
+
+    fn push_for(&self, lease: &Lease, command: Command) {
+        self.push(self.writer_of(&lease.id), command);
     }
 
     fn push_to_all(&self, command: impl Fn() -> Command) {
