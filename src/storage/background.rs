@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak, mpsc};
 use std::thread::JoinHandle;
 
-use parking_lot::{FairMutex, Mutex};
+use parking_lot::Mutex;
 
 use crate::checkpoints::SharedCheckpoints;
 use crate::command::{Command, Queue};
@@ -59,6 +59,8 @@ pub(crate) enum Outcome {
     Seeded(Box<SeedOutcome>),
     /// The swap in the log of this slot has ended.
     Swapped(usize),
+    /// Another writer's compaction has ended, and this writer is next.
+    CleanerFree,
     /// The job panicked. The writer resumes the panic, as if it had run the job itself.
     Panicked(Box<dyn Any + Send>),
 }
@@ -167,12 +169,7 @@ pub(crate) struct Threads {
     workers: BTreeMap<ThreadKind, Worker>,
     /// Whether to drop jobs that have not started, and to end long ones.
     is_stopping: Arc<AtomicBool>,
-    compaction_turns: CompactionTurns,
 }
-
-/// A lock for each number of a compaction thread. The threads of that number of all writers take
-/// turns, because the limits on compactions, their memory and their rate apply to the directory.
-type CompactionTurns = Arc<Mutex<BTreeMap<usize, Arc<FairMutex<()>>>>>;
 
 struct Worker {
     /// The thread ends when this is dropped.
@@ -188,13 +185,11 @@ impl Background {
     /// Background threads for each writer of the named directory. Outcomes go to its queue.
     pub(crate) fn threads(directory: &str, queues: &[Arc<Queue>]) -> Vec<Self> {
         let is_stopping = Arc::new(AtomicBool::new(false));
-        let compaction_turns = CompactionTurns::default();
         let threads = queues.iter().map(|queue| Threads {
             directory: directory.to_owned(),
             queue: Arc::downgrade(queue),
             workers: BTreeMap::new(),
             is_stopping: Arc::clone(&is_stopping),
-            compaction_turns: Arc::clone(&compaction_turns),
         });
         threads.map(Background::Threads).collect()
     }
@@ -215,6 +210,14 @@ impl Background {
                 Ok(()) => None,
                 Err(job) => job.run(files),
             },
+        }
+    }
+
+    /// The queue that gets the outcomes; none if jobs run in place.
+    pub(crate) fn queue(&self) -> Weak<Queue> {
+        match self {
+            Background::Inline => Weak::new(),
+            Background::Threads(threads) => Weak::clone(&threads.queue),
         }
     }
 
@@ -270,20 +273,12 @@ impl Threads {
         thread.jobs.send(job).map_err(|mpsc::SendError(job)| job)
     }
 
-    /// The lock that a thread holds during each job, if it needs one.
-    fn turn_of(&self, kind: ThreadKind) -> Option<Arc<FairMutex<()>>> {
-        let ThreadKind::Compact(number) = kind else { return None };
-        Some(Arc::clone(self.compaction_turns.lock().entry(number).or_default()))
-    }
-
     fn start(&self, kind: ThreadKind, files: &Files) -> io::Result<Worker> {
         let (sender, jobs) = mpsc::channel::<Job>();
         let (queue, files) = (Weak::clone(&self.queue), files.clone());
         let is_stopping = Arc::clone(&self.is_stopping);
-        let turn = self.turn_of(kind);
         let run = move || {
             for job in jobs {
-                let _turn = turn.as_ref().map(|turn| turn.lock());
                 if is_stopping.load(Ordering::Acquire) {
                     return;
                 }
@@ -331,7 +326,6 @@ impl Background {
             queue: Weak::new(),
             workers: kinds.map(worker).into(),
             is_stopping: Arc::default(),
-            compaction_turns: Arc::default(),
         };
         (Background::Threads(threads), jobs)
     }

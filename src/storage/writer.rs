@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
 
+use parking_lot::Mutex;
 use protocol::ids::{Offset, TopicPartition};
 
 use crate::background::{Background, Job, Outcome};
@@ -19,6 +20,7 @@ use crate::open_files::Files;
 use crate::partition_log::{LogCheckpoint, PartitionLog, Stop};
 use crate::pending_write::PendingWrite;
 
+use self::cleaners::Cleaners;
 use self::seeds::PendingSeed;
 use self::sync_requests::SyncRequest;
 use self::sync_timers::{RunningTimers, SyncTimers};
@@ -29,6 +31,7 @@ use crate::log_id::LogId;
 
 mod appends;
 pub(crate) mod assignment;
+mod cleaners;
 mod directories;
 pub(crate) mod lifecycle;
 mod seeds;
@@ -103,6 +106,7 @@ struct SharedState {
     last_number: AtomicU64,
     checkpoints: Arc<SharedCheckpoints>,
     checkpoint_interval_ms: i64,
+    cleaners: Mutex<Cleaners>,
     broker_epoch: Arc<AtomicI64>,
     /// How many writers must still update their checkpoints before the lock file may record the
     /// node's registration.
@@ -329,6 +333,7 @@ impl Writer {
                 }
             }
             Outcome::Compacted(outcome) => self.on_compacted(*outcome),
+            Outcome::CleanerFree => self.compact(),
             Outcome::Seeded(outcome) => self.on_seeded(*outcome),
             Outcome::Swapped(slot) => self.on_swapped(slot),
             Outcome::Panicked(panic) => std::panic::resume_unwind(panic),

@@ -13,8 +13,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(50);
 /// The pace of one compaction.
 pub(crate) struct Pace {
     bytes_per_second: f64,
-    /// When the first bytes were counted. The compaction may wait for its turn before that.
-    started: Option<Instant>,
+    started: Instant,
     bytes: f64,
     /// Whether the directory closes.
     is_stopping: Arc<AtomicBool>,
@@ -24,13 +23,15 @@ pub(crate) struct Pace {
 }
 
 impl Pace {
+    /// Begins now.
     pub(crate) fn new(
         bytes_per_second: f64,
         is_stopping: Arc<AtomicBool>,
         view: Arc<ReadView>,
     ) -> Self {
         let truncations = view.truncations();
-        Self { bytes_per_second, started: None, bytes: 0.0, is_stopping, view, truncations }
+        let started = Instant::now();
+        Self { bytes_per_second, started, bytes: 0.0, is_stopping, view, truncations }
     }
 
     /// Whether the compaction must end.
@@ -43,13 +44,12 @@ impl Pace {
         #[expect(clippy::cast_precision_loss, reason = "a pace need not be exact")]
         let spent = bytes as f64;
         self.bytes += spent;
-        let started = *self.started.get_or_insert_with(Instant::now);
         loop {
             if self.is_cancelled() {
                 return Err(Interruption::Cancelled);
             }
             let seconds = self.bytes / self.bytes_per_second.max(1.0);
-            let early = seconds - started.elapsed().as_secs_f64();
+            let early = seconds - self.started.elapsed().as_secs_f64();
             if early < PAUSE_MAX.as_secs_f64() / 10.0 {
                 return Ok(());
             }

@@ -61,6 +61,7 @@ pub(crate) fn create_writers(parts: WriterParts) -> Vec<Writer> {
         last_number: AtomicU64::new(parts.last_number),
         checkpoints: Arc::new(SharedCheckpoints::new(parts.checkpoints, count)),
         checkpoint_interval_ms: parts.checkpoint_interval_ms,
+        cleaners: Default::default(),
         broker_epoch: parts.broker_epoch,
         unregistered_writers: AtomicUsize::new(count),
         lock: parts.lock,

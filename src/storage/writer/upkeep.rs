@@ -1,7 +1,7 @@
 //! The periodic work of a writer: retention, compaction, checkpoints, and the removal of
 //! files that no log uses any more. Decides when each is due; never runs a client's command.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use protocol::ids::{Offset, TimestampMs};
@@ -34,8 +34,6 @@ pub(super) struct Upkeep {
     strays_removed_at: Option<TimestampMs>,
     retention_checked_at: Option<TimestampMs>,
     compaction_checked_at: Option<TimestampMs>,
-    /// The threads that are compacting a log, or waiting for their turn to do so.
-    compacting: BTreeSet<usize>,
     /// Requested compactions by thread: how far each must get, and who waits for it.
     requested: BTreeMap<usize, (Offset, Reply<bool>)>,
     /// Files and directories to remove, by time.
@@ -126,11 +124,9 @@ impl Writer {
     }
 
     fn compact_on_request(&mut self, slot: usize, end: Offset, reply: Reply<bool>) {
-        let threads = self.upkeep.cleanup.threads.max(1);
-        let free = (0..threads).find(|thread| !self.upkeep.compacting.contains(thread));
-        let Some(thread) = free else { return reply(Ok(false)) };
+        let Some(thread) = self.claim_cleaner() else { return reply(Ok(false)) };
         self.upkeep.requested.insert(thread, (end, reply));
-        if let Err(error) = self.start_compaction(slot, thread, threads)
+        if let Err(error) = self.start_compaction(slot, thread)
             && let Some((_, reply)) = self.upkeep.requested.remove(&thread)
         {
             reply(Err(error));
@@ -197,37 +193,41 @@ impl Writer {
     }
 
     /// Compacts the logs that need it most, as many at a time as there are threads.
-    fn compact(&mut self) {
-        let (cleanup, now) = (self.upkeep.cleanup, self.upkeep.now);
-        if !cleanup.compacts {
-            return;
-        }
-        let threads = cleanup.threads.max(1);
-        while let Some(thread) =
-            (0..threads).find(|thread| !self.upkeep.compacting.contains(thread))
-        {
-            let logs = self.logs.iter().enumerate();
-            let needs =
-                logs.filter_map(|(slot, log)| Some((log.as_ref()?.compaction_need(now)?, slot)));
-            let most = needs.max_by(|(one, _), (other, _)| {
-                one.partial_cmp(other).unwrap_or(std::cmp::Ordering::Equal)
-            });
-            let Some(slot) = most.map(|(_, slot)| slot) else { return };
-            if let Err(error) = self.start_compaction(slot, thread, threads)
+    pub(super) fn compact(&mut self) {
+        let now = self.upkeep.now;
+        while let Some(slot) = self.most_in_need_of_compaction() {
+            let Some(thread) = self.claim_cleaner() else { return };
+            if let Err(error) = self.start_compaction(slot, thread)
                 && let Some(log) = &mut self.logs[slot]
             {
                 log.postpone_compaction(&error, now);
             }
         }
+        self.shared.cleaners.lock().withdraw(self.index);
     }
 
-    fn start_compaction(
-        &mut self,
-        slot: usize,
-        thread: usize,
-        threads: usize,
-    ) -> Result<(), Error> {
+    fn most_in_need_of_compaction(&self) -> Option<usize> {
+        if !self.upkeep.cleanup.compacts || self.closing.is_some() {
+            return None;
+        }
+        let (logs, now) = (self.logs.iter().enumerate(), self.upkeep.now);
+        let needs =
+            logs.filter_map(|(slot, log)| Some((log.as_ref()?.compaction_need(now)?, slot)));
+        let most = needs.max_by(|(one, _), (other, _)| {
+            one.partial_cmp(other).unwrap_or(std::cmp::Ordering::Equal)
+        });
+        most.map(|(_, slot)| slot)
+    }
+
+    fn claim_cleaner(&self) -> Option<usize> {
+        let threads = self.upkeep.cleanup.threads.max(1);
+        self.shared.cleaners.lock().claim(self.index, self.background.queue(), threads)
+    }
+
+    /// Starts a compaction on a claimed thread, or else releases that.
+    fn start_compaction(&mut self, slot: usize, thread: usize) -> Result<(), Error> {
         let (cleanup, now) = (self.upkeep.cleanup, self.upkeep.now);
+        let threads = cleanup.threads.max(1);
         let log = self.logs[slot].as_mut().expect("the slot of a log that needs compaction");
         let memory = CompactionMemory {
             key_bytes: cleanup.key_bytes / threads,
@@ -238,15 +238,15 @@ impl Writer {
         let bytes_per_second = cleanup.bytes_per_second / threads as f64;
         let is_stopping = self.background.is_stopping();
         let pace = Pace::new(bytes_per_second, is_stopping, Arc::clone(&log.view));
-        let job = log.start_compaction(slot, thread, memory, pace, now)?;
-        self.upkeep.compacting.insert(thread);
+        let job = log.start_compaction(slot, thread, memory, pace, now);
+        let job = job.inspect_err(|_| self.shared.cleaners.lock().release(thread))?;
         self.start(Job::Compact(Box::new(job)));
         Ok(())
     }
 
     /// Handles the end of a compaction, and looks for the next log at once if it was of use.
     pub(super) fn on_compacted(&mut self, outcome: CompactionOutcome) {
-        self.upkeep.compacting.remove(&outcome.thread);
+        self.shared.cleaners.lock().release(outcome.thread);
         if let Some((end, reply)) = self.upkeep.requested.remove(&outcome.thread) {
             reply(match &outcome.result {
                 Ok(compacted) => Ok(compacted.end >= end),
