@@ -90,7 +90,9 @@ impl Job {
                 return Some(Outcome::Swapped(slot));
             }
             Job::Checkpoint(checkpoints) => {
-                if let Err(error) = checkpoints.write(&files.disk) {
+                // Writers that publish during the first write start no job of their own.
+                let write = || checkpoints.write(&files.disk);
+                if let Err(error) = write().and_then(|()| write()) {
                     tracing::warn!(%error, "checkpoints not written");
                 }
             }
