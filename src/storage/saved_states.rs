@@ -17,6 +17,7 @@
 //! | producers | a snapshot, see `producers/snapshot.rs` |
 
 use std::collections::BTreeMap;
+use std::io;
 use std::path::Path;
 
 use bytes::{Buf, Bytes};
@@ -65,7 +66,7 @@ impl SavedStates {
         self.0.get(key(id).as_bytes()).cloned()
     }
 
-    /// Replaces the file, durably.
+    /// Replaces the file, durably. If that fails, for example on a full disk, removes it instead.
     pub(crate) fn write<'a>(
         disk: &Disk,
         dir: &Path,
@@ -81,7 +82,15 @@ impl SavedStates {
         let crc = crc32c(&bytes);
         bytes.extend_from_slice(&crc.to_be_bytes());
         let path = dir.join(SAVED_STATES_FILE);
-        disk.write_atomically(&path, &bytes).map_err(|error| Error::io("write", &path, &error))
+        let Err(error) = disk.write_atomically(&path, &bytes) else { return Ok(()) };
+        tracing::warn!(
+            path = %path.display(), %error, "the next start will check the last segment of each log"
+        );
+        let removed = match disk.remove(&path) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+            Ok(()) | Err(_) => disk.sync_dir(dir),
+        };
+        removed.map_err(|error| Error::io("remove", &path, &error))
     }
 
     fn parse(file: &Bytes) -> Option<Self> {

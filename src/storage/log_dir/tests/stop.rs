@@ -220,3 +220,17 @@ fn aborts_of_the_active_segment_are_rebuilt_without_its_index_and_summary() {
     });
     assert_eq!(aborted(&bench.lease()), [(1, 0, 2)]);
 }
+
+#[test]
+fn stop_is_clean_although_the_saved_states_cannot_be_written() {
+    let mut bench = Bench::new();
+    bench.produce(&bench.lease(), produced(3)).unwrap();
+    bench.stop_and_start();
+    // The log is idle and its checkpoints are current, so this is the stop's first write.
+    bench.disk.fail_write(1);
+    bench.stop_and_start();
+    assert!(bench.dir.previous_broker_epoch().is_some());
+    let states = Path::new(DIR).join(SAVED_STATES_FILE);
+    assert!(!Disk::Memory(bench.disk.clone()).exists(&states).unwrap());
+    assert_eq!(bench.lease().view.log_end(), Offset(3));
+}
