@@ -11,7 +11,8 @@
 //!
 //! | field | content |
 //! |---|---|
-//! | key | the log's name, a space, and the text of its `partition.metadata` |
+//! | name | the log's name |
+//! | identity | the text of its `partition.metadata` |
 //! | extent | a summary of the active segment without its indexes, see `summary.rs` |
 //! | aborts | one byte: 1 if the active segment has aborted transactions, otherwise 0 |
 //! | producers | a snapshot, see `producers/snapshot.rs` |
@@ -22,6 +23,7 @@ use std::path::Path;
 
 use bytes::{Buf, Bytes};
 use protocol::batch::crc32c;
+use protocol::ids::TopicId;
 
 use crate::checkpoint::PartitionMetadata;
 use crate::disk::Disk;
@@ -43,9 +45,9 @@ pub(crate) struct SavedState {
     pub(crate) producers: Bytes,
 }
 
-/// The saved states of a directory's logs.
+/// The saved states of a directory's logs by name, each with the log's identity.
 #[derive(Debug, Default)]
-pub(crate) struct SavedStates(BTreeMap<Bytes, SavedState>);
+pub(crate) struct SavedStates(BTreeMap<Bytes, (Bytes, SavedState)>);
 
 impl SavedStates {
     /// Reads the file. One that is missing, unreadable or damaged counts as empty.
@@ -61,9 +63,11 @@ impl SavedStates {
         })
     }
 
-    /// The state of a log, if it had the same identity at the stop.
+    /// The state of a log, unless it had another identity at the stop. A power cut may have taken
+    /// the file with the identity, which is never synced.
     pub(crate) fn of(&self, id: &LogId) -> Option<SavedState> {
-        self.0.get(key(id).as_bytes()).cloned()
+        let (identity, state) = self.0.get(id.to_string().as_bytes())?;
+        (id.topic_id == TopicId::ZERO || *identity == identity_of(id)).then(|| state.clone())
     }
 
     /// Replaces the file, durably. If that fails, for example on a full disk, removes it instead.
@@ -74,7 +78,8 @@ impl SavedStates {
     ) -> Result<(), Error> {
         let mut bytes = Vec::new();
         for (id, SavedState { extent, has_aborts, producers }) in states {
-            put_field(&mut bytes, key(id).as_bytes());
+            put_field(&mut bytes, id.to_string().as_bytes());
+            put_field(&mut bytes, identity_of(id).as_bytes());
             put_field(&mut bytes, &Summary { extent, indexes: None }.to_bytes());
             put_field(&mut bytes, &[u8::from(has_aborts)]);
             put_field(&mut bytes, &producers);
@@ -101,19 +106,18 @@ impl SavedStates {
         let mut rest = file.slice(..content.len());
         let mut states = BTreeMap::new();
         while !rest.is_empty() {
-            let key = take_field(&mut rest)?;
+            let (name, identity) = (take_field(&mut rest)?, take_field(&mut rest)?);
             let extent = Summary::parse(&take_field(&mut rest)?)?.extent;
             let has_aborts = *take_field(&mut rest)?.first()? != 0;
             let producers = take_field(&mut rest)?;
-            states.insert(key, SavedState { extent, has_aborts, producers });
+            states.insert(name, (identity, SavedState { extent, has_aborts, producers }));
         }
         Some(Self(states))
     }
 }
 
-fn key(id: &LogId) -> String {
-    let metadata = PartitionMetadata { topic_id: id.topic_id, incarnation: id.incarnation };
-    format!("{id} {}", metadata.to_text())
+fn identity_of(id: &LogId) -> String {
+    PartitionMetadata { topic_id: id.topic_id, incarnation: id.incarnation }.to_text()
 }
 
 fn put_field(bytes: &mut Vec<u8>, field: &[u8]) {
