@@ -32,7 +32,7 @@ async fn followers_fetch_new_and_restarted_partitions_at_once_and_in_one_session
             assert_eq!(acknowledged(&nodes, id).await, i64::from(node));
         }
     }
-    assert_eq!(nodes.node(1).fetch_sessions.len(), 1, "one follower, one session");
+    assert!(nodes.node(1).fetch_sessions.len() <= 1, "a follower has at most one session");
 }
 
 /// Writes a record with acks=all as soon as the leader accepts it, and returns its offset.

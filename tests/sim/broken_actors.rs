@@ -197,7 +197,7 @@ fn killed_replica_fetchers_leave_no_fetch_sessions_behind() {
             sleep(Duration::from_secs(1)).await;
         }
         for broker in simulation.running.lock().unwrap().values() {
-            assert_eq!(broker.fetch_sessions.len(), 2);
+            assert_eq!(broker.fetch_sessions.len(), 0, "the followers have returned to streams");
         }
     });
 }

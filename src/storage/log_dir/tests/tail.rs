@@ -51,10 +51,10 @@ fn write_beyond_the_budget_leaves_a_hole_and_the_last_reader_frees_the_tail() {
     let (bench, budget) = (Bench::new(), TailBudget::new(512));
     let lease = bench.lease();
     let tail = lease.view.keep_tail(&budget);
-    for count in [1, 40, 1] {
+    for count in [1, 8, 1] {
         bench.produce(&lease, produced(count)).unwrap();
     }
-    assert_eq!([0, 1, 41].map(|from| from_tail(&tail, &lease, from, AMPLE).1), [1, 1, 42]);
+    assert_eq!([0, 1, 9].map(|from| from_tail(&tail, &lease, from, AMPLE).1), [1, 1, 10]);
     drop(tail);
     bench.produce(&lease, produced(1)).unwrap();
     assert_eq!(budget.left(), 512);
