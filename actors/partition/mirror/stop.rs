@@ -44,6 +44,15 @@ impl MirrorRunner {
         }
     }
 
+    /// Publishes the report of a stopped partition, or withdraws it. The status of forwarding
+    /// changes with the time, so a partition that has one publishes nothing.
+    pub(super) fn publish_report(&mut self, partition: &PartitionState) {
+        let is_constant =
+            self.write_access() == mirror::WriteAccess::Allowed && partition.forwarding.is_none();
+        self.published =
+            is_constant.then(|| self.shared.stop_report.publish(self.report(partition)));
+    }
+
     /// Aborts the open transactions, once no coordinator can commit one of them any more.
     pub(super) fn end_transactions(&mut self, partition: &mut PartitionState) {
         let image = self.host.image();

@@ -4,15 +4,23 @@
 
 use std::sync::{Arc, Weak};
 
-use mirror::WriteAccess;
 use parking_lot::Mutex;
 
-use super::{MirrorReport, MirrorRunner};
-use crate::partition::{PartitionShared, PartitionState};
+use super::MirrorReport;
+use crate::partition::PartitionShared;
 
 /// The published report. The runner owns it, so it ends with the leadership and with the actor.
 #[derive(Debug, Default)]
 pub(crate) struct StopReport(Mutex<Weak<MirrorReport>>);
+
+impl StopReport {
+    /// Publishes a report until the result is dropped.
+    pub(super) fn publish(&self, report: MirrorReport) -> Arc<MirrorReport> {
+        let report = Arc::new(report);
+        *self.0.lock() = Arc::downgrade(&report);
+        report
+    }
+}
 
 impl PartitionShared {
     /// The leader's report, if it has published one.
@@ -25,18 +33,5 @@ impl PartitionShared {
             log_end: view.log_end(),
             ..MirrorReport::clone(&published)
         })
-    }
-}
-
-impl MirrorRunner {
-    /// Publishes the report or withdraws it. The status of forwarding changes with the time, so a
-    /// partition that has one publishes nothing.
-    pub(super) fn publish_report(&mut self, partition: &PartitionState) {
-        let is_constant =
-            self.write_access() == WriteAccess::Allowed && partition.forwarding.is_none();
-        self.published = is_constant.then(|| Arc::new(self.report(partition)));
-        if let Some(report) = &self.published {
-            *self.shared.stop_report.0.lock() = Arc::downgrade(report);
-        }
     }
 }
