@@ -166,8 +166,8 @@ impl Connection {
         Ok(connection)
     }
 
-    /// Like [`Connection::open`] for a link to `node`, but returns the stream itself, which is then
-    /// a replication stream. The peer sends nothing on it before the caller does.
+    /// Like [`Connection::open`] for a link to `node`, but returns the stream itself, which is
+    /// then a replication stream. The peer sends nothing on it before the caller does.
     pub(crate) async fn open_stream(
         stream: BoxedStream,
         peer: String,
@@ -442,8 +442,8 @@ impl Link {
     }
 }
 
-/// Turns the connection into a link, if the peer is the node that `request` names. After a restart,
-/// its old address may belong to another node.
+/// Turns the connection into a link, if the peer is the node that `request` names. After a
+/// restart, its old address may belong to another node.
 async fn open_link(
     connection: &Connection,
     request: OpenLinkRequest,

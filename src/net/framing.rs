@@ -229,8 +229,8 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         polled
     }
 
-    /// Reads the first bytes of a frame to the stack. A connection is polled several times for each
-    /// frame, and most of those polls then need no allocation.
+    /// Reads the first bytes of a frame to the stack. A connection is polled several times for
+    /// each frame, and most of those polls then need no allocation.
     fn poll_probe(&mut self, context: &mut Context<'_>) -> Poll<std::io::Result<usize>> {
         let mut bytes = [MaybeUninit::uninit(); PROBE_BYTES];
         let mut probe = ReadBuf::uninit(&mut bytes);

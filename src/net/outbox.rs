@@ -1,6 +1,6 @@
-//! The write half of a stream that any thread can send small messages on. The sending thread writes
-//! to the socket itself, which never blocks, and spares a wake-up of the stream's task. That task
-//! only writes what the socket did not take at once.
+//! The write half of a stream that any thread can send small messages on. The sending thread
+//! writes to the socket itself, which never blocks, and spares a wake-up of the stream's task.
+//! That task only writes what the socket did not take at once.
 
 use std::future::poll_fn;
 use std::io;

@@ -89,7 +89,7 @@ impl SavedStates {
         let path = dir.join(SAVED_STATES_FILE);
         let Err(error) = disk.write_atomically(&path, &bytes) else { return Ok(()) };
         tracing::warn!(
-            path = %path.display(), %error, "the next start will check the last segment of each log"
+            path = %path.display(), %error, "the next start will check every log"
         );
         let removed = match disk.remove(&path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),

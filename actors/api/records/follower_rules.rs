@@ -32,8 +32,8 @@ pub(super) fn is_registered(
     image.cluster.broker(follower).is_some_and(|known| known.epoch == epoch)
 }
 
-/// How many bytes may be on their way to one of a follower's `fetchers`, which has asked for at most
-/// `requested`. One batch may exceed that.
+/// How many bytes may be on their way to one of a follower's `fetchers`, which has asked for at
+/// most `requested`. One batch may exceed that.
 pub(super) fn window_bytes(host: &Host, requested: i32, fetchers: u8) -> usize {
     let allowed =
         host.config.network.fetch_max_bytes.min(host.replica_response_bytes_max(fetchers));

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use coordinator::transactions::Producer;
 use mirror::problem::Problem;
-use mirror::{MirrorEvent, StopEvent};
+use mirror::{MirrorEvent, StopEvent, WriteAccess};
 use protocol::control::{
     ControlRecord, EndTransactionMarker, TransactionEnd, end_transaction_marker, mirror_pid_reset,
 };
@@ -48,7 +48,7 @@ impl MirrorRunner {
     /// changes with the time, so a partition that has one publishes nothing.
     pub(super) fn publish_report(&mut self, partition: &PartitionState) {
         let is_constant =
-            self.write_access() == mirror::WriteAccess::Allowed && partition.forwarding.is_none();
+            self.write_access() == WriteAccess::Allowed && partition.forwarding.is_none();
         self.published =
             is_constant.then(|| self.shared.stop_report.publish(self.report(partition)));
     }

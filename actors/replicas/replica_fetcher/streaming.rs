@@ -2,9 +2,9 @@
 //! and how their appends are acknowledged.
 //!
 //! A partition is either in the fetch session or in the stream. It joins the stream between two
-//! requests, if its last response continued its log and it is in the ISR. It returns to the session
-//! when either side ends its streaming, or the stream fails. So a stream never has to repair
-//! anything, and replication works without one.
+//! requests, if its last response continued its log and it is in the ISR. It returns to the
+//! session when either side ends its streaming, or the stream fails. So a stream never has to
+//! repair anything, and replication works without one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,6 +1,6 @@
-//! The compaction threads of a directory, which its writers share: the limits on compactions, their
-//! memory and their rate apply to all logs together. A writer claims a thread before it plans a
-//! compaction, so that none starts long after its settings and its time were read.
+//! The compaction threads of a directory, which its writers share: the limits on compactions,
+//! their memory and their rate apply to all logs together. A writer claims a thread before it
+//! plans a compaction, so that none starts long after its settings and its time were read.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Weak;
