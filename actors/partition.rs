@@ -188,25 +188,27 @@ pub struct FollowerSession {
     last_fetch: SharedMoment,
     /// Dropped when the session removes the partition, or ends.
     membership: Weak<()>,
-    is_stream: bool,
+    /// Dropped when the stream ends; `None` for a session.
+    stream: Option<Weak<()>>,
 }
 
 impl FollowerSession {
     /// A session that last fetched at `last_fetch`, as long as `membership` lives.
     pub(crate) fn new(last_fetch: &SharedMoment, membership: &Arc<()>) -> FollowerSession {
         let membership = Arc::downgrade(membership);
-        FollowerSession { last_fetch: last_fetch.clone(), membership, is_stream: false }
+        FollowerSession { last_fetch: last_fetch.clone(), membership, stream: None }
     }
 
-    /// The same for a stream, whose last message arrived at `last_message`.
-    pub(crate) fn of_stream(last_message: &SharedMoment, membership: &Arc<()>) -> FollowerSession {
-        FollowerSession { is_stream: true, ..FollowerSession::new(last_message, membership) }
+    /// The same as a part of a stream, which lasts as long as `stream` lives.
+    pub(crate) fn on_stream(self, stream: &Arc<()>) -> FollowerSession {
+        FollowerSession { stream: Some(Arc::downgrade(stream)), ..self }
     }
 
     /// When the follower last showed that it follows the partition. A stream ends with its
-    /// connection, which a session survives, so its messages count even after that.
+    /// connection, which a session survives, so its last message counts even after that.
     fn last_contact(&self) -> Option<TimestampMs> {
-        if self.is_stream { Some(self.last_fetch.get()) } else { self.last_fetch() }
+        let has_closed = self.stream.as_ref().is_some_and(|stream| stream.strong_count() == 0);
+        if has_closed { Some(self.last_fetch.get()) } else { self.last_fetch() }
     }
 
     /// When the session last fetched anything; `None` if it no longer has the partition.

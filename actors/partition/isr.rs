@@ -110,7 +110,7 @@ impl ReplicaSet {
             return false;
         };
         if BrokerEpoch(0) <= broker_epoch && broker_epoch < progress.broker_epoch
-            || session.is_stream && Some(log_end) < progress.log_end
+            || session.stream.is_some() && Some(log_end) < progress.log_end
         {
             return false;
         }
@@ -469,7 +469,7 @@ mod tests {
     #[test]
     fn only_a_fetch_lowers_the_position_of_a_follower() {
         let (mut set, follower) = leader_at_ten();
-        let stream = FollowerSession::of_stream(&SharedMoment::default(), &Arc::default());
+        let stream = FollowerSession::default().on_stream(&Arc::default());
         let fetch = FollowerSession::default();
         let mut report = |session: &FollowerSession, end| {
             set.on_fetch(follower, BrokerEpoch(1), Offset(end), session, TimestampMs(0));
@@ -480,14 +480,19 @@ mod tests {
     }
 
     #[test]
-    fn follower_of_a_closed_stream_may_lag_from_its_last_message_on() {
-        let (mut set, follower) = leader_at_ten();
+    fn last_message_of_a_stream_counts_after_its_close_but_not_for_a_partition_that_left_it() {
+        let (open, closed) = (Arc::new(()), Arc::new(()));
         let last_message = SharedMoment::default();
-        let closed = FollowerSession::of_stream(&last_message, &Arc::default());
-        set.on_fetch(follower, BrokerEpoch(1), Offset(10), &closed, TimestampMs(0));
+        let left = FollowerSession::new(&last_message, &Arc::default());
+        let sessions = [left.clone().on_stream(&closed), left.on_stream(&open)];
+        drop(closed);
         last_message.set(TimestampMs(60_000));
-        set.on_leader_end(Offset(11));
-        assert!(set.lagging(TimestampMs(61_000), 1_000).is_empty());
-        assert_eq!(set.lagging(TimestampMs(61_001), 1_000), [follower].into());
+        let is_lagging = sessions.map(|session| {
+            let (mut set, follower) = leader_at_ten();
+            set.on_fetch(follower, BrokerEpoch(1), Offset(10), &session, TimestampMs(0));
+            set.on_leader_end(Offset(11));
+            [61_000, 61_001].map(|now| !set.lagging(TimestampMs(now), 1_000).is_empty())
+        });
+        assert_eq!(is_lagging, [[false, true], [true, true]]);
     }
 }

@@ -81,6 +81,8 @@ struct StreamContext {
     moved: Arc<MovedPartitions>,
     /// Shows the partitions' leaders that the follower is there, although they are idle.
     last_message: SharedMoment,
+    /// Its drop shows them that the stream has closed.
+    open: Arc<()>,
 }
 
 struct LeaderStream {
@@ -132,9 +134,9 @@ impl Output {
 
 impl LeaderStream {
     fn new(context: RequestContext, hello: Hello) -> LeaderStream {
-        let (moved, last_message) = Default::default();
+        let (moved, last_message, open) = Default::default();
         LeaderStream {
-            follower: StreamContext { context, hello, moved, last_message },
+            follower: StreamContext { context, hello, moved, last_message, open },
             partitions: BTreeMap::new(),
             ids: BTreeSet::new(),
             ready: VecDeque::new(),
@@ -172,10 +174,11 @@ impl LeaderStream {
                 () = &mut timer => self.on_timer()?,
                 () = moved.readable() => {}
                 frame = frames.next() => {
+                    let first = ToLeader::decode(frame?.ok_or(Ended::Closed)?.bytes)?;
                     self.check_follower()?;
                     self.silence = Duration::ZERO;
                     self.follower.last_message.set(self.follower.context.broker.host.clock.now());
-                    self.on_message(ToLeader::decode(frame?.ok_or(Ended::Closed)?.bytes)?)?;
+                    self.on_message(first)?;
                     while let Some(frame) = frames.next_buffered()? {
                         self.on_message(ToLeader::decode(frame.bytes)?)?;
                     }

@@ -121,7 +121,8 @@ impl SentPartition {
             broker_epoch: follower.hello.broker_epoch,
             log_end: self.bounds.end,
             log_start: self.bounds.start,
-            session: FollowerSession::of_stream(&follower.last_message, &self.membership),
+            session: FollowerSession::new(&follower.last_message, &self.membership)
+                .on_stream(&follower.open),
         })
     }
 
