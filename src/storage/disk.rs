@@ -292,9 +292,9 @@ impl Disk {
         temporary.push(".tmp");
         let temporary = Path::new(&temporary);
         let file = self.create(temporary)?;
-        file.set_len(0)?;
-        file.write_at(0, bytes)?;
-        file.sync_data()?;
+        let written = file.set_len(0).and_then(|()| file.write_at(0, bytes));
+        // On a full disk, the part that was written has taken the last free space.
+        written.and_then(|()| file.sync_data()).inspect_err(|_| drop(self.remove(temporary)))?;
         self.rename(temporary, path)?;
         match path.parent() {
             Some(dir) => self.sync_dir(dir),

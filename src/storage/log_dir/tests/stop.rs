@@ -230,7 +230,7 @@ fn stop_is_clean_although_the_saved_states_cannot_be_written() {
     bench.disk.fail_write(1);
     bench.stop_and_start();
     assert!(bench.dir.previous_broker_epoch().is_some());
-    let states = Path::new(DIR).join(SAVED_STATES_FILE);
-    assert!(!Disk::Memory(bench.disk.clone()).exists(&states).unwrap());
+    let names = Disk::Memory(bench.disk.clone()).list(Path::new(DIR)).unwrap();
+    assert!(names.iter().all(|entry| !entry.name.starts_with(SAVED_STATES_FILE)));
     assert_eq!(bench.lease().view.log_end(), Offset(3));
 }
