@@ -241,7 +241,7 @@ impl PartitionLog {
         let sync = self.config.flush_ms == 0
             || self.next_offset.0 - self.recovery_point.0 >= self.config.flush_messages;
         // If the write fails, the log's end stays below these batches until the log is reopened.
-        self.view.add_to_tail(self.active.whole_write(), self.next_offset);
+        self.view.tail.add(&self.view, self.active.whole_write(), self.next_offset);
         let written = self.write_staged(sync);
         self.or_close(written)?;
         debug_assert!(self.epochs_written, "{}: epochs are written before their batches", self.id);

@@ -10,8 +10,8 @@
 
 use std::fmt;
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
@@ -21,6 +21,7 @@ use protocol::ids::{LeaderEpoch, Offset, ProducerId, TimestampMs};
 use protocol::transaction::TransactionGuard;
 
 use self::read::Hints;
+use self::tail::TailSlot;
 use crate::aborted::AbortedTransaction;
 use crate::compaction::reach::CompactionReach;
 use crate::epochs::{EpochStart, Epochs};
@@ -172,7 +173,7 @@ pub struct ReadView {
     compaction: RwLock<Vec<CompactionReach>>,
     producers: Mutex<ProducerStates>,
     hints: Hints,
-    tail: Mutex<Weak<Tail>>,
+    pub(crate) tail: TailSlot,
 }
 
 impl ReadView {
@@ -202,7 +203,7 @@ impl ReadView {
             compaction: RwLock::default(),
             producers: Mutex::new(ProducerStates::new(Offset::ZERO)),
             hints: Hints::default(),
-            tail: Mutex::default(),
+            tail: TailSlot::default(),
         }
     }
 
@@ -295,7 +296,7 @@ impl ReadView {
             self.refresh_unstable();
         }
         drop(guard);
-        self.trim_tail(wanted);
+        self.tail.trim(wanted);
         self.notify();
         true
     }
@@ -352,6 +353,12 @@ impl ReadView {
             *self.listener.write() = Some(listener);
         }
         is_current
+    }
+
+    /// Keeps the log's tail from the next write on, within `budget`. All callers share one tail.
+    #[must_use]
+    pub fn keep_tail(&self, budget: &Arc<TailBudget>) -> Arc<Tail> {
+        self.tail.keep(budget)
     }
 
     /// The leader epoch of the last batch; [`LeaderEpoch::NONE`] in an empty log. Epochs in which

@@ -100,11 +100,13 @@ impl Tail {
     }
 }
 
-impl ReadView {
-    /// Keeps the log's tail from the next write on, within `budget`. All callers share one tail.
-    #[must_use]
-    pub fn keep_tail(&self, budget: &Arc<TailBudget>) -> Arc<Tail> {
-        let mut current = self.tail.lock();
+/// Where a log finds its tail, while somebody keeps one.
+#[derive(Default)]
+pub(crate) struct TailSlot(Mutex<Weak<Tail>>);
+
+impl TailSlot {
+    pub(super) fn keep(&self, budget: &Arc<TailBudget>) -> Arc<Tail> {
+        let mut current = self.0.lock();
         current.upgrade().unwrap_or_else(|| {
             let tail = Arc::new(Tail { budget: Arc::clone(budget), writes: Mutex::default() });
             *current = Arc::downgrade(&tail);
@@ -112,13 +114,9 @@ impl ReadView {
         })
     }
 
-    fn tail(&self) -> Option<Arc<Tail>> {
-        Weak::upgrade(&self.tail.lock())
-    }
-
-    /// Adds the write that is about to move the log's end to `next_offset`.
-    pub(crate) fn add_to_tail(&self, chunks: &[Chunk], next_offset: Offset) {
-        let Some(tail) = self.tail().filter(|_| !chunks.is_empty()) else { return };
+    /// Adds the write that is about to move the end of the log to `next_offset`.
+    pub(crate) fn add(&self, view: &ReadView, chunks: &[Chunk], next_offset: Offset) {
+        let Some(tail) = self.0.lock().upgrade().filter(|_| !chunks.is_empty()) else { return };
         let bytes: usize = chunks.iter().map(|chunk| chunk.as_slice().len()).sum();
         if !tail.budget.try_take(bytes + ENTRY_BYTES) {
             return;
@@ -126,8 +124,8 @@ impl ReadView {
         let mut batches = Vec::with_capacity(bytes);
         chunks.iter().for_each(|chunk| batches.extend_from_slice(chunk.as_slice()));
         let write = TailWrite {
-            offsets: self.log_end()..next_offset,
-            truncations: self.truncations(),
+            offsets: view.log_end()..next_offset,
+            truncations: view.truncations(),
             batches: batches.into(),
             budget: Arc::clone(&tail.budget),
         };
@@ -139,8 +137,8 @@ impl ReadView {
     }
 
     /// Drops the committed writes: every in-sync follower has them.
-    pub(super) fn trim_tail(&self, high_watermark: Offset) {
-        let Some(tail) = self.tail() else { return };
+    pub(super) fn trim(&self, high_watermark: Offset) {
+        let Some(tail) = self.0.lock().upgrade() else { return };
         let mut writes = tail.writes.lock();
         let committed = writes.partition_point(|write| write.offsets.end <= high_watermark);
         writes.drain(..committed);
