@@ -6,9 +6,11 @@ import ssl
 
 import harness
 import pytest
+from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 from harness.clients import load
 from harness.clusters import servers
+from harness.clusters.metrics import Scrape
 from harness.security.certificates import STORE_PASSWORD, Issuer
 
 pytestmark = pytest.mark.mirroring
@@ -104,6 +106,39 @@ def test_three_processes_survive_kill_and_a_new_issuer_under_load(issuers, tmp_p
                                "--command-config", file, "status",
                                environment={"HELIOGRAPH_TOKEN": servers.CHAOS["chaos.token"]})
             assert done.returncode == code, done
+
+
+def test_replication_stream_ends_with_its_login_and_is_opened_again(issuers):
+    """Replication also works without streams, so only the count of requests shows them."""
+    issuer = issuers[0]
+    settings = {
+        **ACLS, "listener.security.protocol.map": "PLAINTEXT:SASL_SSL,CONTROLLER:SSL",
+        "ssl.keystore.location": issuer.nodes, "ssl.truststore.location": issuer.file,
+        "ssl.client.auth": "required", "sasl.enabled.mechanisms": "PLAIN",
+        "sasl.mechanism.inter.broker.protocol": "PLAIN", "connections.max.reauth.ms": 4000,
+        "listener.name.plaintext.plain.sasl.jaas.config": LOGINS, "min.insync.replicas": 3}
+    with servers.Cluster(overrides=settings) as cluster:
+        client = {"bootstrap.servers": cluster.bootstrap, "security.protocol": "SASL_SSL",
+                  "ssl.ca.location": str(issuer.file), "sasl.mechanism": "PLAIN",
+                  "sasl.username": "app", "sasl.password": "theirs", "log_level": 0}
+        admin = AdminClient(client)
+        admin.create_topics([NewTopic("orders", 1, 3)])["orders"].result(30)
+        producer = Producer({**client, "linger.ms": 0})
+
+        def fetches():
+            return sum(Scrape(cluster).values("requests_total", request="Fetch"))
+
+        def writes_need_no_fetch():
+            before, errors = fetches(), []
+            for _ in range(5):
+                producer.produce("orders", b"1", on_delivery=lambda error, _: errors.append(error))
+                producer.flush(30)
+            return errors == [None] * 5 and fetches() == before
+
+        harness.eventually(writes_need_no_fetch, 60)
+        while_streaming = fetches()
+        harness.eventually(lambda: fetches() > while_streaming, 60)
+        harness.eventually(writes_need_no_fetch, 60)
 
 
 def test_kafka_configs_replaces_a_keystore_after_the_broker_has_checked_it(issuers, tmp_path):
