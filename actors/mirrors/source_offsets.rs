@@ -94,10 +94,14 @@ impl SourceOffsets {
     /// Records since when the source is down, if it is. The obstacles of an outage end with it,
     /// also those of partitions that were stopped meanwhile and send no requests.
     pub(crate) fn set_down_since(&self, since: Option<TimestampMs>) {
-        if since.is_none() && self.down_since.get() != TimestampMs::NONE {
+        if since.is_none() && self.down_since().is_some() {
             self.seen.lock().values_mut().for_each(|seen| seen.obstacle = None);
         }
         self.down_since.set(since.unwrap_or(TimestampMs::NONE));
+    }
+
+    fn down_since(&self) -> Option<TimestampMs> {
+        Some(self.down_since.get()).filter(|since| *since != TimestampMs::NONE)
     }
 
     /// Records that a query got no response: no more are sent for a while.
@@ -160,8 +164,7 @@ impl SourceOffsets {
     pub(crate) fn outdate(&self, partition: TopicIdPartition, now: TimestampMs) {
         let mut all = self.seen.lock();
         let seen = all.entry(partition).or_default();
-        let down_since = self.down_since.get();
-        seen.tracker.outdate((down_since != TimestampMs::NONE).then_some(down_since));
+        seen.tracker.outdate(self.down_since());
         seen.stopped_at = seen.tracker.is_unknown().then_some(now);
     }
 
@@ -244,7 +247,12 @@ impl SourceOffsets {
         {
             seen.tracker.confirm(log_end, responded_at);
         }
-        seen.tracker.lag(log_end, now)
+        let lag = seen.tracker.lag(log_end, now);
+        // While nothing was fetched, the source may have grown, or may have been truncated.
+        if seen.tracker.awaits_first_response() && !seen.tracker.is_final(self.down_since()) {
+            return Lag { source_offset: -1, ..lag };
+        }
+        lag
     }
 }
 
@@ -278,7 +286,7 @@ mod tests {
         offsets.release(AT, &session);
         offsets.begin(AT, TimestampMs(1_100));
         let lag = offsets.lag(AT, Offset(0), TimestampMs(1_200));
-        assert_eq!((lag.source_offset, lag.lag, lag.source_offset_age_ms), (0, -1, 100));
+        assert_eq!((lag.source_offset, lag.lag, lag.source_offset_age_ms), (-1, -1, 100));
         offsets.end(AT);
         let lag = offsets.lag(AT, Offset(0), TimestampMs(9_200));
         assert_eq!((lag.lag, lag.source_offset_age_ms), (0, 8_200), "stopped without a response");
@@ -288,6 +296,20 @@ mod tests {
         offsets.observe(AT, Offset(300), Offset(300), TimestampMs(9_400), &session);
         let lag = offsets.lag(AT, Offset(300), TimestampMs(9_500)).while_copying();
         assert_eq!((lag.source_offset, lag.lag), (300, 0));
+    }
+
+    #[test]
+    fn end_from_before_a_start_is_shown_only_if_the_source_has_been_down_since() {
+        let (offsets, session) = (SourceOffsets::default(), SharedMoment::default());
+        offsets.observe(AT, Offset(19), Offset(2), TimestampMs(1_000), &session);
+        offsets.end(AT);
+        offsets.begin(AT, TimestampMs(60_000));
+        let shown = [None, Some(50_000), Some(1_500)].map(|down_since| {
+            offsets.set_down_since(down_since.map(TimestampMs));
+            let lag = offsets.lag(AT, Offset(2), TimestampMs(60_010));
+            (lag.source_offset, lag.copy_incomplete)
+        });
+        assert_eq!(shown, [(-1, true), (-1, true), (19, true)]);
     }
 
     #[test]

@@ -122,9 +122,14 @@ impl LagTracker {
     /// Forgets the source's end, because the source may have grown since it was seen. Keeps it if
     /// the source has been down since then.
     pub fn outdate(&mut self, down_since: Option<TimestampMs>) {
-        self.source = self.source.filter(|seen| {
-            down_since.is_some_and(|since| seen.at.0 + LAG_KNOWN_FOR_MS >= since.0)
-        });
+        self.source = self.source.filter(|_| self.is_final(down_since));
+    }
+
+    /// Whether the source has been down since its end was last seen, so that this end still holds.
+    #[must_use]
+    pub fn is_final(&self, down_since: Option<TimestampMs>) -> bool {
+        let both = self.source.zip(down_since);
+        both.is_some_and(|(seen, since)| seen.at.0 + LAG_KNOWN_FOR_MS >= since.0)
     }
 
     /// Whether the source has not responded since fetching began.
