@@ -157,6 +157,27 @@ def process(trip, cluster, group, offset):
     harness.eventually(lambda: trip.position(group, cluster).offset == offset)
 
 
+@pytest.mark.long
+def test_offsets_of_a_transaction_at_kafka_are_a_conflict_only_if_it_has_committed(trip, standby):
+    trip.mirror(settings=OFTEN)
+    aborted, committed = (Group(trip, it) for it in ("aborted", "committed"))
+    # The copies on the standby fall behind, as they do in the last second before an outage.
+    trip.cli.must(*trip.selection(), "--pause")
+    trip.cli.wait_state(trip.topic, trip.topic, "PAUSED")
+    aborted.commit(trip.kafka, 3)
+    trip.stop()
+    trip.write(standby, 5)
+    client = transactions.producer(trip.kafka, aborted.name)
+    client.begin_transaction()
+    transactions.send_offset(client, trip.kafka, aborted.name, trip.topic, 9)
+    client.abort_transaction(30)
+    process(trip, trip.kafka, committed.name, 9)
+    for group in aborted, committed:
+        group.commit(standby, 6)
+    refused = trip.push(code=REFUSED, conflicts=[aborted.name, committed.name])
+    assert [it["group"] for it in refused["offsetConflicts"]] == [committed.name]
+
+
 @pytest.mark.parametrize(("stray_records", "processed"), [
     (0, 13), pytest.param(1, 13, marks=pytest.mark.long),
     pytest.param(1, 10, marks=pytest.mark.long)])

@@ -1,15 +1,17 @@
 //! Finds out whether groups have committed at the source since the failover, and counts the
 //! records that they would repeat or skip with either cluster's offsets.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use client::admin::Admin;
 use client::admin::offsets::OffsetSpec;
 use client::topic::{Isolation, PartitionReader, Topic};
 use mirror::keys::coordinator_of;
+use protocol::batch::RecordBatch;
+use protocol::control::{ControlRecord, TransactionEnd};
 use protocol::error_code::ErrorCode;
-use protocol::ids::TopicPartition;
+use protocol::ids::{ProducerId, TopicPartition};
 
 use crate::backfill::concurrency::concurrently;
 use crate::backfill::error::{Error, Result};
@@ -63,21 +65,64 @@ async fn read_commits(
     }
     let topic = &Box::pin(Topic::open(source.client(), OFFSETS_TOPIC)).await?;
     let searches = starts.iter().filter(|(_, start)| **start >= 0).map(async |(log, start)| {
-        let mut wanted = BTreeSet::from_iter(readers.iter().filter(|it| log_of(it) == *log));
-        let (index, mut found) = (log.partition.0, Vec::new());
+        let mut search = CommitSearch::new(readers.iter().filter(|it| log_of(it) == *log));
+        let index = log.partition.0;
+        // A reader of committed records would miss all commits behind an open transaction.
         let offsets = *start..topic.end(index, Isolation::Uncommitted).await?;
         let mut reader = PartitionReader::new(topic, index, offsets, Isolation::Uncommitted);
-        while !wanted.is_empty()
+        while !search.is_complete()
             && let Some(batch) = reader.next().await?
         {
-            for record in batch.records()?.filter(|_| !batch.header.is_control()) {
-                let committer = record?.key.and_then(|key| parse_commit_key(&key));
-                found.extend(committer.filter(|committer| wanted.remove(committer)));
-            }
+            search.read(&batch)?;
         }
-        Ok(found)
+        Ok(search.found)
     });
     Ok(Some(concurrently(searches).await?.into_iter().flatten().collect()))
+}
+
+/// Looks for the commits of some readers in one partition of the offsets topic.
+///
+/// A transaction's offsets count only once it has committed. The standby may have forwarded them
+/// just before the failover, and they can arrive after it, in a transaction that never commits.
+struct CommitSearch<'a> {
+    wanted: BTreeSet<&'a Reader>,
+    /// The wanted readers that have offsets in each producer's open transaction.
+    pending: BTreeMap<ProducerId, BTreeSet<Reader>>,
+    found: BTreeSet<Reader>,
+}
+
+impl<'a> CommitSearch<'a> {
+    fn new(wanted: impl Iterator<Item = &'a Reader>) -> Self {
+        Self { wanted: wanted.collect(), pending: BTreeMap::new(), found: BTreeSet::new() }
+    }
+
+    fn is_complete(&self) -> bool {
+        self.found.len() == self.wanted.len()
+    }
+
+    fn read(&mut self, batch: &RecordBatch) -> Result<()> {
+        let producer = batch.header.producer_id;
+        if batch.header.is_control() {
+            if let Some(ControlRecord::EndTransaction { end, .. }) =
+                ControlRecord::of_batch(batch)?
+                && let Some(readers) = self.pending.remove(&producer)
+                && end == TransactionEnd::Commit
+            {
+                self.found.extend(readers);
+            }
+            return Ok(());
+        }
+        let committers = if batch.header.is_transactional() {
+            self.pending.entry(producer).or_default()
+        } else {
+            &mut self.found
+        };
+        for record in batch.records()? {
+            let committer = record?.key.and_then(|key| parse_commit_key(&key));
+            committers.extend(committer.filter(|committer| self.wanted.contains(committer)));
+        }
+        Ok(())
+    }
 }
 
 /// The key of a commit has the record type 0 or 1, the group, the topic and the partition. Strings
@@ -148,7 +193,55 @@ async fn count<const ON_STANDBY: bool>(
 
 #[cfg(test)]
 mod tests {
+    use protocol::batch::BatchBuilder;
+    use protocol::control::{EndTransactionMarker, end_transaction_marker};
+    use protocol::ids::{ProducerEpoch, Sequence, TimestampMs};
+
     use super::*;
+
+    /// A commit of the group "g" in a partition of "t", in the transaction of `producer` if any.
+    fn commit(partition: u8, producer: Option<i64>) -> RecordBatch {
+        let key = [&b"\0\x01\0\x01g\0\x01t\0\0\0"[..], &[partition]].concat();
+        let mut batch = BatchBuilder::new();
+        if let Some(id) = producer {
+            batch = batch.producer(ProducerId(id), ProducerEpoch(0), Sequence(0)).transactional();
+        }
+        batch.append(TimestampMs(0), Some(&key), None, &[]);
+        batch.build_batch()
+    }
+
+    fn marker(producer: i64, end: TransactionEnd) -> RecordBatch {
+        let marker = EndTransactionMarker {
+            end,
+            producer_id: ProducerId(producer),
+            producer_epoch: ProducerEpoch(0),
+            coordinator_epoch: 0,
+            timestamp: TimestampMs(0),
+        };
+        RecordBatch::parse(end_transaction_marker(&marker)).unwrap()
+    }
+
+    #[test]
+    fn offsets_of_aborted_and_open_transactions_are_no_commits() {
+        let readers = [0, 1, 2, 3, 4].map(|it| ("g".to_owned(), TopicPartition::new("t", it)));
+        let mut search = CommitSearch::new(readers.iter());
+        let batches = [
+            commit(0, Some(10)), // This transaction stays open.
+            commit(1, Some(11)),
+            commit(2, Some(12)),
+            marker(11, TransactionEnd::Abort),
+            marker(12, TransactionEnd::Commit),
+            commit(3, Some(11)),
+            marker(11, TransactionEnd::Commit),
+            commit(4, None),
+            commit(5, None), // Nobody has asked for this partition.
+        ];
+        for batch in &batches {
+            search.read(batch).unwrap();
+        }
+        assert!(!search.is_complete());
+        assert_eq!(Vec::from_iter(search.found), readers[2..]);
+    }
 
     #[test]
     fn only_the_key_of_a_commit_names_a_reader() {
