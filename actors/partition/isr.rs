@@ -209,17 +209,9 @@ impl ReplicaSet {
             })
     }
 
-    /// The followers that may join the ISR, see [`ReplicaSet::may_join`].
-    pub fn candidates(
-        &self,
-        log_start: Offset,
-        high_watermark: Offset,
-        epoch_start: Offset,
-    ) -> impl Iterator<Item = NodeId> {
-        let followers = self.followers.keys().copied();
-        followers.filter(move |follower| {
-            self.may_join(*follower, log_start, high_watermark, epoch_start)
-        })
+    /// The followers that are not in sync.
+    pub fn outside_isr(&self) -> impl Iterator<Item = NodeId> {
+        self.followers.keys().copied().filter(|follower| !self.isr.contains(follower))
     }
 
     /// Whether a follower outside the ISR has the leader's whole log, or keeps up with it. One
@@ -227,6 +219,11 @@ impl ReplicaSet {
     pub fn is_near_end(&self, follower: NodeId) -> bool {
         let progress = self.followers.get(&follower);
         progress.is_some_and(|one| one.log_end == Some(self.leader_end) || one.kept_up >= 2)
+    }
+
+    /// Where a follower's log ends, if it has fetched in this leader epoch.
+    pub fn log_end(&self, follower: NodeId) -> Option<Offset> {
+        self.followers.get(&follower)?.log_end
     }
 
     /// Whether a follower's fetch session still has this partition.

@@ -161,6 +161,8 @@ pub struct ReadView {
     loss: Mutex<Option<Loss>>,
     /// Whether a segment was ever marked as damaged, so that most logs need not be searched.
     was_damaged: AtomicBool,
+    /// The offset of the last read for a replica that damage has failed; −1 if there was none.
+    unreadable_at: AtomicI64,
     /// Whether the listener has yet to learn that damage has appeared, or may be gone.
     has_damage_changed: AtomicBool,
     /// Held while bounds move, to keep them consistent; never over I/O.
@@ -194,6 +196,7 @@ impl ReadView {
             closed: AtomicBool::new(false),
             loss: Mutex::new(None),
             was_damaged: AtomicBool::new(false),
+            unreadable_at: AtomicI64::new(Offset::NONE.0),
             has_damage_changed: AtomicBool::new(false),
             bounds: Mutex::new(()),
             listener: RwLock::new(None),

@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use protocol::batch::{self, BatchHeader, RecordBatch};
-use protocol::ids::Offset;
 
 use crate::disk::ReadMode;
 use crate::error::Error;
@@ -122,16 +121,6 @@ impl<'a> Scan<'a> {
         let size = usize::try_from(size_of_batch(&found.header)).expect("a batch fits memory");
         self.fill(found.position, size)?;
         Ok(Bytes::copy_from_slice(&self.at(found.position)[..size]))
-    }
-
-    /// The first batch whose last offset is at least `offset`.
-    pub(crate) fn seek(&mut self, offset: Offset) -> Result<Option<FoundBatch>, Error> {
-        while let Some(found) = self.next()? {
-            if found.header.last_offset() >= offset {
-                return Ok(Some(found));
-            }
-        }
-        Ok(None)
     }
 
     /// What has been read ahead, from the start of the batch that `next` returned.

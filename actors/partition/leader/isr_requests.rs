@@ -65,13 +65,33 @@ impl PartitionState {
         // Below the minimum the high watermark stands still, while writes with acks=1 go on. A
         // follower that joined there would drop them all when it is handed the leadership.
         let advances = leader.replicas.isr().len() >= leader.min_isr.replicas;
+        let may_join = move |follower: NodeId, epoch_start: Offset| {
+            // No follower gets past a damaged batch, so one that has all committed records must
+            // be able to take over there.
+            let is_at_damage =
+                leader.replicas.log_end(follower).is_some_and(|end| view.is_unreadable_at(end));
+            let needed = if is_at_damage && self.is_eligible(follower) {
+                high_watermark
+            } else {
+                epoch_start
+            };
+            leader.replicas.may_join(follower, log_start, high_watermark, needed)
+                && (advances || is_at_damage || leader.replicas.is_near_end(follower))
+        };
         // Joining would end a follower's permission to truncate before it has needed it.
-        epoch_start
-            .filter(|_| !self.shared.is_truncating())
-            .into_iter()
-            .flat_map(move |start| leader.replicas.candidates(log_start, high_watermark, start))
-            .filter(move |follower| advances || leader.replicas.is_near_end(*follower))
+        let epoch_start = epoch_start.filter(|_| !self.shared.is_truncating());
+        leader
+            .replicas
+            .outside_isr()
+            .filter(move |follower| epoch_start.is_some_and(|start| may_join(*follower, start)))
             .filter(|follower| self.is_acceptable(leader, *follower))
+    }
+
+    /// Whether the controller knows that a follower outside the ISR has all committed records.
+    fn is_eligible(&self, follower: NodeId) -> bool {
+        let image = self.host.image();
+        let partition = image.topics.partition(self.shared.id());
+        partition.is_some_and(|partition| partition.eligibility.elr.contains(&follower))
     }
 
     /// Whether a follower reports no fault, and its broker is active and still the one whose log

@@ -446,24 +446,11 @@ pub(super) fn find_truncation_point(
     let after = segments.partition_point(|segment| segment.base <= to);
     let at = after.checked_sub(1).expect("the log start is in a segment");
     let segment = &segments[at];
-    let hint = segment.with_indexes(view.files(), ReadMode::MayBlock, |indexes| {
-        // The scan must pass the last batch that stays.
-        indexes.offsets.lookup(Offset(to.0 - 1)).map_or(0, |entry| u64::from(entry.position))
-    })?;
-    let bytes = segment.bytes();
-    let mut scan = Scan::headers(segment, view.files(), hint, bytes, ReadMode::MayBlock);
-    let (mut position, mut kept_end) = (hint, segment.base);
-    let mut removed_from = to;
-    while let Some(found) = scan.next()? {
-        if found.header.last_offset() >= to {
-            removed_from = to.min(found.header.base_offset).max(start);
-            break;
-        }
-        (position, kept_end) = (found.end(), found.header.next_offset());
-    }
-    if hint > 0 && position == hint {
-        return Err(segment.damaged(format!("the batch at position {hint} is not as indexed")));
-    }
+    let search = view.search(segments, segment, to, ReadMode::MayBlock)?;
+    let (position, kept_end) =
+        search.before.map_or((0, segment.base), |kept| (kept.end(), kept.header.next_offset()));
+    let removed_from =
+        search.found.map_or(to, |(removed, _)| to.min(removed.header.base_offset).max(start));
     let log_end = kept_end.max(segment.base).max(start);
     Ok(TruncationPoint { segment: at, position, log_end, removed_from })
 }

@@ -10,7 +10,6 @@ use super::{Loss, ReadView, Serving};
 use crate::compaction::reach::CompactionReach;
 use crate::epochs::Epochs;
 use crate::error::Error;
-use crate::open_files::Files;
 use crate::producers::ProducerStates;
 use crate::segment::Segment;
 
@@ -85,10 +84,6 @@ impl ReadView {
         self.high_watermark.fetch_min(log_end.0, Ordering::AcqRel);
         self.log_end.store(log_end.0, Ordering::Release);
         self.led_from.fetch_min(log_end.0, Ordering::AcqRel);
-    }
-
-    pub(crate) fn files(&self) -> &Files {
-        &self.files
     }
 
     /// Notes that the log lacks records that it had. An earlier loss of more records stays.

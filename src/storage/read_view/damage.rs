@@ -58,6 +58,13 @@ impl ReadView {
             && self.has_damage_changed.swap(false, Ordering::AcqRel)
     }
 
+    /// Whether damage keeps a replica from copying anything at `offset`. Only the last offset at
+    /// which one has tried that is known.
+    #[must_use]
+    pub fn is_unreadable_at(&self, offset: Offset) -> bool {
+        self.unreadable_at.load(Ordering::Relaxed) == offset.0 && self.repair_start().is_some()
+    }
+
     /// The offset from which the log has to be copied again; `None` if no damage is known.
     ///
     /// That is where the first damaged segment begins, but in a compacted log its start: the

@@ -153,6 +153,10 @@ impl ReadView {
                 if found.header.record_count > 0 {
                     last = Some(found.header);
                 }
+                // Damage above the range must not keep a follower from comparing its records.
+                if found.header.next_offset() >= end {
+                    break;
+                }
             }
             if last.is_some() || position == 0 {
                 return Ok(last);
@@ -242,6 +246,7 @@ impl ReadView {
             let (positions, next_offset) =
                 (found.position..found.end(), found.header.next_offset());
             self.check_old(segments, segment, positions, next_offset, mode)?;
+            self.check_place(segments, segment, &found, mode)?;
             if next_offset <= from {
                 continue;
             }

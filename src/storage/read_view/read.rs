@@ -7,6 +7,7 @@
 
 use std::cmp::min;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -14,11 +15,12 @@ use protocol::batch::{BatchHeader, HEADER_BYTES, RecordBatch};
 use protocol::ids::Offset;
 
 use super::buffers::BUFFERS;
+use super::check::KnownPlace;
 use super::lookup::aborted_in;
 use super::{ReadBatches, ReadUpTo, ReadView};
 use crate::disk::ReadMode;
 use crate::error::Error;
-use crate::scan::{FoundBatch, Scan, size_of_batch};
+use crate::scan::{FoundBatch, size_of_batch};
 use crate::segment::Segment;
 
 /// Maximum attempts of a read that truncations interrupt.
@@ -112,7 +114,13 @@ impl ReadView {
         mode: ReadMode,
     ) -> Result<ReadBatches, Error> {
         let request = ReadRequest { offset, bytes_max, up_to, at_least_one, mode };
-        self.retry_on_truncation(|truncations| self.try_read(request, truncations))
+        let read = self.retry_on_truncation(|truncations| self.try_read(request, truncations));
+        if up_to == ReadUpTo::LogEnd
+            && matches!(read, Err(Error::CorruptBatch { .. } | Error::Io { .. }))
+        {
+            self.unreadable_at.store(offset.0, Ordering::Relaxed);
+        }
+        read
     }
 
     /// Repeats `attempt` until no truncation interrupts it: then none of the bytes it read were
@@ -220,10 +228,10 @@ impl ReadView {
             batches.oversized_bytes = Some(first_bytes);
             return Ok(batches);
         }
-        let (mut bytes, whole) = self.read_from(&located, request, bound)?;
+        let (mut bytes, whole) = self.read_from(&segments, &located, request, bound)?;
         batches.buffer_bytes = bytes.len();
         bytes.truncate(whole.bytes);
-        if whole.has_gap {
+        if whole.after_last_gap.is_some() {
             self.check_order(&segments, segment, request.mode)?;
         }
         if let Some(next_offset) = whole.next_offset {
@@ -255,16 +263,12 @@ impl ReadView {
         let after = segments.partition_point(|segment| segment.base <= offset);
         let Some(first) = after.checked_sub(1) else { return Ok(None) };
         for segment in &segments[first..] {
-            let position = match self.hints.find(offset, segment.serial, truncations) {
-                Some(position) => position,
-                None => segment.with_indexes(&self.files, mode, |indexes| {
-                    indexes.offsets.lookup(offset).map_or(0, |entry| u64::from(entry.position))
-                })?,
+            let place = match self.hints.find(offset, segment.serial, truncations) {
+                Some(position) => KnownPlace::After { position, offset },
+                None => self.indexed_place(segment, offset, mode)?,
             };
-            let end = segment.bytes();
-            let mut scan = Scan::headers(segment, &self.files, position, end, mode);
-            if let Some(first) = scan.seek(offset)? {
-                let read_ahead = scan.into_read_ahead(&first);
+            let search = self.search_from(segments, segment, place, offset, mode)?;
+            if let Some((first, read_ahead)) = search.found {
                 return Ok(Some(Located { segment: Arc::clone(segment), first, read_ahead }));
             }
         }
@@ -274,6 +278,7 @@ impl ReadView {
     /// Reads batches from `first` on. Other bytes may follow them in the buffer.
     fn read_from(
         &self,
+        segments: &[Arc<Segment>],
         Located { segment, first, read_ahead }: &Located,
         request: ReadRequest,
         bound: Offset,
@@ -293,7 +298,23 @@ impl ReadView {
                 segment.read_at(&self.files, first.position, buffer, request.mode)
             })?,
         };
-        let whole = whole_batches(self, segment, &buffer, bound)?;
+        if BatchHeader::parse(&buffer).is_ok_and(|header| header != first.header) {
+            let position = first.position;
+            return Err(segment.damaged(format!("two reads at position {position} differ")));
+        }
+        let mut whole = whole_batches(self, segment, first.position, &buffer, bound)?;
+        // If the last batch follows a gap, no later one has confirmed its offsets yet.
+        if let Some(last) = &whole.after_last_gap
+            && whole.next_offset == Some(last.header.next_offset())
+        {
+            match self.check_end(segments, segment, last, request.mode) {
+                Err(Error::CorruptBatch { .. }) => {
+                    let intact = buffer.slice(..whole.bytes - last.header.size_in_bytes());
+                    whole = whole_batches(self, segment, first.position, &intact, bound)?;
+                }
+                checked => checked?,
+            }
+        }
         if whole.next_offset.is_none() {
             // Less than the first batch was cached, or the file was truncated meanwhile.
             return Err(match request.mode {
@@ -313,37 +334,39 @@ struct WholeBatches {
     bytes: usize,
     /// The offset after the last one; `None` if there is none.
     next_offset: Option<Offset>,
-    /// Whether offsets are missing between two of them.
-    has_gap: bool,
+    /// If offsets are missing between two of them, the batch that follows the last such gap.
+    after_last_gap: Option<FoundBatch>,
 }
 
-/// The whole, undamaged batches below `bound`. The batches before a damaged one are served; the
-/// next read reports it.
+/// The whole, undamaged batches below `bound`, of a buffer that was read at `position`. The
+/// batches before a damaged one are served; the next read reports it.
 fn whole_batches(
     view: &ReadView,
     segment: &Segment,
+    position: u64,
     buffer: &Bytes,
     bound: Offset,
 ) -> Result<WholeBatches, Error> {
-    let (mut whole, mut has_gap) = (0, false);
-    let mut last: Option<BatchHeader> = None;
-    while buffer.len() - whole >= HEADER_BYTES {
-        let header = match undamaged(buffer, whole, bound) {
-            Ok(Some(header)) => header,
-            Err(error) if last.is_none() => return Err(segment.damaged(error)),
-            Ok(None) | Err(_) => break,
+    let mut whole = WholeBatches::default();
+    while buffer.len() - whole.bytes >= HEADER_BYTES {
+        let verified = match undamaged(buffer, whole.bytes, bound) {
+            Ok(Some(header)) => view.check_epoch(segment, &header).map(|()| header),
+            Ok(None) => break,
+            Err(error) => Err(segment.damaged(error)),
         };
-        // No checksum covers the offset, so either batch may be the damaged one.
-        if let Some(last) = last.filter(|last| header.base_offset < last.next_offset()) {
-            let (offset, before) = (header.base_offset, last.last_offset());
-            return Err(segment.damaged(format!("offset {offset} follows offset {before}")));
+        let header = match (verified, whole.next_offset) {
+            (first, None) => first?,
+            (Ok(header), Some(expected)) if header.base_offset >= expected => header,
+            (Ok(_) | Err(_), Some(_)) => break,
+        };
+        if whole.next_offset.is_some_and(|expected| expected < header.base_offset) {
+            let position = position + u64::try_from(whole.bytes).expect("a length fits");
+            whole.after_last_gap = Some(FoundBatch { position, header });
         }
-        view.check_epoch(segment, &header)?;
-        has_gap |= last.is_some_and(|last| last.next_offset() < header.base_offset);
-        whole += header.size_in_bytes();
-        last = Some(header);
+        whole.bytes += header.size_in_bytes();
+        whole.next_offset = Some(header.next_offset());
     }
-    Ok(WholeBatches { bytes: whole, next_offset: last.map(|last| last.next_offset()), has_gap })
+    Ok(whole)
 }
 
 /// Verifies the batch that begins `at` bytes into `buffer`; `None` if it ends beyond the buffer or

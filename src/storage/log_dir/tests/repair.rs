@@ -16,6 +16,7 @@ use crate::segment::SegmentFile;
 const END: i64 = 30;
 const HOUR: i64 = 3_600_000;
 /// Positions in a batch.
+const BASE_OFFSET: u64 = 7;
 const LEADER_EPOCH: u64 = 14;
 const MAGIC: u64 = 16;
 const RECORDS: u64 = 100;
@@ -41,11 +42,15 @@ fn fill(bench: &Bench, lease: &Lease) {
 }
 
 fn flip(bench: &Bench, segment: i64, position: u64) {
+    flip_bits(bench, segment, position, 0x10);
+}
+
+fn flip_bits(bench: &Bench, segment: i64, position: u64, mask: u8) {
     let path = SegmentFile::Log.path(&directory(), Offset(segment));
     let file = bench.dir.disk().open(&path).unwrap();
     let mut byte = [0];
     file.read_at(position, &mut byte, ReadMode::MayBlock).unwrap();
-    file.write_at(position, &[byte[0] ^ 0x10]).unwrap();
+    file.write_at(position, &[byte[0] ^ mask]).unwrap();
 }
 
 /// Damages a segment's first batch, and has a reader find it.
@@ -85,7 +90,11 @@ fn read_serves_the_batches_before_a_damaged_one_and_notifies_once() {
 #[test]
 fn every_kind_of_reader_marks_the_damaged_segment() {
     type Finds = fn(&Bench, &Lease) -> bool;
-    let cases: [(u64, Finds); 4] = [
+    let cases: [(u64, Finds); 5] = [
+        (BASE_OFFSET, |_, lease| {
+            let (time, mode) = (TimestampMs(1), ReadMode::MayBlock);
+            lease.view.offset_for_timestamp(time, ReadUpTo::LogEnd, mode).is_err()
+        }),
         (LEADER_EPOCH, |_, lease| read(lease, 0).is_err()),
         (MAGIC, |_, lease| lease.view.headers(Offset(0)).is_err()),
         (MAGIC, |bench, lease| bench.truncate(lease, 1).is_err()),
@@ -230,6 +239,54 @@ fn no_flipped_bit_in_an_offset_stalls_a_reader_or_hides_records() {
                 offset = next;
             }
             assert_eq!(lease.view.repair_start(), Some(Offset(segment)));
+        }
+    }
+}
+
+/// Earlier reads have left their hints, and have checked the segment's order at its gap.
+#[test]
+fn flipped_bit_in_a_header_is_noticed_wherever_a_read_begins() {
+    let bases = [1, 4, 7, 10, 13, 16];
+    let batches = bases.map(|base| batch_at(base, 3, 1));
+    let bits = [0, 6, 7, 8, 10, 11, 12, 15, 16].map(|byte| (0..8).map(move |bit| (byte, bit)));
+    for ((byte, bit), index_interval_bytes) in
+        bits.into_iter().flatten().zip([1, 200, 4_096].into_iter().cycle())
+    {
+        for (damaged, has_hint) in [(1, false), (3, true), (5, false), (5, true)] {
+            let bench = Bench::new();
+            let lease =
+                bench.lease_with(LogConfig { index_interval_bytes, ..LogConfig::default() });
+            bench.append(&lease, replica(batches.concat().into())).unwrap();
+            let read = |offset, bytes_max| {
+                lease.view.read(
+                    Offset(offset),
+                    bytes_max,
+                    ReadUpTo::LogEnd,
+                    true,
+                    ReadMode::MayBlock,
+                )
+            };
+            let size = batches[0].len();
+            read(0, if has_hint { damaged * size } else { usize::MAX }).unwrap();
+            flip_bits(&bench, 0, (damaged * size) as u64 + byte, 1 << bit);
+            let case = format!("batch {damaged}, byte {byte}, bit {bit}");
+            let before = read(bases[0], usize::MAX).map(|served| served.next_offset.0);
+            assert_eq!(before, Ok(bases[damaged]), "{case}");
+            for offset in bases[damaged]..bases[damaged] + 3 {
+                assert!(read(offset, 1).is_err_and(|error| error.is_damage()), "{case}");
+            }
+            for (first, bytes_max) in
+                (0..bases.len()).flat_map(|at| [(at, 2 * size), (at, 1 << 20)])
+            {
+                if let Ok(served) = read(bases[first], bytes_max) {
+                    assert!(!served.bytes.is_empty(), "{case}");
+                    assert!(batches[first..].concat().starts_with(&served.bytes), "{case}");
+                }
+            }
+            // A wrong offset must not make a truncation remove more, or less.
+            if let Ok(truncated) = bench.truncate(&lease, 16) {
+                assert_eq!(truncated.log_end, Offset(16), "{case}");
+            }
         }
     }
 }
