@@ -56,6 +56,9 @@ pub enum ActorRefusal {
     /// A follower keeps committed records that its leader lacks, and has reported that leader.
     #[error("the leader lacks the committed records from offset {0} on")]
     IncompleteLeader(Offset),
+    /// A leader's batches do not continue its follower's log, which ends at this offset.
+    #[error("the leader's batches do not fit this log, which ends at offset {0}")]
+    MisfittingBatches(Offset),
     /// A follower's log ends outside the leader's, but has records that the leader may have, too.
     #[error("this log ends at {log_end}, the leader's begins at {leader_log_start}")]
     OutsideOfLeadersLog {
@@ -181,6 +184,7 @@ impl ActorRefusal {
         match self {
             ActorRefusal::NotLeader => ErrorCode::NotLeaderOrFollower,
             ActorRefusal::NotFollower(_) => ErrorCode::FencedLeaderEpoch,
+            ActorRefusal::MisfittingBatches(_) => ErrorCode::CorruptMessage,
             ActorRefusal::IncompleteLeader(_) | ActorRefusal::OutsideOfLeadersLog { .. } => {
                 ErrorCode::OffsetOutOfRange
             }

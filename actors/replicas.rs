@@ -7,6 +7,7 @@ pub(crate) mod isr_changes;
 mod replica_fetcher;
 
 mod follower_throttle;
+mod leader_log;
 mod repair;
 mod staging;
 mod strays;

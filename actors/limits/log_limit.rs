@@ -26,6 +26,8 @@ const CAUSES_MAX: usize = 1_000;
 pub struct LogLimits {
     /// A transaction marker could not be written.
     pub markers: LogLimit,
+    /// A follower has refused the batches that it got from its leader.
+    pub replicated_batches: LogLimit,
     /// A client failed to authenticate.
     pub logins: LogLimit,
     /// A TLS handshake failed.

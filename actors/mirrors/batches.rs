@@ -42,7 +42,8 @@ pub fn inspect(records: &Bytes, from: Offset, own: LeaderEpoch) -> Inspection {
         if end > records.len() {
             break;
         }
-        if header.next_offset() <= from {
+        // Later in a response, such an offset is damaged, and the log refuses it.
+        if header.next_offset() <= from && next.is_none() {
             begin = end;
             at = end;
             continue;
@@ -119,6 +120,12 @@ mod tests {
         assert_eq!((seen.epoch, seen.halt), (LeaderEpoch(4), None));
         // A batch that spans the position is kept whole.
         assert_eq!(inspect(&all, Offset(7), OWN).append, join(&parts[1..]));
+    }
+
+    #[test]
+    fn batch_with_a_lowered_offset_does_not_make_the_mirror_skip_records() {
+        let all = join(&[batch(64, 5, 1), batch(5, 5, 1), batch(74, 5, 1)]);
+        assert_eq!(inspect(&all, Offset(64), OWN).append, all);
     }
 
     #[test]

@@ -4,12 +4,14 @@
 //! A leader may lack committed records without knowing it, for example after its disk was restored
 //! from a snapshot. So a follower truncates below its own high watermark only if the controller
 //! has recorded why, or if that leader has committed other records in their place. Otherwise it
-//! keeps its log and reports the leader, which the controller then replaces.
+//! keeps its log and reports the leader, which the controller then replaces. The same goes for a
+//! leader whose batches do not fit the log, since no checksum covers their offsets on its disk.
 
 use std::fmt;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use protocol::batch;
 use protocol::ids::{LeaderEpoch, Offset};
 use protocol::transaction::TransactionGuard;
 use ractor::RpcReplyPort;
@@ -68,6 +70,23 @@ impl FollowerPosition {
     }
 }
 
+impl ReplicaAppend {
+    /// Whether the batches' offsets rise from the fetched one, and each has the leader epoch that
+    /// the leader has recorded for it. The follower's log ends in `last_epoch`.
+    fn fits_after(&self, last_epoch: Option<LeaderEpoch>) -> bool {
+        let mut next = self.fetched_from;
+        batch::headers(&self.batches).all(|header| {
+            let previous_end = std::mem::replace(&mut next, header.next_offset());
+            let begun = self.newer_epochs.partition_point(|newer| newer.start < next);
+            let epoch = self.newer_epochs[..begun].last().map(|newer| newer.epoch).or(last_epoch);
+            // A batch from an old source may have no epoch.
+            header.base_offset >= previous_end
+                && (header.leader_epoch == LeaderEpoch::NONE
+                    || epoch.is_none_or(|epoch| epoch == header.leader_epoch))
+        })
+    }
+}
+
 impl PartitionState {
     /// Checks that this replica still follows in the epoch of the fetch.
     fn check_following(&self, fetched_under: LeaderEpoch) -> Result<(), Error> {
@@ -77,6 +96,40 @@ impl PartitionState {
                 Err(ActorRefusal::NotFollower(fetched_under).into())
             }
         }
+    }
+
+    /// Checks that an append is from the current leader, and that its batches fit. If they do not,
+    /// reports the leader, provided that this replica can take over without a loss.
+    fn check_append(&mut self, append: &ReplicaAppend) -> Result<(), Error> {
+        self.check_following(append.leader_epoch)?;
+        let (view, log_end) = (&self.lease.view, append.fetched_from);
+        // The log itself refuses an append for another end, and may begin inside its first batch.
+        if view.log_end() != log_end
+            || view.log_start() == log_end
+            || self.is_being_truncated()
+            || append.fits_after(view.epoch_at(Offset(log_end.0 - 1)))
+        {
+            return Ok(());
+        }
+        let (image, id, me) = (self.host.image(), self.shared.id(), self.host.node_id());
+        let partition = image.topics.partition(id);
+        let partition = partition.ok_or(ActorRefusal::NotFollower(append.leader_epoch))?;
+        let takes_over = partition.is_in_sync(me)
+            && partition.may_replace_leader(me)
+            && append.high_watermark <= log_end;
+        if takes_over {
+            self.host.replica_reports.set_incomplete_leader(id, Some(append.leader_epoch));
+            self.reported_leader = Some((append.leader_epoch, Instant::now()));
+        }
+        self.host.log_limits.replicated_batches.admit(self.host.clock.now(), |_| {
+            tracing::error!(
+                partition = %id, topic = %self.shared.topic, leader = %partition.leader_id(),
+                %log_end, takes_over,
+                "the leader's batches do not fit this log, which keeps its records. If this \
+                 repeats, restart the leader and check its disk"
+            );
+        });
+        Err(ActorRefusal::MisfittingBatches(log_end).into())
     }
 
     pub(super) fn on_position(&self, reply: PositionCallback) {
@@ -92,8 +145,7 @@ impl PartitionState {
     }
 
     pub(super) fn on_replica_append(&mut self, append: ReplicaAppend, reply: PositionCallback) {
-        let ready = self.check_following(append.leader_epoch).and_then(|()| self.host.log_dir());
-        let log_dir = match ready {
+        let log_dir = match self.check_append(&append).and_then(|()| self.host.log_dir()) {
             Ok(log_dir) => log_dir,
             Err(error) => return respond(reply, Err(error)),
         };

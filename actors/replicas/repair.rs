@@ -16,19 +16,15 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::api::Response;
 use protocol::batch;
 use protocol::error_code::ErrorCode;
-use protocol::ids::{BrokerEpoch, LeaderEpoch, NodeId, Offset, TopicIdPartition};
-use protocol::messages::FetchRequest;
-use protocol::messages::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
+use protocol::ids::{LeaderEpoch, NodeId, Offset, TopicIdPartition};
 use protocol::messages::fetch_response::PartitionData;
 use raft::{MetadataImage, ReplicaFault};
 
-use super::{ReplicasMsg, ReplicasState};
+use super::{ReplicasMsg, ReplicasState, leader_log};
 use crate::error::Error;
 use crate::host::Host;
-use crate::host::leader_client;
 use crate::partition::PartitionHandle;
 use crate::runtime::runtimes::AbortOnDrop;
 
@@ -146,35 +142,9 @@ impl Repair {
         healthy_leader(image, self.id, self.host.node_id()) == Some(self.leader)
     }
 
-    /// Fetches as a replica, but without a broker epoch, so that the leader does not take `offset`
-    /// for the end of this log.
     async fn fetch(&self, offset: Offset) -> Result<PartitionData, Error> {
-        let (config, (leader, leader_epoch)) = (&self.host.config.replica_fetch, self.leader);
-        let partition = FetchPartition {
-            partition: self.id.partition.0,
-            current_leader_epoch: leader_epoch.0,
-            fetch_offset: offset.0,
-            partition_max_bytes: config.max_bytes,
-            ..FetchPartition::default()
-        };
-        let topic = FetchTopic {
-            topic: self.partition.shared().topic.to_string(),
-            topic_id: self.id.topic_id.0,
-            partitions: vec![partition],
-        };
-        let replica_id = self.host.node_id().0;
-        let request = FetchRequest {
-            replica_state: ReplicaState { replica_id, replica_epoch: BrokerEpoch::NONE.0 },
-            max_bytes: config.response_max_bytes,
-            topics: vec![topic],
-            ..FetchRequest::default()
-        };
-        let (timeout, leads) = (config.request_timeout, |image: &_| self.is_current(image));
-        let response = leader_client::call(&self.host, leader, request.into(), timeout, leads);
-        let silent = || Error::NoReply { what: "the leader" };
-        let Response::Fetch(response) = response.await? else { return Err(silent()) };
-        let mut data = response.responses.into_iter().flat_map(|topic| topic.partitions);
-        data.next().ok_or_else(silent)
+        let leads = |image: &_| self.is_current(image);
+        leader_log::fetch(&self.host, self.partition.shared(), self.leader, offset, leads).await
     }
 }
 

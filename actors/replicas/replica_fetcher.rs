@@ -36,7 +36,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::follower_throttle::{self, FollowerThrottle};
-use crate::error::Error;
+use crate::error::{ActorRefusal, Error};
 use crate::host::Host;
 use crate::host::fetcher_number::FetcherNumber;
 use crate::host::leader_client;
@@ -54,9 +54,9 @@ use streaming::{StreamEvent, Streaming};
 /// just learned of the partition a little later.
 const PARTITION_RETRIES: Retries = Retries::doubling_ms(5, 100);
 
-/// A partition's pause while the disk is full. It keeps fetching to learn of deletions, but the
-/// records of each response are discarded.
-const DISK_FULL_PAUSE: Duration = Duration::from_secs(3);
+/// A partition's pause while the records of each response are discarded, because the disk is full
+/// or they do not fit. It keeps fetching to learn of deletions and repairs.
+const DISCARDING_PAUSE: Duration = Duration::from_secs(3);
 
 /// The pause after a first failed request; it doubles up to `replica.fetch.backoff.ms`.
 const LINK_BACKOFF_MIN_MS: i64 = 20;
@@ -424,7 +424,7 @@ impl ReplicaFetcherState {
             match result {
                 Ok(Response::Fetch(response)) => {
                     follower_throttle::count(&host, &response);
-                    apply(&partitions, &followers, response).await
+                    apply(&host, leader, &partitions, &followers, response).await
                 }
                 Ok(other) => {
                     RoundOutcome::LinkFailed(crate::host::peers::unexpected(&other).to_string())
@@ -482,8 +482,9 @@ impl ReplicaFetcherState {
             return;
         };
         tracing::debug!(partition = %id, leader = %self.leader, %error, "fetch failed");
-        let pause =
-            if error.is_disk_full() { DISK_FULL_PAUSE } else { follower.retries.next_pause() };
+        let discards = error.is_disk_full()
+            || matches!(error, Error::Refused(ActorRefusal::MisfittingBatches(_)));
+        let pause = if discards { DISCARDING_PAUSE } else { follower.retries.next_pause() };
         follower.is_compared = false;
         let leader_epoch = follower.leader_epoch;
         self.stop_copying(id);

@@ -32,6 +32,7 @@ use crate::record::{self, Records};
 
 pub use self::builder::BatchBuilder;
 pub use self::filtered::FilteredBatch;
+pub use self::headers::{headers, prefix_checksum};
 pub use self::produced::{
     ProduceRules, RecordFault, RefusedBatch, RefusedRecord, ValidatedBatch, validate_if_quick,
     validate_produced,
@@ -39,6 +40,7 @@ pub use self::produced::{
 
 mod builder;
 mod filtered;
+mod headers;
 mod produced;
 
 const BASE_OFFSET_AT: usize = 0;

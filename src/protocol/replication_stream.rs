@@ -106,6 +106,8 @@ pub struct Append {
     pub high_watermark: Offset,
     /// The leader's first offset.
     pub log_start: Offset,
+    /// The [`prefix_checksum`](crate::batch::prefix_checksum) of the batches.
+    pub prefix_checksum: i32,
     /// As in the response to a Fetch at `from`.
     pub newer_epochs: Vec<EpochStart>,
     /// As in the response to a Fetch at `from`.
@@ -194,6 +196,7 @@ impl ToFollower {
             out.put_i64(append.from.0);
             out.put_i64(append.high_watermark.0);
             out.put_i64(append.log_start.0);
+            out.put_i32(append.prefix_checksum);
             out.put_i32(wire_length(append.newer_epochs.len()));
             for epoch in &append.newer_epochs {
                 out.put_i32(epoch.leader_epoch);
@@ -246,6 +249,7 @@ fn read_append(input: &mut Reader) -> Result<Append, Error> {
         from: Offset(input.i64()?),
         high_watermark: Offset(input.i64()?),
         log_start: Offset(input.i64()?),
+        prefix_checksum: input.i32()?,
         newer_epochs: read_list(input, |input| {
             Ok(EpochStart { leader_epoch: input.i32()?, start_offset: input.i64()? })
         })?,
@@ -335,6 +339,7 @@ mod tests {
             from: Offset(20),
             high_watermark: Offset(15),
             log_start: Offset(2),
+            prefix_checksum: -9,
             newer_epochs: vec![EpochStart { leader_epoch: 5, start_offset: 22 }],
             compaction_reaches: vec![reach],
         };

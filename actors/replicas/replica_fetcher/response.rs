@@ -1,26 +1,33 @@
 //! Applies a leader's response to this node's followers: appends its records, or truncates a log
 //! that diverges.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use futures_util::FutureExt;
 use imbl::OrdMap;
 use mirror::epochs::EpochEnd;
 use protocol::error_code::ErrorCode;
-use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicIdPartition};
+use protocol::ids::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId, TopicIdPartition};
 use protocol::messages::FetchResponse;
 use protocol::messages::fetch_response::{self, PartitionData};
+use raft::MetadataImage;
 use storage::CompactionReach;
 use storage::epochs::EpochStart;
 use tokio::task::JoinSet;
 
 use super::{APPEND_TIMEOUT, Applied, Follower, RoundOutcome};
 use crate::error::Error;
+use crate::host::Host;
 use crate::partition::{
     Divergence, FollowerPosition, PartitionHandle, Partitions, ReplicaAppend, same_epochs,
 };
+use crate::replicas::leader_log::{self, check_transfer};
 
 /// Hands every partition its part of the response and waits until all have stored it.
 pub(super) async fn apply(
+    host: &Arc<Host>,
+    leader: NodeId,
     partitions: &Partitions,
     followers: &OrdMap<TopicIdPartition, Follower>,
     response: FetchResponse,
@@ -43,12 +50,19 @@ pub(super) async fn apply(
                 applied.push((id, Err(Error::NoReply { what: "the follower" })));
                 continue;
             };
+            let (records, checksum) = (data.records.as_slice(), data.prefix_checksum);
+            if let Err(error) = check_transfer(host, leader, records, checksum) {
+                applied.push((id, Err(error)));
+                continue;
+            }
             let fetched = Fetched::new(data, follower);
             if fetched.only_continues_log() {
                 // This is one message, which is sent now. It needs no task of its own.
                 appends.push((id, append(&partition, fetched)));
             } else {
-                comparisons.spawn(async move { (id, compare(&partition, fetched).await) });
+                let host = Arc::clone(host);
+                comparisons
+                    .spawn(async move { (id, compare(&host, leader, &partition, fetched).await) });
             }
         }
     }
@@ -69,8 +83,9 @@ struct Fetched {
     /// The leader epoch and the offset of the request.
     leader_epoch: LeaderEpoch,
     from: Offset,
-    /// The batches that this log should have already.
+    /// The batches that begin below the end of this log.
     known: Bytes,
+    /// The batches to append: all but those that the leader has sent for a comparison.
     new: Bytes,
     /// Everything but the batches.
     data: PartitionData,
@@ -80,6 +95,7 @@ impl Fetched {
     fn new(mut data: PartitionData, follower: &Follower) -> Fetched {
         let records = data.records.take().unwrap_or_default();
         let (known, new) = same_epochs::split_at(&records, follower.log_end);
+        let new = if data.is_comparison { new } else { records };
         Fetched { leader_epoch: follower.leader_epoch, from: follower.log_end, known, new, data }
     }
 
@@ -120,7 +136,12 @@ fn append(
 
 /// Finds out whether this log continues in the leader's. If so, appends to it, and otherwise
 /// truncates it.
-async fn compare(partition: &PartitionHandle, fetched: Fetched) -> Result<Applied, Error> {
+async fn compare(
+    host: &Host,
+    leader: NodeId,
+    partition: &PartitionHandle,
+    fetched: Fetched,
+) -> Result<Applied, Error> {
     let (leader_epoch, start) = (fetched.leader_epoch, same_epochs::log_start(&fetched.data));
     match ErrorCode::from_code(fetched.data.error_code) {
         ErrorCode::None => {}
@@ -132,7 +153,14 @@ async fn compare(partition: &PartitionHandle, fetched: Fetched) -> Result<Applie
     }
     let diverging = match fetched.divergence() {
         Some(common) => Some(common),
-        None => divergence_in(partition, fetched.known.clone()).await?,
+        None if fetched.data.is_comparison => {
+            divergence_in(partition, fetched.known.clone()).await?
+        }
+        // The batch that overlaps this log may only have a damaged offset, so it decides nothing.
+        None => {
+            let earlier = read_earlier_batches(host, leader, partition, &fetched).await?;
+            divergence_in(partition, earlier).await?
+        }
     };
     if let Some(common) = diverging {
         let committed = Offset(fetched.data.high_watermark);
@@ -149,6 +177,46 @@ async fn compare(partition: &PartitionHandle, fetched: Fetched) -> Result<Applie
         return Ok(Applied::Continued);
     }
     append(partition, fetched).await
+}
+
+/// Reads batches of the leader that show whether two leaders have used this log's newest epoch, as
+/// they may after the controllers were restored.
+///
+/// That is the batch in the place of this log's last record, if the leader has committed it.
+/// Otherwise they are the epoch's first ones, and also if compaction may have removed that record,
+/// because the read could then return the suspect batch again.
+async fn read_earlier_batches(
+    host: &Host,
+    leader: NodeId,
+    partition: &PartitionHandle,
+    fetched: &Fetched,
+) -> Result<Bytes, Error> {
+    let (replica, epoch) = (partition.shared(), fetched.leader_epoch);
+    let Some(offsets) = replica.view().and_then(|view| same_epochs::newest_epoch(&view)) else {
+        return Ok(Bytes::new());
+    };
+    let leads = |image: &MetadataImage| {
+        image.topics.partition(replica.id()).is_some_and(|known| known.leader_epoch == epoch)
+    };
+    let read = |from| async move {
+        let data =
+            Box::pin(leader_log::fetch(host, replica, (leader, epoch), from, leads)).await?;
+        match ErrorCode::from_code(data.error_code) {
+            ErrorCode::None => Ok(data),
+            code => Err(Error::from_code(code)),
+        }
+    };
+    let first = offsets.start.max(Offset(fetched.data.log_start_offset));
+    if first >= offsets.end {
+        return Ok(Bytes::new());
+    }
+    if Offset(fetched.data.high_watermark) > offsets.end {
+        let last = read(Offset(offsets.end.0 - 1)).await?;
+        if last.compaction_reaches.is_empty() {
+            return Ok(last.records.unwrap_or_default());
+        }
+    }
+    Ok(read(first).await?.records.unwrap_or_default())
 }
 
 /// Where this log diverges from the leader's, according to records that both should have.

@@ -23,6 +23,7 @@ use super::{ReplicaFetcherHandle, ReplicaFetcherMsg, ReplicaFetcherState, stream
 use crate::error::Error;
 use crate::partition::{FollowerPosition, PartitionHandle, PositionCallback, ReplicaAppend};
 use crate::replicas::follower_throttle;
+use crate::replicas::leader_log::check_transfer;
 use crate::runtime::runtimes::AbortOnDrop;
 
 /// What happens on a stream.
@@ -223,7 +224,12 @@ impl ReplicaFetcherState {
                     let Some(partition) = stream.partitions.get(&append.number) else { continue };
                     let id = partition.handle.shared().id();
                     follower_throttle::count_bytes(&self.host, id, batches.len());
-                    partition.append(&append, batches, &replies);
+                    let received = std::slice::from_ref(&batches);
+                    match check_transfer(&self.host, self.leader, received, append.prefix_checksum)
+                    {
+                        Ok(()) => partition.append(&append, batches, &replies),
+                        Err(error) => replies.report_failure(append.number, error),
+                    }
                 }
                 ToFollower::End(number) => ended.extend(stream.remove(number)),
             }
@@ -287,6 +293,12 @@ impl Replies {
     fn push(&self, message: ToLeader) {
         self.outbox.push(|out| message.encode(out));
     }
+
+    /// Has the fetcher return a partition to its session.
+    fn report_failure(&self, number: FollowNumber, error: Error) {
+        let event = StreamEvent::AppendFailed(number, error);
+        self.fetcher.send(ReplicaFetcherMsg::Stream(self.stream, event));
+    }
 }
 
 impl Drop for Replies {
@@ -316,14 +328,10 @@ impl Reply {
 
 impl Drop for Reply {
     fn drop(&mut self) {
-        let Replies { fetcher, stream, .. } = &*self.replies;
         match std::mem::replace(&mut self.result, Ok(None)) {
             Ok(Some(bounds)) => self.replies.push(ToLeader::Appended(self.number, bounds)),
             Ok(None) => {}
-            Err(error) => {
-                let event = StreamEvent::AppendFailed(self.number, error);
-                fetcher.send(ReplicaFetcherMsg::Stream(*stream, event));
-            }
+            Err(error) => self.replies.report_failure(self.number, error),
         }
     }
 }

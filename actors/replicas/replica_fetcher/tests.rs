@@ -1,7 +1,7 @@
 //! Tests of one fetcher against a leader whose responses the test writes.
 
 use futures_util::future::BoxFuture;
-use protocol::batch::BatchBuilder;
+use protocol::batch::{BatchBuilder, prefix_checksum};
 use protocol::ids::TimestampMs;
 use protocol::messages::FetchResponse;
 use protocol::messages::fetch_response::{
@@ -41,7 +41,7 @@ impl PeerService for Leader {
     ) -> BoxFuture<'static, Option<Response>> {
         Box::pin(async move {
             let Request::Fetch(request) = request else { return None };
-            if request.session_epoch == -1 {
+            if request.session_epoch == -1 && request.topics.is_empty() {
                 return Some(FetchResponse::default().into());
             }
             let (sender, response) = oneshot::channel();
@@ -65,7 +65,8 @@ fn nothing() -> FetchResponse {
 
 /// A response with one partition.
 fn with(id: TopicIdPartition, data: PartitionData) -> FetchResponse {
-    let data = PartitionData { partition_index: id.partition.0, ..data };
+    let prefix_checksum = prefix_checksum(data.records.as_slice());
+    let data = PartitionData { partition_index: id.partition.0, prefix_checksum, ..data };
     let topic = FetchableTopicResponse {
         topic_id: id.topic_id.0,
         partitions: vec![data],
@@ -76,9 +77,19 @@ fn with(id: TopicIdPartition, data: PartitionData) -> FetchResponse {
 
 /// Records that the leader has from `offset` on.
 fn records(offset: i64, count: i64) -> PartitionData {
-    let mut batch = BatchBuilder::new().base_offset(Offset(offset)).leader_epoch(LeaderEpoch(0));
+    batch_of(b"a record", offset, count, 0)
+}
+
+/// Records that differ from those.
+fn other_records(offset: i64, count: i64, epoch: i32) -> PartitionData {
+    batch_of(b"another record", offset, count, epoch)
+}
+
+fn batch_of(value: &[u8], offset: i64, count: i64, epoch: i32) -> PartitionData {
+    let mut batch =
+        BatchBuilder::new().base_offset(Offset(offset)).leader_epoch(LeaderEpoch(epoch));
     for _ in 0..count {
-        batch.append(TimestampMs(1), None, Some(b"a record"), &[]);
+        batch.append(TimestampMs(1), None, Some(value), &[]);
     }
     PartitionData { records: Some(batch.build()), ..PartitionData::default() }
 }
@@ -156,14 +167,51 @@ async fn a_log_with_other_records_in_the_same_epoch_is_copied_again() {
     let forgotten = FetchResponse { error_code, ..FetchResponse::default() };
     follower.respond(forgotten.clone()).await;
     let both = [records(0, 3), records(3, 1)].map(|part| part.records.unwrap()).concat();
-    let same = PartitionData { records: Some(both.into()), ..PartitionData::default() };
+    let same =
+        PartitionData { records: Some(both.into()), is_comparison: true, ..Default::default() };
     assert_eq!(follower.respond(with(id, same)).await, (0, vec![(0, 3)]));
     assert_eq!(follower.respond(forgotten).await, (1, vec![(0, 4)]));
-    let other = BatchBuilder::new().base_offset(Offset(2)).leader_epoch(LeaderEpoch(0));
-    let other = other.record(TimestampMs(1), None, Some(b"another record")).build();
-    let other = PartitionData { records: Some(other), ..PartitionData::default() };
+    let other = PartitionData { is_comparison: true, ..other_records(2, 1, 0) };
     assert_eq!(follower.respond(with(id, other)).await, (0, vec![(0, 4)]));
     assert_eq!(follower.respond(nothing()).await, (1, vec![(0, 0)]), "where the epoch begins");
+}
+
+/// A follower that knows its six records to be committed.
+async fn with_committed_records() -> (Follower, TopicIdPartition, Arc<storage::ReadView>) {
+    let mut follower = Follower::start().await;
+    let id = at(follower.nodes.create("t", 1, &[2, 1]), 0);
+    follower.respond(with(id, PartitionData { high_watermark: 6, ..records(0, 6) })).await;
+    let view = follower.nodes.node(1).partitions.get(&id).unwrap().shared().view().unwrap();
+    (follower, id, view)
+}
+
+#[tokio::test]
+async fn batch_that_does_not_fit_drops_nothing_and_has_the_leader_reported() {
+    for (offset, count, epoch) in [(4, 5, 0), (2, 1, 0), (6, 1, 4)] {
+        let (mut follower, id, view) = with_committed_records().await;
+        let damaged = PartitionData { high_watermark: 6, ..other_records(offset, count, epoch) };
+        follower.respond(with(id, damaged)).await;
+        if offset < 6 {
+            assert_eq!(follower.respond(with(id, records(0, 6))).await, (-1, vec![(0, 0)]));
+        }
+        let reports = &follower.nodes.node(1).host.replica_reports;
+        eventually("a report", || !reports.take_incomplete_leaders().is_empty()).await;
+        assert_eq!((view.log_end(), view.loss()), (Offset(6), None));
+    }
+}
+
+#[tokio::test]
+async fn follower_gives_way_with_a_loss_if_the_leader_has_committed_another_history() {
+    let (mut follower, id, view) = with_committed_records().await;
+    let committed = |data| with(id, PartitionData { high_watermark: 9, ..data });
+    follower.respond(committed(other_records(4, 5, 0))).await;
+    assert_eq!(follower.respond(committed(other_records(4, 5, 0))).await, (-1, vec![(0, 5)]));
+    assert_eq!(follower.respond(committed(other_records(0, 4, 0))).await.1, [(0, 0)]);
+    follower.respond(nothing()).await;
+    assert_eq!(view.loss().unwrap().log_end, Offset(6), "it has not caught up");
+    follower.respond(committed(other_records(4, 5, 0))).await;
+    follower.respond(nothing()).await;
+    assert_eq!((view.log_end(), view.loss()), (Offset(9), None));
 }
 
 #[tokio::test]

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use protocol::batch::prefix_checksum;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicIdPartition};
 use protocol::messages::fetch_response::{
@@ -124,7 +125,7 @@ pub(super) async fn read_partition(
     let lacks_room = may_read
         && !read_batches(context, options, &view, from, room, &mut data).await.map_err(code_of)?;
     if options.replica.is_some() {
-        describe_history(&mut data, &view, spec.offset);
+        describe_records(&mut data, &view, from, spec.offset);
     }
     data.mirror_leader_epoch = if spec.wants_mirror_epoch { view.last_epoch().0 } else { -1 };
     data.is_copy_start = is_copy_start(context, id, Offset(data.log_start_offset));
@@ -318,6 +319,14 @@ pub(super) fn report_position(
     let has_position = is_registered(context, replica, broker_epoch)
         && (due.position_sent_to == Some(recipient) || send());
     has_position.then_some(recipient)
+}
+
+/// Adds what a follower whose log ends at `log_end` needs to check the records that were read at
+/// `from`.
+fn describe_records(data: &mut PartitionData, view: &ReadView, from: Offset, log_end: Offset) {
+    data.prefix_checksum = prefix_checksum(data.records.as_slice());
+    data.is_comparison = from != log_end;
+    describe_history(data, view, log_end);
 }
 
 /// Adds what a follower needs to notice that its own copy of a compacted log is outdated.

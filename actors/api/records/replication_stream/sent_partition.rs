@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use protocol::batch::prefix_checksum;
 use protocol::ids::{Offset, TopicIdPartition};
 use protocol::replication_stream::{Append, Follow, FollowNumber, LogBounds};
 use storage::{ReadUpTo, ReadView, Serving, Tail};
@@ -225,6 +226,7 @@ impl SentPartition {
             from,
             high_watermark,
             log_start,
+            prefix_checksum: prefix_checksum(&batches),
             newer_epochs,
             compaction_reaches,
         };

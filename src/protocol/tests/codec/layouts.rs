@@ -136,7 +136,7 @@ pub const OUR_VERSIONS: [(&str, i16); 6] = [
 ];
 
 /// Fields that only we have: in those versions, or under a tag that Kafka skips.
-const OUR_FIELDS: [(&str, &str); 42] = [
+const OUR_FIELDS: [(&str, &str); 44] = [
     ("BrokerHeartbeatRequest", "ReplicaReports"),
     ("BrokerHeartbeatRequest", "IncompleteLeaders"),
     ("BrokerRegistrationRequest", "CompleteReplicas"),
@@ -152,6 +152,8 @@ const OUR_FIELDS: [(&str, &str); 42] = [
     ("FetchResponse", "MirrorLeaderEpoch"),
     ("FetchResponse", "CompactionReaches"),
     ("FetchResponse", "NewerEpochs"),
+    ("FetchResponse", "PrefixChecksum"),
+    ("FetchResponse", "IsComparison"),
     ("FetchResponse", "IsCopyStart"),
     ("InitializeShareGroupStateRequest", "IsCopy"),
     ("InitializeShareGroupStateRequest", "IsRaised"),
