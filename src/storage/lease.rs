@@ -19,7 +19,7 @@ pub enum Follows {
     /// Its leader's: that has, or copies again, what was not committed here.
     Leader,
     /// Its leader's, which lacks records that were committed here. What a truncation removes is
-    /// set aside first: it may be the last copy.
+    /// set aside first: it may be the last copy. The log then has a loss until it has caught up.
     IncompleteLeader,
     /// Another cluster's, with a history of its own.
     Source,

@@ -78,7 +78,8 @@ impl PartitionLog {
         Ok(Truncated { log_end, records_truncated, starts_over })
     }
 
-    /// Keeps what a truncation to `to` will remove in files of their own, durably.
+    /// Keeps what a truncation to `to` will remove in files of their own, durably. If some of it
+    /// is committed, notes a loss, which the checkpoints record before the truncation.
     pub(crate) fn set_aside_from(&mut self, to: Offset) -> Result<(), Error> {
         self.flush()?;
         self.check_open()?;
@@ -98,7 +99,11 @@ impl PartitionLog {
             set_aside::keep_truncated(&self.files, segment)?;
         }
         let synced = self.files.disk.sync_dir(&self.dir);
-        synced.map_err(|error| Error::io("sync", &self.dir, &error))
+        synced.map_err(|error| Error::io("sync", &self.dir, &error))?;
+        if point.removed_from < self.view.high_watermark() {
+            self.note_lost(self.next_offset, point.log_end, Follows::IncompleteLeader);
+        }
+        Ok(())
     }
 
     /// The lowest offset at which the log may end after a truncation to `to`.
@@ -304,9 +309,9 @@ impl PartitionLog {
         Ok(Truncated { log_end, records_truncated, starts_over })
     }
 
-    /// Notes that a follower's log, which is about to be emptied, had everything that its leader
-    /// has below `log_end`. The follower may still be in sync, and must not lead before it has
-    /// copied that again.
+    /// Notes that a follower's log, which is about to end at `start`, may have had committed
+    /// records up to `log_end`. The follower may still be in sync, and must not lead before it has
+    /// caught up again.
     fn note_lost(&self, log_end: Offset, start: Offset, follows: Follows) {
         let had_records = self.view.log_start() < log_end;
         if follows != Follows::Source && had_records && start < log_end {

@@ -366,3 +366,22 @@ fn committed_records_are_set_aside_before_the_high_watermark_falls() {
         }
     }
 }
+
+#[test]
+fn crash_at_any_step_of_a_truncation_of_committed_records_leaves_them_or_a_loss() {
+    for crash in [Bench::kill, Bench::cut_power] {
+        for change in 1.. {
+            let (mut bench, lease) = filled(small());
+            bench.disk.halt_at_change(change);
+            let _ = truncate_committed(&bench, &lease, 21);
+            let was_halted = bench.disk.resume();
+            crash(&mut bench);
+            let view = bench.lease().view;
+            assert!(view.log_end() == Offset(END) || view.loss().is_some(), "change {change}");
+            if !was_halted {
+                assert_eq!(view.loss().unwrap().log_end, Offset(END));
+                break;
+            }
+        }
+    }
+}
