@@ -59,6 +59,9 @@ pub enum ActorRefusal {
     /// A leader's batches do not continue its follower's log, which ends at this offset.
     #[error("the leader's batches do not fit this log, which ends at offset {0}")]
     MisfittingBatches(Offset),
+    /// A follower has to wait this long before it sets the same offsets aside again.
+    #[error("the same offsets were set aside a short time ago")]
+    SetAsideTooOften(std::time::Duration),
     /// A follower's log ends outside the leader's, but has records that the leader may have, too.
     #[error("this log ends at {log_end}, the leader's begins at {leader_log_start}")]
     OutsideOfLeadersLog {
@@ -184,7 +187,9 @@ impl ActorRefusal {
         match self {
             ActorRefusal::NotLeader => ErrorCode::NotLeaderOrFollower,
             ActorRefusal::NotFollower(_) => ErrorCode::FencedLeaderEpoch,
-            ActorRefusal::MisfittingBatches(_) => ErrorCode::CorruptMessage,
+            ActorRefusal::MisfittingBatches(_) | ActorRefusal::SetAsideTooOften(_) => {
+                ErrorCode::CorruptMessage
+            }
             ActorRefusal::IncompleteLeader(_) | ActorRefusal::OutsideOfLeadersLog { .. } => {
                 ErrorCode::OffsetOutOfRange
             }

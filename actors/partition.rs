@@ -23,6 +23,7 @@ mod follower;
 mod forwarding;
 mod leader;
 mod roles;
+mod set_aside_backoff;
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -46,6 +47,7 @@ use self::forwarding::ForwardingRunner;
 pub use self::forwarding::caller::{Caller, ConnectionWrites};
 use self::mirror::services::MirrorServices;
 use self::mirror::{MirrorInput, MirrorRunner};
+use self::set_aside_backoff::SetAsideBackoff;
 use crate::error::Error;
 use crate::host::Host;
 use crate::limits::admission::AppendPermit;
@@ -403,6 +405,8 @@ pub(crate) struct PartitionState {
     last_committed: Option<(LeaderEpoch, u64, Offset)>,
     /// The epoch of the last leader that this follower has reported, and when it last did.
     reported_leader: Option<(LeaderEpoch, Instant)>,
+    /// `None` until this follower sets records aside.
+    set_aside_backoff: Option<Box<SetAsideBackoff>>,
     /// Reads a log that was damaged before this actor started.
     recheck: Option<AbortOnDrop>,
     /// `None` for an ordinary partition, and while the runner handles an event: its effects may
@@ -441,6 +445,7 @@ impl Worker for PartitionState {
             is_successor,
             last_committed: None,
             reported_leader: None,
+            set_aside_backoff: None,
             recheck: None,
             mirror: None,
             forwarding: None,

@@ -21,6 +21,7 @@ use storage::{Follows, LogDir, Origin, ReadView, Reply, Truncated};
 use tokio::time::Instant;
 
 use super::leader::send;
+use super::set_aside_backoff::SetAsideBackoff;
 use super::{Divergence, FollowerPosition, PartitionMsg, PartitionState, ReplicaAppend, Role};
 use crate::error::{ActorRefusal, Error};
 use crate::host::replica_reports::LEADER_REPORT_TIMEOUT;
@@ -264,10 +265,35 @@ impl PartitionState {
         let may_be_last_copy = to < self.lease.view.log_end()
             && partition.is_some_and(|it| it.eligibility.from_before_rebuild.contains(&me));
         match allowed {
-            Ok(_) if may_be_last_copy => self.truncate(to, Follows::IncompleteLeader, reply),
+            Ok(follows) if may_be_last_copy || follows == Follows::IncompleteLeader => {
+                match self.check_repetition(to) {
+                    Ok(()) => self.truncate(to, Follows::IncompleteLeader, reply),
+                    Err(error) => respond(reply, Err(error)),
+                }
+            }
             Ok(follows) => self.truncate(to, follows, reply),
             Err(error) => respond(reply, Err(error)),
         }
+    }
+
+    /// Notes that the records from `from` on are about to be set aside, or fails if that has
+    /// happened too recently.
+    fn check_repetition(&mut self, from: Offset) -> Result<(), Error> {
+        let (view, last) = (&self.lease.view, self.set_aside_backoff.as_deref());
+        let next =
+            SetAsideBackoff::after(last, from..view.log_end(), view.truncations(), Instant::now());
+        let next = next.map_err(|pause| {
+            self.host.set_aside.failures.admit(self.host.clock.now(), |_| {
+                tracing::error!(
+                    partition = %self.shared.id(), topic = %self.shared.topic, %from, ?pause,
+                    "the replica has to set the same offsets aside again, and stays out of sync \
+                     for a pause. Check the disks of this node and of the leader"
+                );
+            });
+            ActorRefusal::SetAsideTooOften(pause)
+        })?;
+        self.set_aside_backoff = Some(Box::new(next));
+        Ok(())
     }
 
     /// Decides how the log is truncated to `to`. Reports the leader and fails if it must not be.
@@ -336,12 +362,13 @@ impl PartitionState {
     }
 
     pub(super) fn on_drop_damaged(
-        &self,
+        &mut self,
         epoch: LeaderEpoch,
         from: Offset,
         reply: PositionCallback,
     ) {
-        match self.check_following(epoch).and_then(|()| self.host.log_dir()) {
+        let allowed = self.check_following(epoch).and_then(|()| self.check_repetition(from));
+        match allowed.and_then(|()| self.host.log_dir()) {
             Ok(log_dir) => log_dir.drop_damaged(&self.lease, from, self.after_truncation(reply)),
             Err(error) => respond(reply, Err(error)),
         }

@@ -23,7 +23,7 @@ use protocol::messages::fetch_response::PartitionData;
 use raft::{MetadataImage, ReplicaFault};
 
 use super::{ReplicasMsg, ReplicasState, leader_log};
-use crate::error::Error;
+use crate::error::{ActorRefusal, Error};
 use crate::host::Host;
 use crate::partition::PartitionHandle;
 use crate::runtime::runtimes::AbortOnDrop;
@@ -62,9 +62,15 @@ impl ReplicasState {
         let repair = Repair { host: Arc::clone(&self.host), partition, id, leader };
         let myself = self.myself.clone();
         let task = self.host.runtimes.spawn_data(async move {
-            if let Err(error) = repair.run().await {
-                tracing::warn!(partition = %id, %error, "the repair failed and will be retried");
-                tokio::time::sleep(PAUSE * 5).await;
+            match repair.run().await {
+                Ok(()) => {}
+                Err(Error::Refused(ActorRefusal::SetAsideTooOften(pause))) => {
+                    tokio::time::sleep(pause).await;
+                }
+                Err(error) => {
+                    tracing::warn!(partition = %id, %error, "the repair failed and is retried");
+                    tokio::time::sleep(PAUSE * 5).await;
+                }
             }
             if myself.cast(ReplicasMsg::RepairEnded(id)).is_err() {
                 tracing::trace!("replicas are restarting, and every partition with them");

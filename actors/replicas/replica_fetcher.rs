@@ -483,7 +483,12 @@ impl ReplicaFetcherState {
         };
         tracing::debug!(partition = %id, leader = %self.leader, %error, "fetch failed");
         let discards = error.is_disk_full()
-            || matches!(error, Error::Refused(ActorRefusal::MisfittingBatches(_)));
+            || matches!(
+                error,
+                Error::Refused(
+                    ActorRefusal::MisfittingBatches(_) | ActorRefusal::SetAsideTooOften(_)
+                )
+            );
         let pause = if discards { DISCARDING_PAUSE } else { follower.retries.next_pause() };
         follower.is_compared = false;
         let leader_epoch = follower.leader_epoch;

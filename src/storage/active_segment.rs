@@ -417,6 +417,11 @@ impl ActiveSegment {
         set_len(&*self.segment.file(files)?, self.bytes, self.segment.path())
     }
 
+    /// Notes that the file may get a second name, under which it must not change.
+    pub(crate) fn expect_link(&mut self) {
+        self.is_unshared = false;
+    }
+
     /// Must precede every change of the file from `position` on.
     fn unshare(&mut self, files: &Files, position: u64) -> Result<(), Error> {
         if !self.is_unshared {

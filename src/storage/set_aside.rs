@@ -11,9 +11,13 @@
 //!
 //! Truncated committed records are named `<first offset>.truncated.log`, so that the dump tools
 //! read them. No other replica may have them, so only an operator removes them.
+//!
+//! The same bytes are kept once. If a file of the same name has them already, no other is added,
+//! and a file that has only their beginning is replaced.
 
 pub(crate) mod registry;
 
+use std::cmp::Ordering;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -36,31 +40,80 @@ const COPY_BYTES: usize = 1 << 20;
 /// How long the files of a repaired log are kept, for an operator who wants to examine them.
 const KEPT_MS: i64 = 7 * 24 * 60 * 60 * 1_000;
 
-/// The name under which to keep a file. It never replaces another, which may have other records.
-fn free_name(files: &Files, path: &Path, suffix: &str) -> PathBuf {
-    let mut name = extended(path, suffix);
-    let mut number = 1;
-    while files.disk.exists(&name).unwrap_or(false) {
+/// Keeps what `source` has from `position` on in a file whose name begins with `stem` and ends
+/// with `suffix`, and returns its path. If no such file has these bytes yet, `create` makes one at
+/// the path that it is given. The caller syncs the directory.
+fn keep_once(
+    disk: &Disk,
+    (source, position): (&Path, u64),
+    (stem, suffix): (&Path, &str),
+    create: impl FnOnce(&Path) -> Result<(), Error>,
+) -> Result<PathBuf, Error> {
+    let is_synced = |path: &Path| disk.open(path).and_then(|file| file.sync_data()).is_ok();
+    let (mut name, mut number, mut shorter) = (extended(stem, suffix), 1, None);
+    while disk.exists(&name).unwrap_or(false) {
+        match compare(disk, &name, source, position) {
+            Ok(Some(Ordering::Less)) => shorter = Some(name),
+            // A kill may have come between its write and its sync.
+            Ok(Some(_)) if is_synced(&name) => return Ok(name),
+            Ok(_) | Err(_) => {}
+        }
         number += 1;
-        name = extended(path, &format!(".{number}{suffix}"));
+        name = extended(stem, &format!(".{number}{suffix}"));
     }
-    name
+    create(&name)?;
+    let Some(shorter) = shorter.filter(|_| is_synced(&name)) else { return Ok(name) };
+    disk.rename(&name, &shorter).map_err(|error| Error::io("rename", &name, &error))?;
+    Ok(shorter)
+}
+
+/// Compares the length of `kept` with what `source` has from `position` on. Returns `None` unless
+/// the longer one begins with the shorter one.
+fn compare(
+    disk: &Disk,
+    kept: &Path,
+    source: &Path,
+    position: u64,
+) -> io::Result<Option<Ordering>> {
+    let (kept, source) = (disk.open(kept)?, disk.open(source)?);
+    let (kept_bytes, source_bytes) = (kept.size()?, source.size()?.saturating_sub(position));
+    let (mut old, mut new, mut compared) = (vec![0; COPY_BYTES], vec![0; COPY_BYTES], 0);
+    while compared < kept_bytes.min(source_bytes) {
+        let read = kept.read_at(compared, &mut old, ReadMode::MayBlock)?;
+        let read = source.read_at(position + compared, &mut new[..read], ReadMode::MayBlock)?;
+        if read == 0 || old[..read] != new[..read] {
+            return Ok(None);
+        }
+        compared += u64::try_from(read).expect("a length fits");
+    }
+    Ok(Some(kept_bytes.cmp(&source_bytes)))
+}
+
+/// Gives a file a name with this suffix, or removes it if it is kept there already.
+fn move_aside(disk: &Disk, path: &Path, suffix: &str) -> Result<PathBuf, Error> {
+    let mut is_renamed = false;
+    let kept = keep_once(disk, (path, 0), (path, suffix), |to| {
+        is_renamed = true;
+        disk.rename(path, to).map_err(|error| Error::io("rename", path, &error))
+    })?;
+    if !is_renamed {
+        disk.remove(path).map_err(|error| Error::io("remove", path, &error))?;
+    }
+    Ok(kept)
 }
 
 /// Sets a file aside.
 pub(crate) fn rename(files: &Files, path: &Path) -> Result<(), Error> {
-    let to = free_name(files, path, SUFFIX);
-    files.disk.rename(path, &to).map_err(|error| Error::io("rename", path, &error))?;
-    files.set_aside.add(&to);
+    files.set_aside.add(&move_aside(&files.disk, path, SUFFIX)?);
     Ok(())
 }
 
 /// Copies a damaged segment before it is truncated: perhaps no other replica has its records.
 pub(crate) fn copy_damaged(files: &Files, segment: &Segment) -> Result<(), Error> {
-    let to = free_name(files, segment.path(), SUFFIX);
-    copy(files, segment, 0, &to)?;
-    files.set_aside.add(&to);
-    let dir = directory_of(segment);
+    let (path, dir) = (segment.path(), directory_of(segment));
+    let kept =
+        keep_once(&files.disk, (path, 0), (path, SUFFIX), |to| copy(files, segment, 0, to))?;
+    files.set_aside.add(&kept);
     files.disk.sync_dir(dir).map_err(|error| Error::io("sync", dir, &error))
 }
 
@@ -71,19 +124,17 @@ pub(crate) fn copy_truncated(
     position: u64,
     first: Offset,
 ) -> Result<(), Error> {
-    copy(files, segment, position, &truncated_name(files, segment, first))
+    let stem = SegmentFile::Log.path(directory_of(segment), first).with_extension("");
+    let create = |to: &Path| copy(files, segment, position, to);
+    keep_once(&files.disk, (segment.path(), position), (&stem, TRUNCATED), create).map(drop)
 }
 
 /// Keeps a whole segment that a truncation will remove.
 pub(crate) fn keep_truncated(files: &Files, segment: &Segment) -> Result<(), Error> {
-    let to = truncated_name(files, segment, segment.base);
+    let path = segment.path();
     // Not every file system has hard links.
-    files.disk.link(segment.path(), &to).or_else(|_| copy(files, segment, 0, &to))
-}
-
-fn truncated_name(files: &Files, segment: &Segment, first: Offset) -> PathBuf {
-    let stem = SegmentFile::Log.path(directory_of(segment), first).with_extension("");
-    free_name(files, &stem, TRUNCATED)
+    let create = |to: &Path| files.disk.link(path, to).or_else(|_| copy(files, segment, 0, to));
+    keep_once(&files.disk, (path, 0), (&path.with_extension(""), TRUNCATED), create).map(drop)
 }
 
 fn directory_of(segment: &Segment) -> &Path {
@@ -124,8 +175,7 @@ fn write_copy(files: &Files, segment: &Segment, from: u64, to: &Path) -> Result<
 
 /// Keeps an undamaged file until its log has copied the records again.
 pub(crate) fn keep_until_whole(files: &Files, path: &Path) -> Result<(), Error> {
-    let to = free_name(files, path, REPLACED);
-    files.disk.rename(path, &to).map_err(|error| Error::io("rename", path, &error))?;
+    move_aside(&files.disk, path, REPLACED)?;
     files.set_aside.directories.lock().extend(path.parent().map(Path::to_owned));
     Ok(())
 }

@@ -95,6 +95,8 @@ impl PartitionLog {
         if point.position < first.bytes() {
             set_aside::copy_truncated(&self.files, first, point.position, point.log_end)?;
         }
+        // If the truncation fails, the active segment stays in use.
+        self.active.expect_link();
         for segment in segments[point.segment + 1..].iter().filter(|it| it.bytes() > 0) {
             set_aside::keep_truncated(&self.files, segment)?;
         }

@@ -278,6 +278,24 @@ async fn damage_meets_other_faults(simulation: &mut Simulation) {
     check_repaired(simulation, &history).await;
 }
 
+/// A follower's disk damages the same batch after each repair.
+async fn the_damage_returns(simulation: &mut Simulation) {
+    let ([_, victim, _], history) = filled(simulation).await;
+    for _ in 0..3 {
+        damage(simulation, victim, 1);
+        check_repaired(simulation, &history).await;
+    }
+    assert!(simulation.trace.tail(usize::MAX).contains("set the same offsets aside again"));
+    let directory = simulation::log_directory(victim).join(format!("{TOPIC}-0"));
+    let files = Disk::Memory(simulation.disk(victim).clone()).list(&directory).unwrap();
+    assert_eq!(files.iter().filter(|file| file.name.contains(".damaged")).count(), 1);
+}
+
+#[test]
+fn repeated_repair_backs_off_and_keeps_one_file() {
+    simulation::run(39, 3, async |cluster| Box::pin(the_damage_returns(cluster)).await);
+}
+
 #[test]
 fn two_damaged_replicas_are_repaired_from_the_third() {
     simulation::run(31, 3, async |cluster| Box::pin(two_replicas_are_damaged(cluster)).await);

@@ -4,6 +4,8 @@
 use std::path::PathBuf;
 use std::sync::atomic::AtomicUsize;
 
+use bytes::Bytes;
+
 use super::{Bench, DIR, batch_at, call, read, read_all, replica, small};
 use crate::checkpoint::{HIGH_WATERMARK_FILE, read_offsets};
 use crate::config::CompactionConfig;
@@ -190,8 +192,10 @@ fn damaged_file_is_kept_until_a_week_after_the_repair() {
 fn only_the_files_of_the_latest_repairs_are_kept() {
     let (bench, lease) = filled(LogConfig { retention: None, ..small() });
     for hours in [1, 2] {
-        for _ in 0..2 {
-            damage(&bench, &lease, 12);
+        // The third file equals the first.
+        for position in [RECORDS, RECORDS + 1, RECORDS] {
+            flip(&bench, 12, position);
+            read(&lease, 12).unwrap_err();
             drop_damaged(&bench, &lease, 12).unwrap();
             fill(&bench, &lease);
         }
@@ -329,16 +333,34 @@ fn truncated(bench: &Bench) -> Vec<(String, Vec<u8>)> {
 }
 
 #[test]
-fn truncation_of_committed_records_sets_them_aside_each_time() {
+fn truncation_of_committed_records_sets_the_same_bytes_aside_once() {
     let (bench, lease) = filled(small());
     truncate_committed(&bench, &lease, 22).unwrap();
     let first = ("21.truncated.log".to_owned(), batch_at(21, 3, 1).to_vec());
     let second = ("24.truncated.log".to_owned(), [24, 27].map(|at| batch_at(at, 3, 1)).concat());
-    assert_eq!(truncated(&bench), [first, second]);
+    let both = [first, second];
+    assert_eq!(truncated(&bench), both);
     assert_eq!(lease.view.log_end(), Offset(21));
     fill(&bench, &lease);
     truncate_committed(&bench, &lease, 21).unwrap();
-    assert_eq!(truncated(&bench).len(), 4);
+    assert_eq!(truncated(&bench), both);
+}
+
+#[test]
+fn truncated_file_is_replaced_only_by_one_that_has_all_its_records() {
+    let (bench, lease) = filled(small());
+    bench.truncate(&lease, 18).unwrap();
+    let set_aside = |batches: &[Bytes]| {
+        bench.append(&lease, replica(batches.concat().into())).unwrap();
+        truncate_committed(&bench, &lease, 18).unwrap();
+        Vec::from_iter(truncated(&bench).into_iter().map(|(_, bytes)| bytes))
+    };
+    let batches = [18, 21].map(|base| batch_at(base, 3, 1));
+    assert_eq!(set_aside(&batches[..1]), [batches[0].to_vec()]);
+    assert_eq!(set_aside(&batches), [batches.concat()]);
+    assert_eq!(set_aside(&batches[..1]), [batches.concat()]);
+    let other = [batch_at(18, 3, 2)];
+    assert_eq!(set_aside(&other), [other.concat(), batches.concat()]);
 }
 
 #[test]
