@@ -10,4 +10,4 @@ pub mod log_levels;
 pub(crate) mod login_threads;
 pub(crate) mod mailbox;
 pub(crate) mod retries;
-pub(crate) mod runtimes;
+pub mod runtimes;

@@ -3,6 +3,7 @@ as it was written, and the replica ends up equal to the others."""
 
 import harness
 import pytest
+from confluent_kafka import Producer
 from harness.clients import load
 from harness.clusters import segments, servers
 from harness.clusters.metrics import Scrape
@@ -49,6 +50,60 @@ def test_consumer_reads_everything_although_the_leader_is_damaged(cluster):
     topic = harness.create_topic(cluster, "flipped", 1)
     produce(cluster, topic, RECORDS, **{"batch.num.messages": 50})
     damage_leader_and_read(cluster, topic)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("kills_leader", [False, True])
+def test_lowered_offset_of_an_uncommitted_batch_costs_only_that_batch(kills_leader):
+    # The followers stay in sync while they are cut off, and a new leader stays.
+    overrides = {**servers.CHAOS, "replica.lag.time.max.ms": 60_000,
+                 "auto.leader.rebalance.enable": "false"}
+    roles = (servers.CONTROLLER, *[servers.BROKER] * 3)
+    with servers.Cluster(roles, overrides) as cluster:
+        topic = harness.create_topic(cluster, "lowered", 1, **{"min.insync.replicas": "2"})
+        produce(cluster, topic, 1100, size=6000, **{"batch.num.messages": 100})
+        cluster.wait_in_sync()
+        leader = harness.leader(cluster, topic)
+        followers = [node for node in cluster.having(servers.BROKER) if node != leader]
+        directory, = segments.directories(cluster.data(leader), topic, 0)
+        segment, = directory.glob("*.log")
+        committed_bytes = segment.stat().st_size
+        for follower in followers:
+            cluster.chaos("cut", from_=follower, to=leader, reset=True)
+        producer = Producer({"bootstrap.servers": cluster.bootstrap, "acks": 1,
+                             "linger.ms": 10_000, "log_level": 0})
+        producer.list_topics(topic, 30)
+        for _ in range(100):
+            producer.produce(topic, bytes(6000), partition=0)
+        assert producer.flush(30) == 0
+        # The consumer's last read ends where the new batch begins.
+        committed = load.read_all(cluster.bootstrap, topic, 1)
+        assert len(committed) == 1100
+        with open(segment, "r+b") as file:
+            file.seek(committed_bytes)
+            assert int.from_bytes(file.read(8), "big") == 1100
+            file.seek(committed_bytes)
+            file.write((1096).to_bytes(8, "big"))
+        for follower in followers:
+            cluster.chaos("heal", from_=follower, to=leader)
+
+        def set_aside():
+            return [path for node in followers
+                    for path in cluster.data(node).rglob("*.truncated*")]
+
+        harness.eventually(lambda: set_aside() or harness.leader(cluster, topic) != leader)
+        if kills_leader:
+            cluster.kill(leader)
+        produce(cluster, topic, 1, first=1100, **{"enable.idempotence": True})
+        *earlier, last = load.read_all(cluster.bootstrap, topic, 1)
+        assert len(earlier) == 1100
+        assert earlier == committed
+        assert last[3].startswith(b"1100 ")
+        assert not set_aside()
+        if kills_leader:
+            cluster.start(leader)
+        harness.eventually(lambda: list(directory.glob("*.damaged*")), what="the repair")
+        cluster.wait_in_sync()
 
 
 @pytest.mark.long
