@@ -103,9 +103,11 @@ impl InjectedFaults {
     }
 
     /// The route that the calls of `near` to `far` take in addition to that of all their traffic.
+    /// A cut stops these connections in both directions, because a leader sends on its follower's
+    /// replication stream without waiting for a request.
     pub(crate) fn dial_route(&self, near: NodeId, far: NodeId) -> Route {
-        let outbound = self.direction(Party::Dialer(near), Party::Node(far));
-        Route { outbound, ..Route::default() }
+        let calls = self.direction(Party::Dialer(near), Party::Node(far));
+        Route { outbound: Arc::clone(&calls), inbound: calls }
     }
 
     /// The switch for the disk of a node's logs.
