@@ -16,6 +16,7 @@ mod overlap;
 mod pacing;
 mod response_writer;
 pub(crate) mod traffic;
+mod unparsed;
 
 use std::future::poll_fn;
 use std::net::SocketAddr;
@@ -27,11 +28,9 @@ use std::time::Duration;
 
 use net::route::{RouteSlot, RoutedStream};
 use net::{BoxFuture, BoxedStream, Frame, FrameReader, when_woken};
+use protocol::Reader;
 use protocol::api::{ApiKey, Request, RequestHeader, Response};
-use protocol::error_code::ErrorCode;
 use protocol::ids::NodeId;
-use protocol::messages::CreateMirrorRequest;
-use protocol::{Reader, later_drafts};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TryRecvError;
@@ -494,19 +493,16 @@ async fn begin(
     broker.request_totals.on_request(api, frame_bytes);
     let mut context = context.with_request(version, client_id);
     let metered = throttle.meter(&context, api, frame_bytes, &reader).await?;
-    if let Some(refusal) = later_drafts::refusal(api, &reader) {
-        return Ok(in_flight(version, StartedRequest::Done(refusal), false, None));
-    }
     let is_charged = api == ApiKey::Produce || frame_users.is_some();
     let queued_bytes = is_queued.then_some(if is_charged { 0 } else { frame_bytes });
     let (request, price) =
         match cost::decode(&context, api, reader, queued_bytes, &mut grant).await {
             Ok(decoded) => decoded,
-            Err(protocol::Error::UnregisterController) => {
-                let started = StartedRequest::Done(unregister_controller());
-                return Ok(in_flight(version, started, false, None));
+            Err(error) => {
+                let refusal = unparsed::refusal(api, &error);
+                let refusal = refusal.ok_or(Error::Malformed { key, version, error })?;
+                return Ok(in_flight(version, StartedRequest::Done(refusal), false, None));
             }
-            Err(error) => return Err(Error::Malformed { key, version, error }),
         };
     moves::check_request(&context, &request)?;
     let is_large = cost::is_large(&context, price);
@@ -544,14 +540,6 @@ fn report_not_served(
         );
     });
     error
-}
-
-/// The response to Kafka's UnregisterController, which shares its key and its response layout with
-/// CreateMirror.
-fn unregister_controller() -> Response {
-    let code = ErrorCode::UnsupportedVersion.code();
-    Request::from(CreateMirrorRequest::default())
-        .refused_whole(code, "UnregisterController is not served.")
 }
 
 impl PeerService for Broker {

@@ -157,6 +157,10 @@ pub(super) async fn decode(
     let attempt = move |bytes: usize| {
         let mut reader = reader.clone().with_budget(bytes);
         let request = Request::decode_first(api, context.version, &mut reader)?;
+        if api.is_mirroring() && !api.is_mirror_extension() {
+            // Further bytes are the fields of a later draft, which must not be ignored.
+            reader.finish()?;
+        }
         let size = RequestSize {
             parts_bytes: bytes - reader.budget(),
             entries: reader.entries() + session_entries(&context.broker, &request),

@@ -17,7 +17,6 @@ pub mod header;
 pub mod ids;
 pub mod inspect;
 pub mod items;
-pub mod later_drafts;
 pub mod messages;
 mod mirror_commands;
 pub mod offset_change;

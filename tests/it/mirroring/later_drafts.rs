@@ -14,7 +14,9 @@ const TOPICS_WITH_IDS: &[u8] = b"\x02\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x02t\0";
 const TOPICS_WITHOUT_IDS: &[u8] = b"\x02\x02t\0";
 
 /// Each command with its topics, and its lists of patterns.
-const COMMANDS: [(ApiKey, &[u8], &[u8]); 9] = [
+const COMMANDS: [(ApiKey, &[u8], &[u8]); 11] = [
+    (ApiKey::StartMirrorTopics, TOPICS_WITHOUT_IDS, b""),
+    (ApiKey::StopMirrorTopics, TOPICS_WITHOUT_IDS, b""),
     (ApiKey::StartMirrorTopics, TOPICS_TO_START, b"\x01\x01"),
     (ApiKey::StartMirrorTopics, b"\0", b"\x02\x03.*"),
     (ApiKey::StopMirrorTopics, TOPICS_WITH_IDS, b"\x01"),
@@ -63,7 +65,13 @@ async fn commands_of_later_drafts_are_refused_with_our_revision() {
 
     let served = call(&mut connection, ApiKey::PauseMirrorTopics, TOPICS_WITH_IDS).await.unwrap();
     assert!(!format!("{served:?}").contains("revision 205"), "{served:?}");
-    let malformed = call(&mut connection, ApiKey::DeleteMirror, &[0xff; 7]).await;
+    let others = [ApiKey::CreateMirror, ApiKey::ListMirrors, ApiKey::DescribeMirrors];
+    for key in COMMANDS.map(|(key, ..)| key).into_iter().chain(others) {
+        let response = call(&mut connection, key, &[0xff; 7]).await;
+        let code = response.map(|response| ErrorCode::from_code(response.error_code()));
+        assert_eq!(code, Some(ErrorCode::UnsupportedVersion), "{key:?}");
+    }
+    let malformed = call(&mut connection, ApiKey::DescribeTransactions, &[0xff; 7]).await;
     assert!(malformed.is_none(), "{malformed:?}");
     cluster.cluster.stop().await;
 }
