@@ -42,7 +42,6 @@ use crate::api::cluster::api_versions;
 use crate::api::groups::offsets;
 use crate::api::records::replication_stream;
 use crate::host::peers::PeerService;
-use crate::limits::admission::with_grant;
 use crate::limits::log_limit::Shortened;
 use crate::limits::sizes::CONNECTION_REQUESTS_MAX;
 use crate::request::broker::Broker;
@@ -430,6 +429,10 @@ async fn read_requests<R: AsyncRead + Unpin>(
         is_closing = matches!(request.started, StartedRequest::Closing(_));
         place.send(request);
         drop(waiting);
+        if queue.capacity() == 0 && context.held_requests.hold().is_some() {
+            // Another frame would keep its memory until the hold ends.
+            drop(queue.reserve().await);
+        }
         throttle.until_unmuted().await;
     }
     drop((queue, connected, close_guard));
@@ -465,11 +468,8 @@ async fn begin(
 ) -> Result<InFlight, Error> {
     let (since, frame_bytes) = (Instant::now(), frame.bytes.len());
     let mut grant = frame.grant.sibling();
-    let frame_users = (!frame.grant.is_none()).then(|| Arc::new(()));
-    let bytes = match &frame_users {
-        None => frame.bytes,
-        Some(users) => with_grant(frame.bytes, (frame.grant, Arc::clone(users))),
-    };
+    let is_frame_charged = !frame.grant.is_none();
+    let (bytes, frame_grant) = cost::bind_grant(frame);
     let mut reader = Reader::new(bytes).with_entries_max(cost::entries_max(context));
     let header = RequestHeader::decode(&mut reader).map_err(Error::Header)?;
     let RequestHeader { api_key: key, api_version: version, correlation_id, client_id } = header;
@@ -493,7 +493,7 @@ async fn begin(
     broker.request_totals.on_request(api, frame_bytes);
     let mut context = context.with_request(version, client_id);
     let metered = throttle.meter(&context, api, frame_bytes, &reader).await?;
-    let is_charged = api == ApiKey::Produce || frame_users.is_some();
+    let is_charged = api == ApiKey::Produce || is_frame_charged;
     let queued_bytes = is_queued.then_some(if is_charged { 0 } else { frame_bytes });
     let (request, price) =
         match cost::decode(&context, api, reader, queued_bytes, &mut grant).await {
@@ -505,6 +505,10 @@ async fn begin(
             }
         };
     moves::check_request(&context, &request)?;
+    if !injection::memory::admit(&mut context, &request, frame_bytes + price, &frame_grant) {
+        let started = StartedRequest::Closing(Box::pin(async { Reply::Close }));
+        return Ok(in_flight(version, started, false, None));
+    }
     let is_large = cost::is_large(&context, price);
     let delivered = (!is_large && offsets::may_overlap(&context, &request))
         .then(|| context.delivered.get_or_insert_default().clone());
@@ -516,8 +520,7 @@ async fn begin(
     let started = if let Some(metered) = metered { metered.wrap(started) } else { started };
     // A Produce holds its records only until this node has stored them. Other requests wait for
     // their turn, and thus for their client to read.
-    let is_frame_in_use =
-        api != ApiKey::Produce && frame_users.is_some_and(|users| Arc::strong_count(&users) > 1);
+    let is_frame_in_use = api != ApiKey::Produce && frame_grant.strong_count() > 0;
     let held = holding.hold(&grant, price + if is_frame_in_use { frame_bytes } else { 0 });
     let held = held.map(|held| (grant, held));
     Ok(InFlight { delivered, ..in_flight(version, started, is_large, held) })

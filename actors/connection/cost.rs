@@ -1,14 +1,18 @@
 //! Charges a connection and its requests to the right account and budget.
 
 use std::future::poll_fn;
+use std::sync::{Arc, Weak};
 
-use net::{Account, Grant, Owner};
+use bytes::Bytes;
+use net::{Account, Frame, Grant, Owner};
+use parking_lot::Mutex;
 use protocol::Reader;
 use protocol::api::{ApiKey, Request};
 
 use super::Error;
 use super::holding::Held;
 use super::pacing::Pacing;
+use crate::limits::admission::with_grant;
 use crate::limits::log_limit::Shortened;
 use crate::limits::request_size::{LARGE_PRICE, PARTS_BYTES_UNGRANTED, RequestSize};
 use crate::limits::sizes;
@@ -22,6 +26,19 @@ pub(super) struct Charge {
     pub(super) owner: Owner,
     pub(super) is_large: bool,
     pub(super) _held: Option<(Grant, Held)>,
+}
+
+/// The grant of a frame, for as long as anything refers to that frame's bytes.
+pub(super) type FrameGrant = Weak<Mutex<Option<Grant>>>;
+
+/// Makes the bytes of a frame keep its grant until their last slice is dropped.
+pub(super) fn bind_grant(frame: Frame) -> (Bytes, FrameGrant) {
+    if frame.grant.is_none() {
+        return (frame.bytes, Weak::new());
+    }
+    let grant = Arc::new(Mutex::new(Some(frame.grant)));
+    let frame_grant = Arc::downgrade(&grant);
+    (with_grant(frame.bytes, grant), frame_grant)
 }
 
 fn is_between_nodes(context: &RequestContext) -> bool {
@@ -232,7 +249,7 @@ pub(super) fn run_large<T>(
 
 #[cfg(test)]
 mod tests {
-    use std::sync::{Arc, mpsc};
+    use std::sync::mpsc;
 
     use futures_util::FutureExt;
     use protocol::ids::NodeId;

@@ -5,6 +5,7 @@
 //! that edit a response are applied by `edits`.
 
 mod eviction;
+pub(super) mod memory;
 
 use std::sync::Arc;
 
@@ -26,7 +27,7 @@ use crate::api;
 use crate::api::special::Split;
 use crate::host::faults::Party;
 use crate::host::faults::consequences::Consequence;
-use crate::host::faults::holds::{HeldRequest, HoldEnd};
+use crate::host::faults::holds::{HeldRequest, HoldEnd, NotHeld};
 use crate::host::faults::rules::{Action, ActiveRule};
 use crate::host::peers::node_of_client_id;
 use crate::journal::short_name;
@@ -214,10 +215,8 @@ impl Faults {
         }
         let (spec, host) = (&rule.spec, Arc::clone(&self.context.broker.host));
         let part = self.select(spec, true);
-        let has_filter = spec.partition.is_some()
-            || [&spec.topic, &spec.group, &spec.transactional_id].iter().any(|it| it.is_some());
         // A response without items may have no place for an error.
-        let needs_part = has_filter || matches!(rule.action, Action::Error(..));
+        let needs_part = has_filter(spec) || matches!(rule.action, Action::Error(..));
         if matches!(rule.action, Action::Edit(_))
             || (needs_part && part.is_none())
             || !host.peers.injected().rules.claim(&rule, &host.entropy)
@@ -342,6 +341,12 @@ impl Faults {
     }
 }
 
+/// Whether a rule hits only the requests that name certain items.
+fn has_filter(rule: &Rule) -> bool {
+    rule.partition.is_some()
+        || [&rule.topic, &rule.group, &rule.transactional_id].into_iter().any(Option::is_some)
+}
+
 /// Whether a rule loses a response whatever that has. One to a fetch must have records.
 fn closes_in_any_case(rule: &ActiveRule) -> bool {
     rule.action == Action::LoseResponse && rule.api != ApiKey::Fetch
@@ -382,7 +387,11 @@ async fn hold(
             }
             end
         }
-        Err(end) => end,
+        Err(NotHeld::Ended(end)) => end,
+        Err(NotHeld::Full) => {
+            rule.count_overflow(host, rule.api, &client_id);
+            HoldEnd::Dropped
+        }
     };
     (end != HoldEnd::Dropped).then_some(guard)
 }

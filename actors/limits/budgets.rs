@@ -32,6 +32,8 @@ pub(crate) struct Budgets {
     pub append_bytes: Budget,
     /// The Produce requests that may be held until a mirror's source returns or fails over.
     pub held_write_bytes: Budget,
+    /// Requests that a chaos rule holds, and those that wait behind them.
+    pub chaos_hold_bytes: Budget,
     /// Responses that clients have not read yet.
     pub response_bytes: Budget,
     /// Uncommitted batches that are kept for replication streams.
@@ -75,6 +77,7 @@ impl Budgets {
             node_request_bytes: budget(sizes::NODE_REQUEST_BYTES),
             append_bytes: budget(sizes::APPEND_BYTES),
             held_write_bytes: Budget::new(sizes::held_write_bytes(config, memory)),
+            chaos_hold_bytes: budget(sizes::CHAOS_HOLD_BYTES),
             response_bytes: budget(sizes::RESPONSE_BYTES),
             log_tail_bytes: TailBudget::new(memory.size(sizes::LOG_TAIL_BYTES)),
             fetch_session_partitions: budget(sizes::FETCH_SESSION_PARTITIONS),

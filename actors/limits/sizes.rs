@@ -54,6 +54,9 @@ pub(super) fn held_write_bytes(config: &BrokerConfig, memory: NodeMemory) -> usi
     memory.size(client_request_bytes(config)).min(memory.size(APPEND_BYTES)) / 2
 }
 
+/// Requests that a chaos rule holds, and those that wait behind them.
+pub(super) const CHAOS_HOLD_BYTES: Share = Share { divisor: 16, max: 256 * MIB };
+
 /// Records and other large responses that clients have yet to read.
 pub(super) const RESPONSE_BYTES: Share = Share { divisor: 16, max: 256 * MIB };
 

@@ -67,23 +67,23 @@ impl Chaos {
         Box::pin(async move {
             let began_ms = journal::now_ms();
             let rules = &self.cluster.neighbours().injected.rules;
-            let unused = match &command {
-                Command::RemoveRule { rule } => rules.without_hits(|name| name == rule),
-                Command::UndoAll { .. } | Command::Reset {} => self.rules_without_hits(),
+            let warnings = match &command {
+                Command::RemoveRule { rule } => rules.warnings(|name| name == rule),
+                Command::UndoAll { .. } | Command::Reset {} => self.rule_warnings(),
                 _ => Vec::new(),
             };
             let outcome = self.carry_out(command.clone()).await;
             let mut report = outcome.map_err(|error| rules::mention_holds(rules, error))?;
-            report.warnings.extend(unused);
+            report.warnings.extend(warnings);
             self.add_to_journal(began_ms, &command, &report);
             Ok(report)
         })
     }
 
-    /// A warning for each rule that should have disturbed a request, and has not. A test that ends
-    /// with such a rule has passed without its fault.
-    pub fn rules_without_hits(&self) -> Vec<String> {
-        self.cluster.neighbours().injected.rules.without_hits(|_| true)
+    /// A warning for each rule that should have disturbed a request, and has not, or that has
+    /// dropped requests. A test that ends with such a rule has passed without its intended fault.
+    pub fn rule_warnings(&self) -> Vec<String> {
+        self.cluster.neighbours().injected.rules.warnings(|_| true)
     }
 
     /// Whether it belongs to a development cluster.
@@ -126,8 +126,12 @@ impl Chaos {
             Command::AwaitRule { rule, hits, timeout_ms } => {
                 rules::wait(rules, rule, hits, timeout_ms).await?
             }
-            Command::Release { rule } => rules::end_hold(rules, &rule, HoldEnd::Released).await?,
-            Command::DropHeld { rule } => rules::end_hold(rules, &rule, HoldEnd::Dropped).await?,
+            Command::Release { rule } => {
+                return rules::end_hold(rules, &rule, HoldEnd::Released).await;
+            }
+            Command::DropHeld { rule } => {
+                return rules::end_hold(rules, &rule, HoldEnd::Dropped).await;
+            }
             Command::RemoveRule { rule } => rules::remove(rules, &rule)?,
             Command::UndoAll { timeout_ms } => self.undo_all(timeout_ms).await?,
             other => return Box::pin(self.carry_out_for_tests(other)).await,

@@ -32,6 +32,8 @@ pub struct RequestContext {
     /// Shared by the requests of a connection; `None` on a local link.
     pub(crate) writes: Option<ConnectionWrites>,
     pub(crate) held_requests: HeldRequests,
+    /// Pays for a request that waits for the end of a hold, even after its connection has closed.
+    pub(crate) hold_memory: Option<Arc<net::Grant>>,
     /// Whether the connection's client has named Heliograph as its software. `None` unless the
     /// cluster presents a Kafka release.
     pub(crate) is_heliograph: Option<Arc<AtomicBool>>,
@@ -87,6 +89,7 @@ impl RequestContext {
             connection: Some(ClientConnection::new(broker.host.clock.now())),
             writes: Some(ConnectionWrites::default()),
             held_requests: HeldRequests::of_connection(),
+            hold_memory: None,
             is_heliograph: broker
                 .host
                 .peers
@@ -121,6 +124,7 @@ impl RequestContext {
             connection: None,
             writes: None,
             held_requests: HeldRequests::default(),
+            hold_memory: None,
             is_heliograph: None,
             broker,
             version,

@@ -6,6 +6,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+use crate::host::faults::rules::ActiveRule;
+
 /// Shared by the requests of a connection.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct HeldRequests(Option<Arc<Queue>>);
@@ -15,6 +17,8 @@ struct Queue {
     length: AtomicUsize,
     /// Gets a message once the newest request has been executed.
     last: Mutex<Option<oneshot::Receiver<()>>>,
+    /// The last hold that has matched a request.
+    hold: Mutex<Option<Arc<ActiveRule>>>,
 }
 
 /// The place of one request in the queue.
@@ -37,6 +41,17 @@ impl HeldRequests {
     /// Whether a new request has to wait for its turn, so that it overtakes none.
     pub fn any(&self) -> bool {
         self.0.as_ref().is_some_and(|queue| queue.length.load(Ordering::Acquire) > 0)
+    }
+
+    /// The hold that has matched one of the requests, unless it has ended.
+    pub fn hold(&self) -> Option<Arc<ActiveRule>> {
+        self.0.as_ref()?.hold.lock().clone().filter(|rule| !rule.is_expired())
+    }
+
+    pub fn set_hold(&self, rule: Arc<ActiveRule>) {
+        if let Some(queue) = &self.0 {
+            *queue.hold.lock() = Some(rule);
+        }
     }
 
     pub fn add(&self) -> HeldPlace {

@@ -169,7 +169,7 @@ impl Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         let Some(runtime) = self.runtime.take() else { return };
-        self.nodes.chaos().rules_without_hits().iter().for_each(|warning| warn(warning));
+        self.nodes.chaos().rule_warnings().iter().for_each(|warning| warn(warning));
         self.registry().into_iter().for_each(Registry::stop);
         outside_runtime(|| {
             let stop = async { tokio::time::timeout(STOP_TIMEOUT, self.nodes.stop()).await };

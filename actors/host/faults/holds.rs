@@ -20,6 +20,13 @@ pub enum HoldEnd {
     Expired,
 }
 
+/// Why a hold has not taken a request.
+#[derive(Debug, Clone, Copy)]
+pub enum NotHeld {
+    Ended(HoldEnd),
+    Full,
+}
+
 /// A request that is being held.
 #[derive(Debug)]
 pub struct HeldRequest {
@@ -77,14 +84,14 @@ impl Hold {
     /// Adds a request, and returns when the hold expires.
     ///
     /// # Errors
-    /// What happens to the request at once, because the hold has ended or is full.
-    pub fn add(&self, request: HeldRequest) -> Result<Instant, HoldEnd> {
+    /// The hold has ended or is full.
+    pub fn add(&self, request: HeldRequest) -> Result<Instant, NotHeld> {
         let mut state = self.state.lock();
         if let Some(end) = state.end() {
-            return Err(end);
+            return Err(NotHeld::Ended(end));
         }
         if state.requests.len() == REQUESTS_MAX {
-            return Err(HoldEnd::Dropped);
+            return Err(NotHeld::Full);
         }
         state.requests.push(request);
         Ok(*state.expires_at.get_or_insert_with(|| Instant::now() + self.timeout))

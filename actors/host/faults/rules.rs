@@ -88,11 +88,13 @@ pub struct ActiveRule {
     pub hits: watch::Sender<u64>,
     /// Set if it holds requests or responses.
     pub hold: Option<Hold>,
+    /// The requests that were dropped because its hold had no room for them.
+    overflows: AtomicU64,
     pub removed: CancellationToken,
 }
 
 impl ActiveRule {
-    fn is_expired(&self) -> bool {
+    pub(crate) fn is_expired(&self) -> bool {
         self.spec.count == Some(self.claims.load(Ordering::Relaxed))
             || self.hold.as_ref().is_some_and(Hold::has_ended)
     }
@@ -105,6 +107,32 @@ impl ActiveRule {
             self.report(host, EventKind::Fault, text);
         }
         self.hits.send_modify(|hits| *hits += 1);
+    }
+
+    /// Counts a request that is dropped because its hold has no room for it.
+    pub(crate) fn count_overflow(&self, host: &Host, api: ApiKey, client_id: &str) {
+        self.overflows.fetch_add(1, Ordering::Relaxed);
+        let (name, api, client_id) = (&self.name, api.name(), journal::short_name(client_id));
+        let text = format!("the hold {name} is full, and has dropped {api} from {client_id}");
+        self.report(host, EventKind::Fault, text);
+    }
+
+    /// Says so if it has dropped requests, or if its fault has not happened.
+    fn warning(&self) -> Option<String> {
+        let (name, api) = (&self.name, self.api.name());
+        if let count @ 1.. = self.overflows.load(Ordering::Relaxed) {
+            return Some(format!(
+                "the hold '{name}' was full, so it has dropped {count} of its requests and closed \
+                 their connections: end it sooner, or narrow its rule"
+            ));
+        }
+        (self.action != Action::Count && *self.hits.borrow() == 0).then(|| {
+            format!("the rule '{name}' has hit no {api} request, so its fault has not happened")
+        })
+    }
+
+    pub(crate) fn has_overflowed(&self) -> bool {
+        self.overflows.load(Ordering::Relaxed) > 0
     }
 
     pub(crate) fn report_expiry(&self, host: &Host) {
@@ -173,6 +201,7 @@ impl Rules {
             hits: watch::Sender::new(0),
             hold: matches!(action, Action::Hold | Action::HoldResponse)
                 .then(|| Hold::new(timeout)),
+            overflows: AtomicU64::new(0),
             removed: CancellationToken::new(),
         };
         list.push(Arc::new(rule));
@@ -206,17 +235,10 @@ impl Rules {
             .collect()
     }
 
-    /// A warning for each rule with a `selected` name whose fault has not happened.
-    pub fn without_hits(&self, selected: impl Fn(&str) -> bool) -> Vec<String> {
+    /// A warning for each rule with a `selected` name that has not had its intended effect.
+    pub fn warnings(&self, selected: impl Fn(&str) -> bool) -> Vec<String> {
         let list = self.list.lock();
-        let unused = list.iter().filter(|rule| {
-            rule.action != Action::Count && *rule.hits.borrow() == 0 && selected(&rule.name)
-        });
-        let warn = |rule: &Arc<ActiveRule>| {
-            let (name, api) = (&rule.name, rule.api.name());
-            format!("the rule '{name}' has hit no {api} request, so its fault has not happened")
-        };
-        unused.map(warn).collect()
+        list.iter().filter(|rule| selected(&rule.name)).filter_map(|rule| rule.warning()).collect()
     }
 
     /// The names of the holds in which requests are waiting.

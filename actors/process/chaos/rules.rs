@@ -58,7 +58,7 @@ pub async fn add(cluster: &ClusterHandle, mut rule: Rule) -> Result<Report, Erro
 }
 
 /// Ends a hold, and describes its requests.
-pub async fn end_hold(rules: &Rules, name: &str, end: HoldEnd) -> Result<Vec<String>, Error> {
+pub async fn end_hold(rules: &Rules, name: &str, end: HoldEnd) -> Result<Report, Error> {
     let rule = rules.get(name).ok_or_else(|| no_rule(name))?;
     let hold = rule.hold.as_ref().ok_or_else(|| invalid(format!("rule '{name}' is no hold")))?;
     let requests = hold.end(end).map_err(|earlier| {
@@ -67,7 +67,7 @@ pub async fn end_hold(rules: &Rules, name: &str, end: HoldEnd) -> Result<Vec<Str
             HoldEnd::Expired => expiry(name, hold),
         })
     })?;
-    if requests.is_empty() {
+    if requests.is_empty() && !rule.has_overflowed() {
         let why = format!("the hold '{name}' has ended without any request: await it first");
         return Err(ErrorKind::NoMatch.because(why));
     }
@@ -82,7 +82,8 @@ pub async fn end_hold(rules: &Rules, name: &str, end: HoldEnd) -> Result<Vec<Str
     };
     let finished = join_all(requests.iter().map(|(request, _)| request.finished.cancelled()));
     drop(tokio::time::timeout(EXECUTION_WAIT, finished).await);
-    Ok(requests.iter().map(describe).collect())
+    let hit = Vec::from_iter(requests.iter().map(describe));
+    Ok(Report { warnings: rules.warnings(|other| other == name), ..hit.into() })
 }
 
 fn expiry(name: &str, hold: &Hold) -> String {

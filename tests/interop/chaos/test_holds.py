@@ -16,6 +16,7 @@ from harness.protocol import batches, wire
 pytestmark = pytest.mark.mirroring
 
 GONE = " (its client had gone)"
+LARGE = bytes(900_000)
 
 
 @pytest.fixture
@@ -38,9 +39,9 @@ def hold_write(cluster, topic, effect="hold", timeout_ms=None, **settings):
     return rule, writer
 
 
-def send_write(connection, topic):
+def send_write(connection, topic, value=b"raw"):
     """Sends one record, and does not wait for the response."""
-    body = batches.produce_body(topic, 0, batches.batch([batches.record(0, value=b"raw")]))
+    body = batches.produce_body(topic, 0, batches.batch([batches.record(0, value=value)]))
     connection.send_raw(connection.frame(batches.PRODUCE, 9, body))
 
 
@@ -100,6 +101,50 @@ def test_a_released_request_is_executed_although_its_client_had_gone(cluster, to
     assert records.values(cluster, topic) == []
     assert cluster.chaos("release", rule=rule) == [f"Produce from interop-wire{GONE}"]
     cluster.chaos("await-records", topic=topic, count=5)
+
+
+def write_large(cluster, topic):
+    """Returns the error code and the offset."""
+    with wire.Connection(cluster.address(1)) as connection:
+        batch = batches.batch([batches.record(0, value=LARGE)])
+        return batches.produce(connection, topic, 0, batch)[:2]
+
+
+@pytest.mark.parametrize("small_writes", [0, 3, 17])
+def test_held_writes_of_closed_connections_do_not_stall_other_writes(small_writes):
+    """With 17 small writes, the large one finds the queue of its connection full."""
+    with harness.Heliograph(nodes=1, overrides={"queued.max.request.bytes": 2 << 20}) as cluster:
+        held, other = (create_topic(cluster, name, 1) for name in ("held", "other"))
+        [rule] = cluster.chaos("inject", api="Produce", effect="hold", topic=held)
+        for number in range(6):
+            with wire.Connection(cluster.address(1)) as connection:
+                for value in [b"small"] * small_writes + [LARGE]:
+                    send_write(connection, held, value)
+                cluster.chaos("await-rule", rule=rule, hits=number + 1)
+            assert write_large(cluster, other) == (0, number)
+        assert "warnings" not in cluster.report("release", rule=rule)
+        cluster.chaos("await-records", topic=held, count=6 * min(small_writes + 1, 17))
+
+
+def test_a_full_hold_reports_what_it_drops_and_frees_its_memory_at_the_end():
+    with harness.Heliograph(nodes=1, overrides={"memory.limit.bytes": 128 << 20}) as cluster:
+        other = create_topic(cluster, "other", 1)
+        for number, held in enumerate(["first", "second"]):
+            create_topic(cluster, held, 1)
+            [rule] = cluster.chaos("inject", api="Produce", effect="hold", topic=held)
+            # Nine of these fit into a sixteenth of the memory.
+            for hits in range(1, 10):
+                with wire.Connection(cluster.address(1)) as connection:
+                    send_write(connection, held, LARGE)
+                    cluster.chaos("await-rule", rule=rule, hits=hits)
+            with wire.Connection(cluster.address(1)) as connection:
+                send_write(connection, held, LARGE)
+                assert connection.socket.recv(1) == b""
+            assert write_large(cluster, other) == (0, number)
+            assert "has dropped Produce from" in journal.texts(cluster, topic=held)[-1]
+            [warning] = cluster.report("release", rule=rule)["warnings"]
+            assert "has dropped 1 of its requests" in warning
+            assert write_large(cluster, held) == (0, 9)
 
 
 def test_requests_behind_a_dropped_one_are_not_executed(cluster, topic):
