@@ -7,6 +7,7 @@
 mod coordinators;
 mod metadata;
 mod ring;
+mod seen_names;
 
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -19,6 +20,7 @@ use protocol::ids::NodeId;
 use raft::{MetadataDelta, MetadataImage};
 
 use ring::{Entry, Ring};
+use seen_names::SeenNames;
 
 const KIB: usize = 1024;
 
@@ -59,6 +61,8 @@ pub struct Journal {
 struct Rings {
     /// The number of the newest entry in any ring.
     last: u64,
+    /// Also has the names of entries that were dropped or cleared.
+    seen: SeenNames,
     requests: Ring<RequestEntry>,
     idle_requests: Ring<RequestEntry>,
     events: Ring<Event>,
@@ -67,9 +71,10 @@ struct Rings {
 
 impl Rings {
     /// Together they hold 21 MiB, which are about 40,000 small writes.
-    fn new(last: u64) -> Rings {
+    fn new(last: u64, seen: SeenNames) -> Rings {
         Rings {
             last,
+            seen,
             requests: Ring::new(15 * KIB * KIB),
             idle_requests: Ring::new(KIB * KIB),
             events: Ring::new(2 * KIB * KIB),
@@ -80,7 +85,10 @@ impl Rings {
 
 impl Default for Journal {
     fn default() -> Journal {
-        Journal { rings: Mutex::new(Rings::new(0)), metadata: Mutex::default() }
+        Journal {
+            rings: Mutex::new(Rings::new(0, SeenNames::default())),
+            metadata: Mutex::default(),
+        }
     }
 }
 
@@ -114,6 +122,7 @@ impl Journal {
         event.text = one_line(&event.text, TEXT_CHARS_MAX);
         shorten([&mut event.topic, &mut event.group, &mut event.transactional_id]);
         let (event, rings) = (Arc::new(event), &mut *self.rings.lock());
+        rings.seen.add([&event.group, &event.transactional_id]);
         rings.last += 1;
         match frequency {
             Frequency::Ordinary => rings.events.push(rings.last, event),
@@ -123,6 +132,7 @@ impl Journal {
 
     pub(crate) fn add_request(&self, request: RequestEntry, frequency: Frequency) {
         let (request, rings) = (Arc::new(request), &mut *self.rings.lock());
+        rings.seen.add([&request.group, &request.transactional_id]);
         rings.last += 1;
         match frequency {
             Frequency::Ordinary => rings.requests.push(rings.last, request),
@@ -160,7 +170,7 @@ impl Journal {
     /// Removes all entries. They do not count as dropped, and their numbers are not used again.
     pub(crate) fn clear(&self) {
         let mut rings = self.rings.lock();
-        *rings = Rings::new(rings.last);
+        *rings = Rings::new(rings.last, std::mem::take(&mut rings.seen));
     }
 
     /// The events that match a filter.
@@ -178,8 +188,9 @@ impl Journal {
         };
         let rings = self.rings.lock();
         let found = Found::of(&[&rings.events, &rings.frequent_events], filter.after, rings.last);
+        let warnings = rings.seen.warnings([&filter.group, &filter.transactional_id]);
         drop(rings);
-        Ok(found.page(filter.last, |event| !is_hidden(event) && matches(event)))
+        Ok(found.page(filter.last, warnings, |event| !is_hidden(event) && matches(event)))
     }
 
     /// The requests that match a filter, whose APIs must be spelled as Kafka spells them.
@@ -192,29 +203,39 @@ impl Journal {
         let rings = self.rings.lock();
         let searched = [&rings.requests, &rings.idle_requests];
         let found = Found::of(&searched[..if has_idle { 2 } else { 1 }], filter.after, rings.last);
+        let warnings = rings.seen.warnings([&filter.group, &filter.transactional_id]);
         drop(rings);
-        found.page(filter.last, |request| filter.matches(request))
+        found.page(filter.last, warnings, |request| filter.matches(request))
     }
 }
 
 /// The entries of some rings. A query filters and copies them after it has released the lock,
 /// because every request needs that lock.
-struct Found<T>(Page<Arc<T>>);
+struct Found<T> {
+    entries: Vec<Arc<T>>,
+    dropped: bool,
+    next: u64,
+}
 
 impl<T: Entry + Clone> Found<T> {
     fn of(rings: &[&Ring<T>], after: Option<u64>, next: u64) -> Found<T> {
         let after = after.unwrap_or(0);
         let entries = rings.iter().flat_map(|ring| ring.after(after)).cloned().collect();
-        Found(Page { entries, dropped: rings.iter().any(|it| it.has_dropped_after(after)), next })
+        Found { entries, dropped: rings.iter().any(|ring| ring.has_dropped_after(after)), next }
     }
 
-    fn page(self, last: Option<usize>, matches: impl Fn(&T) -> bool) -> Page<T> {
-        let Page { mut entries, dropped, next } = self.0;
+    fn page(
+        self,
+        last: Option<usize>,
+        warnings: Vec<String>,
+        matches: impl Fn(&T) -> bool,
+    ) -> Page<T> {
+        let Found { mut entries, dropped, next } = self;
         entries.retain(|entry| matches(entry));
         entries.sort_by(|one, other| one.time_ms().total_cmp(&other.time_ms()));
         let skipped = last.map_or(0, |last| entries.len().saturating_sub(last));
         let entries = entries.drain(skipped..).map(Arc::unwrap_or_clone).collect();
-        Page { entries, dropped, next }
+        Page { entries, dropped, next, warnings }
     }
 }
 

@@ -21,6 +21,9 @@ pub struct Page<T> {
     pub dropped: bool,
     /// As `after` in a later query, it selects only what has been added since this one.
     pub next: u64,
+    /// What may be a mistake, such as a filter for a group that the journal has never seen.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// Something that has happened in the cluster.

@@ -9,7 +9,7 @@ use chaos::{
     Report, RequestEntry, RequestFilter, Rule, Status, StoredRecord, Story,
 };
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, warn};
 use crate::error::Result;
 
 /// # Chaos
@@ -318,7 +318,9 @@ impl Cluster {
     /// # Errors
     /// `Invalid` if the filter names an unknown kind of event.
     pub fn events(&self, filter: &EventFilter) -> Result<Page<Event>> {
-        Ok(self.nodes.chaos().events(filter)?)
+        let page = self.nodes.chaos().events(filter)?;
+        page.warnings.iter().for_each(|warning| warn(warning));
+        Ok(page)
     }
 
     /// The requests of clients that have ended.
@@ -326,7 +328,9 @@ impl Cluster {
     /// # Errors
     /// `Invalid` if the filter names an unknown API.
     pub fn requests(&self, filter: &RequestFilter) -> Result<Page<RequestEntry>> {
-        Ok(self.nodes.chaos().requests(filter)?)
+        let page = self.nodes.chaos().requests(filter)?;
+        page.warnings.iter().for_each(|warning| warn(warning));
+        Ok(page)
     }
 
     /// Who has written a record such as `"orders-0@42"`, to whom it was delivered, and who has

@@ -26,8 +26,8 @@ fn event(second: u8, kind: EventKind, text: &str) -> Event {
 }
 
 fn story(requests: Vec<RequestEntry>, events: Vec<Event>) -> Result<Story, Error> {
-    let requests = Page { entries: requests, dropped: false, next: 0 };
-    let events = Page { entries: events, dropped: false, next: 0 };
+    let requests = Page { entries: requests, dropped: false, next: 0, warnings: Vec::new() };
+    let events = Page { entries: events, dropped: false, next: 0, warnings: Vec::new() };
     "orders-0@42".parse::<RecordRef>().unwrap().story(&requests, &events)
 }
 

@@ -101,16 +101,22 @@ pub async fn print(processes: &Processes, arguments: &Arguments, output: Output)
     let mut reader = Reader::new(processes);
     let mut last = Some(arguments.last);
     loop {
-        let (mut lines, mut dropped) = (Vec::new(), false);
+        let (mut lines, mut dropped, mut warnings) = (Vec::new(), false, Vec::new());
         if let Some(filter) = &event_filter {
             let page = reader.events(&EventFilter { last, ..filter.clone() }).await?;
             lines.extend(page.entries.iter().map(|it| (it.time_ms, line(it, output))));
             dropped |= page.dropped;
+            warnings = page.warnings;
         }
         if let Some(filter) = &request_filter {
             let page = reader.requests(&RequestFilter { last, ..filter.clone() }).await?;
             lines.extend(page.entries.iter().map(|it| (it.time_ms, line(it, output))));
             dropped |= page.dropped;
+            warnings = page.warnings;
+        }
+        // With --follow, only the first query warns.
+        if last.is_some() {
+            warnings.iter().for_each(|warning| eprintln!("warning: {}", printable(warning)));
         }
         lines.sort_by(|one, other| one.0.total_cmp(&other.0));
         let skipped = last.take().map_or(0, |last| lines.len().saturating_sub(last));
@@ -198,8 +204,12 @@ async fn read<T: DeserializeOwned>(
         query.push(("after", &after));
         processes.query_one::<Page<T>>(index, path, &query).await
     });
-    let mut all = Page { entries: Vec::new(), dropped: false, next: 0 };
-    for (page, position) in try_join_all(queries).await?.into_iter().zip(positions) {
+    let pages = try_join_all(queries).await?;
+    // A name is unknown only if no process has seen it.
+    let mut warnings = pages.first().map(|page| page.warnings.clone()).unwrap_or_default();
+    warnings.retain(|warning| pages.iter().all(|page| page.warnings.contains(warning)));
+    let mut all = Page { entries: Vec::new(), dropped: false, next: 0, warnings };
+    for (page, position) in pages.into_iter().zip(positions) {
         // A process that was restarted counts from the beginning again.
         *position = if page.next < *position { 0 } else { page.next };
         all.dropped |= page.dropped;

@@ -130,26 +130,24 @@ func (s Story) String() string { return strings.Join(s.Lines, "\n") }
 
 // Events returns the journal's faults, restarts, changes of leaders, rebalances and outcomes of
 // transactions.
-func (c *Cluster) Events(t testing.TB, filter EventFilter) (page Page[Event]) {
+func (c *Cluster) Events(t testing.TB, filter EventFilter) Page[Event] {
 	t.Helper()
-	must(t, c.Chaos.get("/api/events?"+query(map[string]any{
+	return readPage[Event](t, c, "/api/events?"+query(map[string]any{
 		"after": filter.After, "last": filter.Last, "kind": filter.Kind, "node": filter.Node,
 		"topic": filter.Topic, "partition": filter.Partition, "group": filter.Group,
 		"transactional_id": filter.TransactionalID, "all": filter.All,
-	}), &page))
-	return page
+	}))
 }
 
 // Requests returns the journal's requests of clients.
-func (c *Cluster) Requests(t testing.TB, filter RequestFilter) (page Page[RequestEntry]) {
+func (c *Cluster) Requests(t testing.TB, filter RequestFilter) Page[RequestEntry] {
 	t.Helper()
-	must(t, c.Chaos.get("/api/requests?"+query(map[string]any{
+	return readPage[RequestEntry](t, c, "/api/requests?"+query(map[string]any{
 		"after": filter.After, "last": filter.Last, "api": filter.API, "node": filter.Node,
 		"client_id": filter.ClientID, "topic": filter.Topic, "partition": filter.Partition,
 		"group": filter.Group, "transactional_id": filter.TransactionalID,
 		"errors": filter.Errors, "all": filter.All,
-	}), &page))
-	return page
+	}))
 }
 
 // Why tells who has written a record such as "orders-0@42", to whom it was delivered, and who has
@@ -158,6 +156,20 @@ func (c *Cluster) Why(t testing.TB, record string) (story Story) {
 	t.Helper()
 	must(t, c.Chaos.get("/api/why?record="+url.QueryEscape(record), &story))
 	return story
+}
+
+// readPage sends a query, and logs its warnings.
+func readPage[Entry any](t testing.TB, c *Cluster, path string) Page[Entry] {
+	t.Helper()
+	var response struct {
+		Page[Entry]
+		Warnings []string
+	}
+	must(t, c.Chaos.get(path, &response))
+	for _, warning := range response.Warnings {
+		t.Log(warningPrefix, warning)
+	}
+	return response.Page
 }
 
 // query encodes the parameters that do not have their zero value.

@@ -183,7 +183,8 @@ class Cluster extends Controls {
   }
 
   async #page(path, filter) {
-    const { entries, dropped, next } = await this.#query(path, filter)
+    const { entries, dropped, next, warnings = [] } = await this.#query(path, filter)
+    for (const warning of warnings) console.warn(`heliograph: warning: ${warning}`)
     // They are not enumerable, so that a page is deeply equal to a plain array of its entries.
     return Object.defineProperties(entries, { dropped: { value: dropped }, next: { value: next } })
   }

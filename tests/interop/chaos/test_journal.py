@@ -288,3 +288,14 @@ def test_why_group_faults_and_holds_work_across_processes():
         chaos_tool.run(cluster, "await held")
         assert chaos_tool.lines(cluster, "release held") == ["released Produce from shop"]
         assert writer.outcome() == 1
+
+
+def test_a_query_warns_only_about_names_that_the_journal_has_never_seen(cluster, topic):
+    confluent.commit(cluster, topic, topic, [0])
+    cluster.chaos("clear", topics=[topic])
+    for route in ("events", "requests"):
+        assert "warnings" not in journal.query(cluster, route, group=topic)
+        assert journal.query(cluster, route, group="typo", transactional_id=topic)["warnings"] == [
+            "the journal has seen no group 'typo': check the name",
+            f"the journal has seen no transactional id '{topic}': check the name"]
+    assert chaos_tool.run(cluster, "events --group typo").stderr.count("no group 'typo'") == 1

@@ -91,11 +91,14 @@ def test_package_passes_the_scenario(runner, scenario):
             pytest.fail(f"{line}\nbut got {outcome}")
 
 
-def test_package_warns_of_an_ignored_setting_at_the_start(runner_command):
-    step, _ = parse_step('new.cluster {"nodes": 1, "settings": {"background.threads": "7"}}')
+def test_package_warns_of_an_ignored_setting_and_of_an_unknown_group(runner_command):
+    lines = ['new.cluster {"nodes": 1, "settings": {"background.threads": "7"}}',
+             'cluster.events {"group": "typo"}']
+    steps = "".join(json.dumps(parse_step(line)[0]) + "\n" for line in lines)
     done = subprocess.run(runner_command, env=package_sources.environment(), text=True,
-                          input=json.dumps(step) + "\n", capture_output=True, timeout=100)
+                          input=steps, capture_output=True, timeout=100)
     assert re.search(r"heliograph: warning: .*background\.threads", done.stderr), done
+    assert "heliograph: warning: the journal has seen no group 'typo'" in done.stderr, done
 
 
 def test_scenarios_use_every_command_and_option_of_the_http_api(commands):

@@ -242,7 +242,10 @@ class Cluster(Controls):
 
     def _query(self, path: str, **parameters: str | int | bool | None) -> Any:
         given = {name: _text(value) for name, value in parameters.items() if value is not None}
-        return self._request(f"{path}?{urlencode(given)}", None)
+        response = self._request(f"{path}?{urlencode(given)}", None)
+        for warning in response.get("warnings", []):
+            warnings.warn(f"heliograph: warning: {warning}", RuntimeWarning, stacklevel=3)
+        return response
 
     def _request(self, path: str, body: dict[str, Any] | None) -> Any:
         headers = {"Content-Type": "application/json"}

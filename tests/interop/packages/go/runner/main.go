@@ -25,7 +25,7 @@ type test struct{ testing.TB }
 type failure string
 
 func (test) Helper()           {}
-func (test) Log(...any)        {}
+func (test) Log(args ...any)   { fmt.Fprintln(os.Stderr, args...) }
 func (test) Cleanup(func())    {}
 func (test) Fatal(args ...any) { panic(failure(fmt.Sprint(args...))) }
 

@@ -233,7 +233,7 @@ public final class Chaos {
         return command("undo-all", Map.of("timeout_ms", timeout.toMillis()));
     }
 
-    /** Prints the warnings of a command's report or of the ready file. */
+    /** Prints the warnings of a command's report, of a query or of the ready file. */
     static void printWarnings(Map<String, Object> report) {
         Json.strings(report.getOrDefault("warnings", List.of()))
                 .forEach(warning -> System.err.println("heliograph: warning: " + warning));

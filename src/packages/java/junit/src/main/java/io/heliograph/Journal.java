@@ -32,6 +32,7 @@ public final class Journal {
     public record Page<T>(List<T> entries, boolean dropped, long next) {
         static <T> Page<T> of(Object response, Function<Map<String, Object>, T> convert) {
             var json = Json.object(response);
+            Chaos.printWarnings(json);
             return new Page<>(Json.objects(json.get("entries"), convert),
                     (Boolean) json.get("dropped"), (Long) json.get("next"));
         }
