@@ -81,8 +81,8 @@ type Cluster struct {
 	timeout time.Duration
 }
 
-// Start returns a cluster that is ready for clients. It stops when the test ends, and its output
-// is logged if the test has failed.
+// Start returns a cluster that is ready for clients. It stops when the test ends, and its
+// [Cluster.FailureReport] is logged if the test has failed.
 func Start(t testing.TB, options Options) *Cluster {
 	t.Helper()
 	cluster, err := NewCluster(options)
@@ -196,10 +196,11 @@ func (c *Cluster) stopAfter(t testing.TB, name string) {
 	t.Helper()
 	t.Cleanup(func() {
 		t.Helper()
+		if t.Failed() {
+			t.Logf("Output of the Heliograph %s:\n%s", name, c.FailureReport())
+		}
 		if err := c.Stop(); err != nil {
 			t.Error(err)
-		} else if t.Failed() {
-			t.Logf("Output of the Heliograph %s:\n%s", name, c.Output())
 		}
 		for _, line := range strings.Split(c.Output(), "\n") {
 			if strings.HasPrefix(line, warningPrefix) {

@@ -13,6 +13,7 @@ const { camelCase, snakeCase } = require('./arguments.js')
 const { Chaos } = require('./chaos.js')
 const { Controls } = require('./commands.js')
 const { ChaosError, HeliographError } = require('./errors.js')
+const { describeJournal, reportIfFailed } = require('./failure-report.js')
 const { binary, cannotRun, describeExit, runTool } = require('./program.js')
 
 const OUTPUT_BYTES_MAX = 64 * 1024
@@ -121,7 +122,10 @@ class Cluster extends Controls {
     return bytes.toString('utf8', 0, fs.readSync(this.#log, bytes, 0, bytes.length, start))
   }
 
-  async stop() {
+  async failureReport() { return this.output + await describeJournal(path => this.#request(path)) }
+
+  async stop(test) {
+    await reportIfFailed(test, 'cluster', this)
     const isFirst = !this.#stopped
     this.#stopped ??= this.#end('SIGTERM')
     await this.#stopped

@@ -86,8 +86,16 @@ export class Cluster extends Controls {
    * committed past it. Rejects with ChaosError if the journal has no request for the record.
    */
   why(record: string): Promise<Story>
-  /** Ends the cluster and deletes its data. Rejects if it had failed. */
-  stop(): Promise<void>
+  /**
+   * Saves the journal to a temporary file, and returns a text that explains a failed test: the
+   * cluster's output, its last events, and the path of that file. Call it before `stop`.
+   */
+  failureReport(): Promise<string>
+  /**
+   * Ends the cluster and deletes its data. Rejects if it had failed. With the context of a failed
+   * test of node:test, it first prints the `failureReport`: `t.after(() => cluster.stop(t))`.
+   */
+  stop(test?: object): Promise<void>
 }
 
 /** A `source` cluster, and a `destination` that mirrors all its topics, also later ones. */
@@ -112,8 +120,8 @@ export class MirroredPair {
    * Returns the report of `kafka-mirrors --stop --json`.
    */
   failOver(options?: { drain?: boolean, timeoutMs?: number }): Promise<Record<string, any>>
-  /** Ends both clusters and deletes their data. */
-  stop(): Promise<void>
+  /** Ends both clusters and deletes their data. For `test`, see `Cluster.stop`. */
+  stop(test?: object): Promise<void>
 }
 
 /** A node: its id, or what it does when the command runs. */

@@ -6,6 +6,7 @@ const { tmpdir } = require('node:os')
 const { join } = require('node:path')
 const { Cluster } = require('./cluster.js')
 const { HeliographError } = require('./errors.js')
+const { reportIfFailed } = require('./failure-report.js')
 
 class MirroredPair {
   mirror = 'standby'
@@ -39,7 +40,9 @@ class MirroredPair {
     return JSON.parse(report)
   }
 
-  async stop() {
+  async stop(test) {
+    await reportIfFailed(test, 'source', this.source)
+    await reportIfFailed(test, 'destination', this.destination)
     try {
       await this.destination?.stop()
     } finally {

@@ -58,11 +58,12 @@ def test_go_sources_are_formatted():
     assert not subprocess.check_output([Path(root, "bin", "gofmt"), "-l", *sources])
 
 
-def test_failed_go_test_shows_its_own_line_and_the_output_of_the_cluster(program, tmp_path):
+def test_failed_go_test_shows_its_own_line_the_output_and_the_journal(program, tmp_path):
     printed, _ = start(program, tmp_path, "fails").communicate(timeout=100)
     assert re.search(r"module_test.go:\d+: no-match: ", printed)
     assert re.search(r"(?s)Output of the Heliograph cluster:.*127\.0\.0\.1", printed)
-    assert not list(tmp_path.iterdir())
+    [file] = tmp_path.iterdir()
+    package_sources.assert_shows_refused_write(printed, file, "idle")
 
 
 @linux_only

@@ -241,6 +241,19 @@ def test_javascript_api_tests_pass(tmp_path):
                    timeout=140, check=True)
 
 
+def test_failed_javascript_test_shows_the_journal(tmp_path, tmp_path_factory):
+    tests = [Path(__file__).parent / "javascript" / "failing.mjs"]
+    project = package_sources.javascript_project(tmp_path_factory.mktemp("failing"), tests)
+    environment = {**package_sources.environment(), "TMPDIR": str(tmp_path)}
+    printed = subprocess.run(["node", "--test", "failing.mjs"], cwd=project, env=environment,
+                             text=True, capture_output=True, timeout=140).stdout
+    reported = re.findall(r"Output of the Heliograph (\w+)", printed)
+    assert reported == ["cluster", "source", "destination"], printed
+    assert printed.count("The journal could not be saved") == 2
+    [file] = tmp_path.iterdir()
+    package_sources.assert_shows_refused_write(printed, file, "orders")
+
+
 def test_example_of_the_guide_passes(tmp_path):
     (example,) = guides.blocks("python", guides.page("develop"))
     (tmp_path / "test_orders.py").write_text(example)

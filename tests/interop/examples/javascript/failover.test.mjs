@@ -24,7 +24,7 @@ async function send(cluster, value) {
 
 test('a standby takes over behind the records of its source', async t => {
   const pair = await MirroredPair.start({ nodes: 1, topics: { orders: 1 } })
-  t.after(() => pair.stop())
+  t.after(() => pair.stop(t))
   const before = await send(pair.source, 'before')
   await pair.catchUp()
   await assert.rejects(send(pair.destination, 'too early'))

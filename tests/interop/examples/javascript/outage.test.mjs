@@ -8,7 +8,7 @@ import kafkajs from 'kafkajs'
 
 test('a producer recovers from an outage', async t => {
   const cluster = await Cluster.start({ nodes: 1, topics: { orders: 1 } })
-  t.after(() => cluster.stop())
+  t.after(() => cluster.stop(t))
   const producer = new kafkajs.Kafka({
     ...cluster.clientConfig(),
     connectionTimeout: 10000,

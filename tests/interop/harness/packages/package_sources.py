@@ -1,7 +1,9 @@
 """Lets other processes use the Python and JavaScript packages without building them, and builds
 Go programs."""
 
+import json
 import os
+import re
 import shutil
 import subprocess
 
@@ -42,3 +44,13 @@ def build_go(program, *sources, module=EXAMPLES / "go"):
     subprocess.run(["go", "build", "-gcflags=all=-N -l", "-o", program, *sources], check=True,
                    cwd=module, env={**os.environ, "CGO_ENABLED": "0", "GOPROXY": "off"})
     return program
+
+
+def assert_shows_refused_write(printed, journal_file, topic):
+    """Checks the report of a failed test, in which the first rule has refused one write."""
+    assert re.search(r"\d\d:\d\d:\d\d\.\d{3} fault +rule-1 hit Produce", printed), printed
+    assert f"-> node 1 {topic}-0 NOT_ENOUGH_REPLICAS [rule-1]" in printed, printed
+    assert f"The whole journal is in {journal_file}" in printed, printed
+    entries = map(json.loads, journal_file.read_text().splitlines())
+    errors = [entry["error"] for entry in entries if entry.get("api") == "Produce"]
+    assert errors == ["NOT_ENOUGH_REPLICAS", None]

@@ -109,6 +109,8 @@ func TestEndsBadly(t *testing.T) {
 	}
 	cluster := heliograph.Start(t, heliograph.Options{Nodes: 1, Topics: map[string]int{"idle": 1}})
 	if os.Getenv("ENDING") == "fails" {
+		cluster.Chaos.Inject(t, "Produce", heliograph.ErrorCode("NOT_ENOUGH_REPLICAS"))
+		cluster.RunWithInput(t, "retried", "kafka-console-producer", "--topic", "idle")
 		cluster.Chaos.Crash(t, heliograph.ID(9))
 	}
 	cluster.Run(t, "kafka-console-consumer", "--topic", "idle")
