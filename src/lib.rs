@@ -91,10 +91,11 @@ pub use chaos::{
     NodeRef, NodeState, Page, PartitionEntry, Report, RequestEntry, RequestFilter, Rule, RuleInfo,
     Status, StoredRecord, Story,
 };
+pub use embedded::admin::command::{MirrorListing, MirrorPartition};
 pub use embedded::builder::ClusterBuilder;
 pub use embedded::client_files::ClientFiles;
 pub use embedded::cluster::Cluster;
 pub use embedded::error::{Error, Result};
-pub use embedded::mirrors::{MirrorListing, MirrorPartition, StartOptions};
+pub use embedded::mirrors::StartOptions;
 pub use embedded::pair::MirroredPair;
 pub use mirror::MirroringState;

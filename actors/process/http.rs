@@ -74,7 +74,9 @@ pub struct ConsoleRoutes {
     pub api: Router,
     /// Like `api`, but also open to `console.readonly.token`: no records, and no changes.
     pub viewer_api: Router,
-    /// Describes both.
+    /// Like `api`, but for the test libraries: it is open to whoever may use chaos.
+    pub test_api: Router,
+    /// Describes all three.
     pub document: fn() -> OpenApi,
 }
 

@@ -163,8 +163,19 @@ fn build(siblings: Option<Siblings>, registry: Arc<OnceLock<Registry>>) -> Build
             .route("/mirror/check", get(protection::latest_check))
             .route("/mirror/failover", get(failover::describe))
             .with_state(console);
-        ConsoleRoutes { assets: assets::routes(), api, viewer_api, document: Document::openapi }
+        ConsoleRoutes {
+            assets: assets::routes(),
+            api,
+            viewer_api,
+            test_api: Router::new(),
+            document,
+        }
     })
+}
+
+/// Describes the routes of the console.
+pub fn document() -> utoipa::openapi::OpenApi {
+    Document::openapi()
 }
 
 /// The address of the console on an HTTP port. The token is in the fragment, which browsers do not

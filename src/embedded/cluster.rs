@@ -13,6 +13,7 @@ use protocol::ids::NodeId;
 use registry::Registry;
 use tokio::runtime::{Handle, Runtime};
 
+use crate::admin::{self, AdminClient};
 use crate::builder::ClusterBuilder;
 use crate::client_files::ClientFiles;
 use crate::directory::DataDirectory;
@@ -43,6 +44,7 @@ pub struct Cluster {
     runtime: Option<Runtime>,
     bootstrap: String,
     http_url: String,
+    pub(super) admin_client: AdminClient,
     /// Shared with the console, which starts before it.
     registry: Arc<OnceLock<Registry>>,
     #[doc(hidden)]
@@ -127,11 +129,14 @@ impl Cluster {
         let process = runtime.block_on(ProcessHandle::start()).map_err(Error::start)?;
         let registry = Arc::default();
         let console = console::with_registry(Arc::clone(&registry));
+        let admin_client = Arc::new(OnceLock::new());
+        let console = admin::route::add_to(console, Arc::clone(&admin_client));
         let nodes = DevCluster::start_with(&process, spec, Some(console));
         let nodes = runtime.block_on(nodes).map_err(Error::start)?;
         let mut cluster = Cluster {
             bootstrap: nodes.bootstrap(),
             http_url: nodes.http_url().expect("only simulated nodes have no HTTP port"),
+            admin_client: admin_client.get_or_init(|| AdminClient::new(&nodes, &security)).clone(),
             registry,
             nodes,
             process,

@@ -41,3 +41,13 @@ impl Error {
         Error::Start(format!("{cause:#}"))
     }
 }
+
+#[doc(hidden)]
+impl From<client::Error> for Error {
+    fn from(error: client::Error) -> Error {
+        match error.refusal_code() {
+            Some(code) => Error::Refused { code, message: error.to_string() },
+            None => Error::Unavailable(error.to_string()),
+        }
+    }
+}

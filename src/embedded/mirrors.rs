@@ -1,19 +1,11 @@
-//! The eight admin operations of KIP-1279 as typed calls, sent by the client of `kafka-mirrors`.
-
-use std::time::{Duration, Instant};
+//! The eight Admin operations of KIP-1279 as typed calls.
 
 use client::settings::ClientSettings;
-use mirror::MirroringState;
-use operations::admin::{MirrorAdmin, TopicOutcome};
-use operations::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
-use operations::rows::{PartitionRow, PartitionState};
-use operations::start::{self, Verdict};
+use operations::admin::MirrorAdmin;
 
+use crate::admin::command::{AdminCommand, AdminReport, MirrorListing, MirrorPartition};
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
-
-const AWAIT_TIMEOUT: Duration = Duration::from_secs(60);
-const AWAIT_POLL: Duration = Duration::from_millis(20);
 
 /// The options of [`Cluster::start_mirror_topics_with`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -22,37 +14,6 @@ pub struct StartOptions {
     pub exclude: Vec<String>,
     /// Allows truncating records that only this cluster has, as a failback may need to.
     pub discard_local_records: bool,
-}
-
-/// One mirror of a cluster.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct MirrorListing {
-    pub name: String,
-    pub topic_count: i32,
-    /// Absent until the source has responded.
-    pub source_cluster_id: Option<String>,
-    /// The mirror's `bootstrap.servers`.
-    pub source_bootstrap: String,
-}
-
-/// One partition of a mirror. Figures that are not known are absent.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct MirrorPartition {
-    pub mirror: String,
-    pub topic: String,
-    pub partition: i32,
-    pub state: MirroringState,
-    /// The source's end offset, when the source last responded.
-    pub source_offset: Option<i64>,
-    /// The end offset of the copy.
-    pub destination_offset: Option<i64>,
-    /// Offsets that the copy is behind, as of the source's last response. To wait for a record
-    /// that was just written, compare `destination_offset` instead.
-    pub lag: Option<i64>,
-    /// Why the partition has failed or makes no progress.
-    pub reason: Option<String>,
 }
 
 /// # Mirroring (KIP-1279)
@@ -79,9 +40,10 @@ impl Cluster {
     /// # Errors
     /// [`Error::Refused`] if the name is taken or invalid, or a setting is missing or invalid.
     pub fn create_mirror_with(&self, mirror: &str, settings: &[(&str, &str)]) -> Result<()> {
-        let settings = settings.iter().map(|&(key, value)| (key.into(), value.into())).collect();
-        if let Some(problem) = self.admin(async |admin| admin.create(mirror, &settings).await)? {
-            tracing::warn!(mirror, "{problem}");
+        let configs = settings.iter().map(|&(key, value)| (key.into(), value.into())).collect();
+        let command = AdminCommand::CreateMirror { mirror: mirror.into(), configs };
+        for warning in self.administer(command)?.warnings {
+            tracing::warn!(mirror, "{warning}");
         }
         Ok(())
     }
@@ -108,37 +70,23 @@ impl Cluster {
         topics: &[&str],
         options: &StartOptions,
     ) -> Result<Vec<String>> {
-        let topics = TopicSelector::parse(&topics.join(","));
-        let request =
-            TopicRequest { exclude: &options.exclude, ..TopicRequest::new(mirror, &topics) };
-        let policy = if options.discard_local_records {
-            LocalRecordsPolicy::Discard
-        } else {
-            LocalRecordsPolicy::Keep
+        let command = AdminCommand::StartMirrorTopics {
+            mirror: mirror.into(),
+            topics: owned(topics),
+            exclude: options.exclude.clone(),
+            discard_local_records: options.discard_local_records,
         };
-        match self.admin(async |admin| start::if_allowed(admin, &request, policy).await)? {
-            Verdict::Allowed(outcomes) => names(outcomes),
-            Verdict::Blocked(previews) => {
-                let losing = previews.iter().filter(|preview| start::needs_consent(preview));
-                let losing = Vec::from_iter(losing.map(|preview| preview.outcome.topic.clone()));
-                if policy == LocalRecordsPolicy::Keep && !losing.is_empty() {
-                    return Err(Error::LocalRecords(losing));
-                }
-                // A log cannot be compared, so its preview has failed.
-                names(previews.into_iter().map(|preview| preview.outcome).collect())
-            }
-        }
+        Ok(self.administer(command)?.hit)
     }
 
     /// Fails over topics, given as names or regular expressions. They take writes once they are
-    /// [`MirroringState::Stopped`]. The source is not needed.
+    /// [`Stopped`](mirror::MirroringState::Stopped). The source is not needed.
     ///
     /// # Errors
     /// [`Error::Refused`] if the mirror does not exist, or a named topic is not in it.
     pub fn stop_mirror_topics(&self, mirror: &str, topics: &[&str]) -> Result<Vec<String>> {
-        let topics = TopicSelector::parse(&topics.join(","));
-        let request = TopicRequest::new(mirror, &topics);
-        names(self.admin(async |admin| admin.stop(&request).await)?)
+        let (mirror, topics) = (mirror.into(), owned(topics));
+        Ok(self.administer(AdminCommand::StopMirrorTopics { mirror, topics })?.hit)
     }
 
     /// Pauses the named topics. They stay read-only.
@@ -146,8 +94,8 @@ impl Cluster {
     /// # Errors
     /// [`Error::Refused`] if the mirror does not exist, or a topic is not in it or is stopped.
     pub fn pause_mirror_topics(&self, mirror: &str, topics: &[&str]) -> Result<Vec<String>> {
-        let topics: Vec<String> = topics.iter().map(ToString::to_string).collect();
-        names(self.admin(async |admin| admin.pause(mirror, &topics).await)?)
+        let (mirror, topics) = (mirror.into(), owned(topics));
+        Ok(self.administer(AdminCommand::PauseMirrorTopics { mirror, topics })?.hit)
     }
 
     /// Resumes the named topics where they were paused.
@@ -155,8 +103,8 @@ impl Cluster {
     /// # Errors
     /// [`Error::Refused`] if the mirror does not exist, or a topic is not in it or is stopped.
     pub fn resume_mirror_topics(&self, mirror: &str, topics: &[&str]) -> Result<Vec<String>> {
-        let topics: Vec<String> = topics.iter().map(ToString::to_string).collect();
-        names(self.admin(async |admin| admin.resume(mirror, &topics).await)?)
+        let (mirror, topics) = (mirror.into(), owned(topics));
+        Ok(self.administer(AdminCommand::ResumeMirrorTopics { mirror, topics })?.hit)
     }
 
     /// Deletes a mirror whose topics are all stopped. The topics stay.
@@ -165,7 +113,7 @@ impl Cluster {
     /// [`Error::Refused`] if the mirror does not exist, or is still in use: a topic is not
     /// stopped, or it has a bootstrap port.
     pub fn delete_mirror(&self, mirror: &str) -> Result<()> {
-        self.admin(async |admin| admin.delete(mirror).await)
+        self.administer(AdminCommand::DeleteMirror { mirror: mirror.into() }).map(drop)
     }
 
     /// Lists the cluster's mirrors.
@@ -173,50 +121,29 @@ impl Cluster {
     /// # Errors
     /// [`Error::Unavailable`] if the cluster does not respond.
     pub fn list_mirrors(&self) -> Result<Vec<MirrorListing>> {
-        let rows = self.admin(async |admin| admin.list().await)?;
-        let listings = rows.into_iter().map(|row| MirrorListing {
-            name: row.mirror,
-            topic_count: row.topics,
-            source_cluster_id: Some(row.source_cluster_id).filter(|id| !id.is_empty()),
-            source_bootstrap: row.source_bootstrap,
-        });
-        Ok(listings.collect())
+        Ok(self.administer(AdminCommand::ListMirrors {})?.mirrors)
     }
 
-    /// Describes the partitions of a mirror, sorted by topic and index.
+    /// Describes the partitions of the named mirrors, or of all if none is named. They are sorted
+    /// by mirror, topic and index.
     ///
     /// # Errors
-    /// [`Error::Refused`] if the mirror does not exist.
-    pub fn describe_mirror(&self, mirror: &str) -> Result<Vec<MirrorPartition>> {
-        let mut rows = self.admin(async |admin| admin.describe(Some(mirror)).await)?;
-        rows.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
-        Ok(rows.into_iter().map(partition).collect())
+    /// [`Error::Refused`] if a named mirror does not exist.
+    pub fn describe_mirrors(&self, mirrors: &[&str]) -> Result<Vec<MirrorPartition>> {
+        Ok(self.administer(AdminCommand::DescribeMirrors { mirrors: owned(mirrors) })?.partitions)
     }
 
     /// Waits until a mirror has partitions and all of them meet `condition`, and returns them.
     ///
     /// # Errors
     /// [`Error::TimedOut`] after 60 seconds. An error of
-    /// [`describe_mirror`](Self::describe_mirror) ends the wait at once.
+    /// [`describe_mirrors`](Self::describe_mirrors) ends the wait at once.
     pub fn await_mirror(
         &self,
         mirror: &str,
-        condition: impl Fn(&MirrorPartition) -> bool,
+        condition: impl Fn(&MirrorPartition) -> bool + Sync,
     ) -> Result<Vec<MirrorPartition>> {
-        let until = Instant::now() + AWAIT_TIMEOUT;
-        loop {
-            let partitions = self.describe_mirror(mirror)?;
-            let obstacle = match partitions.iter().find(|partition| !condition(partition)) {
-                Some(partition) => format!("{partition:?}"),
-                None if partitions.is_empty() => "no partitions".to_owned(),
-                None => return Ok(partitions),
-            };
-            if Instant::now() >= until {
-                let why = format!("after {AWAIT_TIMEOUT:?}, mirror '{mirror}' has {obstacle}");
-                return Err(Error::TimedOut(why));
-            }
-            std::thread::sleep(AWAIT_POLL);
-        }
+        self.block_on(async || self.admin_client.await_mirror(mirror, &condition).await)
     }
 
     /// A client of this cluster at `bootstrap`, which logs in as the first user.
@@ -229,42 +156,18 @@ impl Cluster {
         MirrorAdmin::new(settings.client(bootstrap))
     }
 
-    /// Each call opens new connections, so that none fails on a connection that chaos has broken
-    /// earlier.
+    fn administer(&self, command: AdminCommand) -> Result<AdminReport> {
+        self.block_on(async || Box::pin(self.admin_client.execute(command)).await)
+    }
+
     pub(super) fn admin<T: Send>(
         &self,
         call: impl AsyncFnOnce(&MirrorAdmin) -> client::Result<T> + Send,
     ) -> Result<T> {
-        let work = async || call(&self.mirror_admin(self.bootstrap(), "heliograph-library")).await;
-        self.block_on(work).map_err(|error| match error.refusal_code() {
-            Some(code) => Error::Refused { code, message: error.to_string() },
-            None => Error::Unavailable(error.to_string()),
-        })
+        self.block_on(async || call(&self.admin_client.connect()).await).map_err(Error::from)
     }
 }
 
-/// The sorted names of the topics, unless any was refused.
-fn names(mut outcomes: Vec<TopicOutcome>) -> Result<Vec<String>> {
-    outcomes.sort_by(|a, b| a.topic.cmp(&b.topic));
-    if let Some(first) = outcomes.iter().find(|outcome| outcome.failure.is_some()) {
-        let lines: Vec<String> = outcomes.iter().filter_map(TopicOutcome::failure_line).collect();
-        return Err(Error::Refused { code: first.code, message: lines.join("\n") });
-    }
-    Ok(outcomes.into_iter().map(|outcome| outcome.topic).collect())
-}
-
-fn partition(row: PartitionRow) -> MirrorPartition {
-    MirrorPartition {
-        state: match row.state {
-            PartitionState::Known(state) => state,
-            PartitionState::Other(_) => MirroringState::Unknown,
-        },
-        mirror: row.mirror,
-        topic: row.topic,
-        partition: row.partition,
-        source_offset: row.source.end_offset,
-        destination_offset: row.destination.end_offset,
-        lag: row.lag,
-        reason: row.reason.as_ref().map(ToString::to_string),
-    }
+fn owned(names: &[&str]) -> Vec<String> {
+    names.iter().map(ToString::to_string).collect()
 }

@@ -125,7 +125,7 @@ async fn typed_api_covers_the_mirror_lifecycle() {
     let fixture = Fixture::start("typed", 1, LinkMode::Local, &settings).await;
     let standby = &fixture.cluster.0;
     let reach = |state| standby.await_mirror("m", |partition| partition.state == state).unwrap();
-    assert_eq!(refusal(standby.describe_mirror("m")), MirrorErrorCode::UnknownMirror.code());
+    assert_eq!(refusal(standby.describe_mirrors(&["m"])), MirrorErrorCode::UnknownMirror.code());
     standby.create_mirror("m", source.bootstrap()).unwrap();
     let absent = standby.start_mirror_topics("m", &["absent"]);
     assert_eq!(refusal(absent), ErrorCode::UnknownTopicOrPartition.code());

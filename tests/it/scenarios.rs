@@ -5,7 +5,7 @@ use std::io::{Seek, Write};
 use std::time::Duration;
 
 use heliograph::{
-    Cluster, ClusterBuilder, Command, Error, MirroredPair, NewRecord, Report, Result,
+    Cluster, ClusterBuilder, Command, Error, MirroredPair, NewRecord, Report, Result, StartOptions,
 };
 use regex::Regex;
 use serde_json::{Value, from_value, json};
@@ -127,8 +127,39 @@ fn call(cluster: &Cluster, step: &ScenarioStep<'_>) -> Result<Value> {
             json!(cluster.consume(&arg(0), step.options["count"].as_u64())?)
         }
         "consume" => json!(cluster.execute(step.command(&["topic"]))?.records),
+        name if name.contains("_mirror") => administer(cluster, step)?,
         _ if step.on.ends_with(".chaos") => json!(fault(cluster, step)?.hit),
         _ => json!(control(cluster, step)?.hit),
+    })
+}
+
+fn administer(cluster: &Cluster, step: &ScenarioStep<'_>) -> Result<Value> {
+    let mirror = &step.args.first().map(text).unwrap_or_default();
+    let second = step.args.get(1).unwrap_or(&Value::Null);
+    let topics = &strings(second);
+    Ok(match step.call {
+        "create_mirror" => {
+            let configs = second.as_object().unwrap().iter();
+            let configs = configs.map(|(key, value)| (key.as_str(), value.as_str().unwrap()));
+            cluster.create_mirror_with(mirror, &Vec::from_iter(configs)).map(|()| Value::Null)?
+        }
+        "start_mirror_topics" => {
+            let options = StartOptions {
+                exclude: from_value(step.options["exclude"].clone()).unwrap_or_default(),
+                discard_local_records: step.options["discard_local_records"] == true,
+            };
+            json!(cluster.start_mirror_topics_with(mirror, topics, &options)?)
+        }
+        "stop_mirror_topics" => json!(cluster.stop_mirror_topics(mirror, topics)?),
+        "pause_mirror_topics" => json!(cluster.pause_mirror_topics(mirror, topics)?),
+        "resume_mirror_topics" => json!(cluster.resume_mirror_topics(mirror, topics)?),
+        "delete_mirror" => cluster.delete_mirror(mirror).map(|()| Value::Null)?,
+        "list_mirrors" => json!(cluster.list_mirrors()?),
+        "describe_mirrors" => json!(cluster.describe_mirrors(&strings(&step.options["mirrors"]))?),
+        "await_mirror" => {
+            json!(cluster.await_mirror(mirror, |partition| *second == partition.state.name())?)
+        }
+        name => panic!("the library lacks {name}"),
     })
 }
 
@@ -241,12 +272,18 @@ fn run_tool(cluster: &Cluster, step: &ScenarioStep<'_>) -> Result<String> {
 #[test]
 fn library_passes_the_scenarios_of_all_packages() {
     let mut runner = Runner::default();
+    let mut previous = String::new();
     let joined = SCENARIOS.replace("\n    ", " ");
     for line in joined.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
         let arrow = line.find(" => ").or_else(|| line.find(" !> "));
         let (step, expected) = arrow.map_or((line, " => *"), |index| line.split_at(index));
-        let outcome = match runner.run(&ScenarioStep::parse(step)) {
-            Ok(result) => format!(" => {result}"),
+        let step = step.replace(r#""$previous""#, &previous);
+        let outcome = match runner.run(&ScenarioStep::parse(&step)) {
+            Ok(result) => {
+                previous = result.to_string();
+                format!(" => {result}")
+            }
+            Err(Error::Refused { code, message }) => format!(" !> code {code}: {message}"),
             Err(Error::Chaos(error)) => format!(" !> {}: {error}", text(&json!(error.kind))),
             Err(error) => format!(" !> {error}"),
         };

@@ -4,7 +4,7 @@
 use super::*;
 
 /// The code that makes, sends or shows the problems of mirrors.
-const OPERATOR_LAYER: [&str; 16] = [
+const OPERATOR_LAYER: [&str; 17] = [
     "actors/api/mirrors",
     "actors/mirrors",
     "actors/node/metrics",
@@ -14,6 +14,7 @@ const OPERATOR_LAYER: [&str; 16] = [
     "src/cli/dev/mirror",
     "src/cli/drill",
     "src/console/",
+    "src/embedded/admin",
     "src/embedded/mirrors",
     "src/mirror/",
     "src/operations/",

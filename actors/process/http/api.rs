@@ -58,6 +58,7 @@ pub fn routes(chaos: Chaos, console: Option<ConsoleRoutes>, config: &Arc<BrokerC
     let unknown =
         || ErrorResponse(ErrorKind::NoMatch.because("no such route: see /api/openapi.json"));
     let of_console = console.as_ref().map(|console| console.document);
+    let of_tests = console.as_ref().map(|console| console.test_api.clone());
     let of_chaos = Router::new()
         .route("/chaos", get(status).post(execute))
         .route("/chaos/tree", get(tree))
@@ -65,8 +66,9 @@ pub fn routes(chaos: Chaos, console: Option<ConsoleRoutes>, config: &Arc<BrokerC
         .route("/events", get(events))
         .route("/requests", get(requests))
         .route("/why", get(why))
-        .route_layer(guard(access::check_chaos))
-        .with_state(chaos);
+        .with_state(chaos)
+        .merge(of_tests.unwrap_or_default())
+        .route_layer(guard(access::check_chaos));
     let console = console.map(|console| {
         let of_viewers = console.viewer_api.route_layer(guard(access::check_viewer));
         console.api.route_layer(guard(access::check_console)).merge(of_viewers)
@@ -209,6 +211,20 @@ fn invalid(why: String) -> ErrorResponse {
     ErrorResponse(ErrorKind::Invalid.because(why))
 }
 
+impl ErrorResponse {
+    /// The HTTP status for errors of a kind.
+    pub fn status(kind: ErrorKind) -> StatusCode {
+        match kind {
+            ErrorKind::Invalid => StatusCode::BAD_REQUEST,
+            ErrorKind::Unauthorized => StatusCode::UNAUTHORIZED,
+            ErrorKind::Forbidden => StatusCode::FORBIDDEN,
+            ErrorKind::NoMatch => StatusCode::NOT_FOUND,
+            ErrorKind::Failed => StatusCode::CONFLICT,
+            ErrorKind::TimedOut => StatusCode::GATEWAY_TIMEOUT,
+        }
+    }
+}
+
 impl From<Error> for ErrorResponse {
     fn from(error: Error) -> ErrorResponse {
         ErrorResponse(error)
@@ -217,14 +233,7 @@ impl From<Error> for ErrorResponse {
 
 impl IntoResponse for ErrorResponse {
     fn into_response(self) -> Response {
-        let status = match self.0.kind {
-            ErrorKind::Invalid => StatusCode::BAD_REQUEST,
-            ErrorKind::Unauthorized => StatusCode::UNAUTHORIZED,
-            ErrorKind::Forbidden => StatusCode::FORBIDDEN,
-            ErrorKind::NoMatch => StatusCode::NOT_FOUND,
-            ErrorKind::Failed => StatusCode::CONFLICT,
-            ErrorKind::TimedOut => StatusCode::GATEWAY_TIMEOUT,
-        };
+        let status = ErrorResponse::status(self.0.kind);
         let challenge = [(header::WWW_AUTHENTICATE, "Bearer")];
         let challenge = (status == StatusCode::UNAUTHORIZED).then_some(challenge);
         (status, challenge, Json(self.0)).into_response()

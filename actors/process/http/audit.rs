@@ -11,7 +11,7 @@ use axum::response::Response;
 use config::BrokerConfig;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use super::access;
 use crate::limits::audit_log::{AuditLine, FailureLimit};
@@ -47,6 +47,10 @@ impl HttpAudit {
         if let Some(records) = command.get_mut("records") {
             *records = records.as_array().map_or(0, Vec::len).into();
         }
+        // A mirror's settings can contain the password for its source, so only names are logged.
+        if let Some(configs) = command.get_mut("configs") {
+            *configs = configs.as_object().into_iter().flat_map(Map::keys).cloned().collect();
+        }
         line.request = command.to_string();
         line.on_authorized();
         let response = next.run(Request::from_parts(head, body.into())).await;
@@ -54,7 +58,7 @@ impl HttpAudit {
         let (body, outcome) = read_json::<Outcome>(body).await;
         let status = head.status;
         if status.is_client_error() && status != StatusCode::CONFLICT {
-            // Valid commands contain no secrets, but a malformed body might, so it is not logged.
+            // A malformed body can have a secret in any field, so it is not logged.
             line.request.clear();
             line.write_failure(status.to_string(), &self.failures, Clock::System.now());
         } else if outcome.ok == Some(false) {

@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"os"
 	"reflect"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -33,6 +34,8 @@ type ChaosError struct {
 	// Kind is the reason, such as "no-match", "invalid" or "timed-out".
 	Kind    string
 	Message string
+	// Code is Kafka's error code if a broker has refused an operation on a mirror, and otherwise 0.
+	Code int
 }
 
 func (e *ChaosError) Error() string { return e.Kind + ": " + e.Message }
@@ -139,9 +142,11 @@ type RuleStatus struct {
 
 // report is the response to a command.
 type report struct {
-	Hit      []string
-	Warnings []string
-	Records  []StoredRecord
+	Hit        []string
+	Warnings   []string
+	Records    []StoredRecord
+	Mirrors    []MirrorListing
+	Partitions []MirrorPartition
 }
 
 // Command sends any command of the HTTP API, and returns what it hit. A refusal is a [*ChaosError].
@@ -167,7 +172,7 @@ func (c *Chaos) NodeID(t testing.TB, node Target) int {
 	var ids []int
 	must(t, c.get("/api/chaos/resolve?node="+url.QueryEscape(string(node)), &ids))
 	if len(ids) != 1 {
-		t.Fatal(&ChaosError{"invalid", fmt.Sprintf("'%s' is not a single node", node)})
+		t.Fatal(&ChaosError{Kind: "invalid", Message: fmt.Sprintf("'%s' is not a single node", node)})
 	}
 	return ids[0]
 }
@@ -198,10 +203,14 @@ func (c *Chaos) execute(ctx context.Context, name string, fields map[string]any)
 			command[field] = []any{}
 		}
 	}
+	route := "/api/chaos"
+	if slices.Contains(adminCommands, name) {
+		route = "/api/admin"
+	}
 	result := report{Records: []StoredRecord{}}
 	body, err := json.Marshal(command)
 	if err == nil {
-		err = c.request(ctx, http.MethodPost, "/api/chaos", body, &result)
+		err = c.request(ctx, http.MethodPost, route, body, &result)
 	}
 	return result, err
 }

@@ -7,6 +7,18 @@ import (
 	"time"
 )
 
+var adminCommands = []string{
+	"create-mirror",
+	"start-mirror-topics",
+	"stop-mirror-topics",
+	"pause-mirror-topics",
+	"resume-mirror-topics",
+	"delete-mirror",
+	"list-mirrors",
+	"describe-mirrors",
+	"await-mirror",
+}
+
 // Kill kills actors. Their supervisors restart them, however often that happens.
 func (c *Chaos) Kill(t testing.TB, actors string) []string {
 	t.Helper()
@@ -325,6 +337,72 @@ func (c *Cluster) MoveCoordinator(t testing.TB, name string, node Target) []stri
 	return c.Chaos.send(t, "move-coordinator", map[string]any{"name": name, "node": node}).Hit
 }
 
+// CreateMirror creates a mirror from its settings, which must include the source's
+// "bootstrap.servers".
+func (c *Cluster) CreateMirror(t testing.TB, mirror string, configs map[string]string) []string {
+	t.Helper()
+	return c.Chaos.send(t, "create-mirror", map[string]any{"mirror": mirror, "configs": configs}).Hit
+}
+
+// StartMirrorTopics starts mirroring topics, given as names or regular expressions, and makes them
+// read-only. Returns their names.
+//
+// Its options:
+//   - [WithDiscardLocalRecords]: allows truncating records that only this cluster has, as a
+//     failback may need to.
+//   - [WithExclude]: regular expressions for topics to leave out.
+func (c *Cluster) StartMirrorTopics(t testing.TB, mirror string, topics []string, options ...CommandOption) []string {
+	t.Helper()
+	return c.Chaos.send(t, "start-mirror-topics", map[string]any{"mirror": mirror, "topics": topics}, options...).Hit
+}
+
+// StopMirrorTopics fails over topics, given as names or regular expressions, and returns their
+// names. They take writes once they are STOPPED.
+func (c *Cluster) StopMirrorTopics(t testing.TB, mirror string, topics []string) []string {
+	t.Helper()
+	return c.Chaos.send(t, "stop-mirror-topics", map[string]any{"mirror": mirror, "topics": topics}).Hit
+}
+
+// PauseMirrorTopics pauses the named topics, which must be MIRRORING. They stay read-only.
+func (c *Cluster) PauseMirrorTopics(t testing.TB, mirror string, topics []string) []string {
+	t.Helper()
+	return c.Chaos.send(t, "pause-mirror-topics", map[string]any{"mirror": mirror, "topics": topics}).Hit
+}
+
+// ResumeMirrorTopics resumes the named topics, which must be PAUSED.
+func (c *Cluster) ResumeMirrorTopics(t testing.TB, mirror string, topics []string) []string {
+	t.Helper()
+	return c.Chaos.send(t, "resume-mirror-topics", map[string]any{"mirror": mirror, "topics": topics}).Hit
+}
+
+// DeleteMirror deletes a mirror whose topics are all STOPPED. The topics stay.
+func (c *Cluster) DeleteMirror(t testing.TB, mirror string) []string {
+	t.Helper()
+	return c.Chaos.send(t, "delete-mirror", map[string]any{"mirror": mirror}).Hit
+}
+
+// ListMirrors lists the mirrors of this cluster.
+func (c *Cluster) ListMirrors(t testing.TB) []MirrorListing {
+	t.Helper()
+	return c.Chaos.send(t, "list-mirrors", map[string]any{}).Mirrors
+}
+
+// DescribeMirrors describes the partitions of mirrors, sorted by mirror, topic and index.
+//
+// Its options:
+//   - [WithMirrors]: by default all.
+func (c *Cluster) DescribeMirrors(t testing.TB, options ...CommandOption) []MirrorPartition {
+	t.Helper()
+	return c.Chaos.send(t, "describe-mirrors", map[string]any{}, options...).Partitions
+}
+
+// AwaitMirror waits up to a minute until a mirror has partitions and all are in one state, such as
+// MIRRORING, PAUSED or STOPPED. Returns them.
+func (c *Cluster) AwaitMirror(t testing.TB, mirror string, state string) []MirrorPartition {
+	t.Helper()
+	return c.Chaos.send(t, "await-mirror", map[string]any{"mirror": mirror, "state": state}).Partitions
+}
+
 // WithBase64 is an option of [Cluster.Produce], [Cluster.Consume].
 func WithBase64() CommandOption {
 	return CommandOption{"base64", true}
@@ -350,6 +428,16 @@ func WithDial() CommandOption {
 	return CommandOption{"dial", true}
 }
 
+// WithDiscardLocalRecords is an option of [Cluster.StartMirrorTopics].
+func WithDiscardLocalRecords() CommandOption {
+	return CommandOption{"discard_local_records", true}
+}
+
+// WithExclude is an option of [Cluster.StartMirrorTopics].
+func WithExclude(exclude ...string) CommandOption {
+	return CommandOption{"exclude", exclude}
+}
+
 // WithGroup is an option of [Chaos.Inject], [Cluster.ExpireOffsets].
 func WithGroup(group string) CommandOption {
 	return CommandOption{"group", group}
@@ -363,6 +451,11 @@ func WithHits(hits int) CommandOption {
 // WithMembers is an option of [Cluster.AwaitGroup].
 func WithMembers(members int) CommandOption {
 	return CommandOption{"members", members}
+}
+
+// WithMirrors is an option of [Cluster.DescribeMirrors].
+func WithMirrors(mirrors ...string) CommandOption {
+	return CommandOption{"mirrors", mirrors}
 }
 
 // WithName is an option of [Chaos.Inject].

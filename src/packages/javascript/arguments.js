@@ -16,7 +16,7 @@ function asRecords(given) {
   return records.map(it => isObject(it) && !ArrayBuffer.isView(it) ? it : { value: it })
 }
 
-// The names of a record's headers belong to the user, so they stay as they are.
+// The names of a record's headers and of a mirror's settings stay as the user has given them.
 function renameKeys(value, rename) {
   if (Array.isArray(value)) return value.map(item => renameKeys(item, rename))
   if (!isObject(value)) return value
@@ -24,7 +24,7 @@ function renameKeys(value, rename) {
     throw new TypeError('a command cannot contain bytes: give text, or base64 with base64: true')
   }
   return Object.fromEntries(Object.entries(value).map(([name, inner]) =>
-    [rename(name), name === 'headers' ? inner : renameKeys(inner, rename)]))
+    [rename(name), ['headers', 'configs'].includes(name) ? inner : renameKeys(inner, rename)]))
 }
 
 // The API refuses unknown fields, so a misspelt option is an error and not ignored.

@@ -2,7 +2,7 @@
 'use strict'
 
 const { camelCase, snakeCase } = require('./arguments.js')
-const { Faults } = require('./commands.js')
+const { ADMIN_COMMANDS, Faults } = require('./commands.js')
 const { ChaosError } = require('./errors.js')
 
 class Chaos extends Faults {
@@ -16,7 +16,8 @@ class Chaos extends Faults {
   async command(command, fields) { return (await this.report(command, fields)).hit }
 
   async report(command, fields = {}) {
-    const report = await this.#request('/api/chaos', { command, ...snakeCase(fields) })
+    const route = ADMIN_COMMANDS.includes(command) ? '/api/admin' : '/api/chaos'
+    const report = await this.#request(route, { command, ...snakeCase(fields) })
     for (const warning of report.warnings ?? []) console.warn(`heliograph: warning: ${warning}`)
     return camelCase(report)
   }

@@ -210,7 +210,7 @@ class Cluster extends Controls {
       signal: AbortSignal.timeout(Math.min(REQUEST_MS + (body?.timeout_ms ?? 0), TIMER_MS_MAX)),
     }).catch(cause => { throw this.#error(`does not respond at ${this.http}`, cause) })
     const result = JSON.parse(content)
-    if (status !== 200) throw new ChaosError(result.kind, result.message)
+    if (status !== 200) throw new ChaosError(result.kind, result.message, result.code)
     return result
   }
 }

@@ -3,6 +3,18 @@
 
 const { asNames, asRecords } = require('./arguments.js')
 
+const ADMIN_COMMANDS = [
+  'create-mirror',
+  'start-mirror-topics',
+  'stop-mirror-topics',
+  'pause-mirror-topics',
+  'resume-mirror-topics',
+  'delete-mirror',
+  'list-mirrors',
+  'describe-mirrors',
+  'await-mirror',
+]
+
 class Faults {
   kill(actors) {
     return this.command('kill', { actors })
@@ -121,6 +133,33 @@ class Controls {
   moveCoordinator(name, node) {
     return this.chaos.command('move-coordinator', { name, node })
   }
+  createMirror(mirror, configs) {
+    return this.chaos.command('create-mirror', { mirror, configs })
+  }
+  startMirrorTopics(mirror, topics, options) {
+    return this.chaos.command('start-mirror-topics', { mirror, topics: asNames(topics), ...options, exclude: asNames(options?.exclude) })
+  }
+  stopMirrorTopics(mirror, topics) {
+    return this.chaos.command('stop-mirror-topics', { mirror, topics: asNames(topics) })
+  }
+  pauseMirrorTopics(mirror, topics) {
+    return this.chaos.command('pause-mirror-topics', { mirror, topics: asNames(topics) })
+  }
+  resumeMirrorTopics(mirror, topics) {
+    return this.chaos.command('resume-mirror-topics', { mirror, topics: asNames(topics) })
+  }
+  deleteMirror(mirror) {
+    return this.chaos.command('delete-mirror', { mirror })
+  }
+  listMirrors() {
+    return this.chaos.report('list-mirrors').then(({ mirrors = [] }) => mirrors)
+  }
+  describeMirrors(options) {
+    return this.chaos.report('describe-mirrors', { ...options, mirrors: asNames(options?.mirrors) }).then(({ partitions = [] }) => partitions)
+  }
+  awaitMirror(mirror, state) {
+    return this.chaos.report('await-mirror', { mirror, state }).then(({ partitions = [] }) => partitions)
+  }
 }
 
-module.exports = { Controls, Faults }
+module.exports = { ADMIN_COMMANDS, Controls, Faults }

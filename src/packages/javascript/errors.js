@@ -8,9 +8,10 @@ class HeliographError extends Error {
 class ChaosError extends HeliographError {
   name = 'ChaosError'
 
-  constructor(kind, message) {
+  constructor(kind, message, code) {
     super(message)
     this.kind = kind
+    this.code = code ?? undefined
   }
 }
 

@@ -8,9 +8,11 @@ export function binary(): string
 /** A cluster or a tool failed. The message includes what it printed. */
 export class HeliographError extends Error {}
 
-/** A chaos command was refused. */
+/** A command was refused. */
 export class ChaosError extends HeliographError {
   readonly kind: 'invalid' | 'unauthorized' | 'forbidden' | 'no-match' | 'failed' | 'timed-out'
+  /** Kafka's error code, if a broker has refused an operation on a mirror. */
+  readonly code: number | undefined
 }
 
 export interface ClusterOptions {
@@ -174,6 +176,33 @@ export interface StoredRecord {
   value: string | null
   /** In their order. A key can occur more than once. */
   headers: { key: string, value: string | null }[]
+}
+
+/** One mirror of a cluster. */
+export interface MirrorListing {
+  name: string
+  topicCount: number
+  /** Null until the source has responded. */
+  sourceClusterId: string | null
+  sourceBootstrap: string
+}
+
+/** One partition of a mirror. A figure that is not known is null. */
+export interface MirrorPartition {
+  mirror: string
+  topic: string
+  partition: number
+  /** Such as `MIRRORING`, `PAUSED`, `STOPPED` or `FAILED`. */
+  state: string
+  /** The source's end offset, when the source last responded. */
+  sourceOffset: number | null
+  /** The end offset of the copy. */
+  destinationOffset: number | null
+  lag: number | null
+  /** The source's leader epoch at the end of the copy, as a stop has recorded it. */
+  lastMirrorEpoch: number | null
+  /** Why the partition has failed or makes no progress. */
+  reason: string | null
 }
 
 /** The entries of the journal that a query has selected, oldest first. */

@@ -12,6 +12,7 @@ from harness.clients import confluent
 from harness.clusters import servers
 
 CRASH = json.dumps({"command": "crash", "node": 1})
+LIST_MIRRORS = json.dumps({"command": "list-mirrors"})
 JSON = {"Content-Type": "application/json"}
 READS = ["/api/chaos", "/api/chaos/tree", "/api/chaos/resolve?node=1", "/api/events",
          "/api/requests", "/api/why?record=orders-0@0", "/api/openapi.json"]
@@ -56,6 +57,7 @@ def request(cluster, path, body=None, **headers):
 ])
 def test_a_web_page_cannot_crash_a_node(unguarded, headers, status):
     assert request(unguarded, "/api/chaos", CRASH, **headers)[0] == status
+    assert request(unguarded, "/api/admin", LIST_MIRRORS, **headers)[0] == status
     assert request(unguarded, "/healthz", **headers)[0] == 200
 
 
@@ -70,6 +72,7 @@ def test_with_a_token_every_api_route_needs_it(guarded):
     assert guarded.http.startswith("http://127.0.0.2:"), "with a token, --listen applies"
     for wrong in ("", "Bearer", f"Bearer {TOKEN[:-1]}", f"Basic {TOKEN}", TOKEN):
         assert request(guarded, "/api/chaos", CRASH, Authorization=wrong, **JSON)[0] == 401
+        assert request(guarded, "/api/admin", LIST_MIRRORS, Authorization=wrong, **JSON)[0] == 401
     right = {"Authorization": f"Bearer {TOKEN}", "Host": "laptop"}
     for path in READS:
         assert request(guarded, path)[0] == 401
@@ -99,12 +102,18 @@ def test_a_server_refuses_chaos_by_default():
         assert request(cluster, "/healthz")[0] == 200
 
 
+def test_a_server_with_chaos_has_no_admin_operations():
+    with servers.Cluster([servers.COMBINED], servers.CHAOS) as cluster:
+        token = f"Bearer {servers.CHAOS['chaos.token']}"
+        assert request(cluster, "/api/admin", LIST_MIRRORS, Authorization=token, **JSON)[0] == 404
+
+
 def test_the_openapi_document_has_every_route_and_type(unguarded):
     text = request(unguarded, "/api/openapi.json")[1]
     document = json.loads(text)
     of_console = "cluster actors topics topic records groups group mirrors mirror".split()
     of_console += ["mirror/check", "mirror/failover", "standby"]
-    of_console += ["search", "schemas", "schema", "edit"]
+    of_console += ["search", "schemas", "schema", "edit", "admin"]
     assert set(document["paths"]) == ({path.split("?")[0] for path in READS[:-1]}
                                       | {f"/api/{route}" for route in of_console})
     used = set(re.findall(r"#/components/schemas/(\w+)", text))

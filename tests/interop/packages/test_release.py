@@ -109,7 +109,7 @@ def test_wheel_installs_into_an_empty_environment_and_passes_its_examples(tmp_pa
     project = shutil.copytree(EXAMPLES / "python", tmp_path / "project")
     (project / "test_guide.py").write_text("\n".join(blocks_of_guide("python")))
     printed = run(scripts / "pytest", "--strict-markers", cwd=project, env=environment)
-    assert "9 passed" in printed
+    assert "10 passed" in printed
     run(scripts / "mypy", "--strict", "-p", "heliograph", cwd=project, env=environment)
 
 

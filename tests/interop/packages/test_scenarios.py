@@ -79,12 +79,14 @@ def commands(document):
 
 @pytest.mark.parametrize("scenario", SCENARIOS)
 def test_package_passes_the_scenario(runner, scenario):
+    previous = None
     for line in SCENARIOS[scenario]:
-        step, expected = parse_step(line)
+        step, expected = parse_step(line.replace('"$previous"', json.dumps(previous)))
         print(json.dumps(step), file=runner.stdin, flush=True)
         printed = runner.stdout.readline()
         assert printed, f"the runner ended at {line}"
         response = json.loads(printed)
+        previous = response.get("result", previous)
         outcome = f"!> {response['error']}" if "error" in response else (
             "=> " + json.dumps(response["result"], sort_keys=True, separators=(",", ":")))
         if not re.fullmatch(re.escape(expected).replace(r"\*", ".*"), outcome, re.DOTALL):
@@ -101,10 +103,29 @@ def test_package_warns_of_an_ignored_setting_and_of_an_unknown_group(runner_comm
     assert "heliograph: warning: the journal has seen no group 'typo'" in done.stderr, done
 
 
+def test_admin_operations_log_in_on_the_admin_port_and_log_no_password(monkeypatch):
+    monkeypatch.setenv("HELIOGRAPH_BIN", str(harness.heliograph_binary()))
+    monkeypatch.setenv("RUST_LOG", "info")
+    with (heliograph.Cluster(1, users={"copier": "source-secret"}) as source,
+          heliograph.Cluster(1, tls=True, users={"admin": "own"}, acls=True,
+                             arguments=["--admin-port=0"]) as cluster):
+        lines = Path(source.client_file()).read_text().splitlines()
+        cluster.create_mirror("copy", dict(line.split("=", 1) for line in lines if "=" in line))
+        cluster.chaos.restart(1)
+        assert cluster.list_mirrors()[0]["source_cluster_id"] == source.cluster_id
+        with pytest.raises(heliograph.HeliographError, match="admin port"):
+            cluster.run("kafka-mirrors", "--delete", "--mirror", "copy")
+        with pytest.raises(heliograph.ChaosError, match="'done' is not a state: .*STOPPED"):
+            cluster.await_mirror("copy", "done")
+        cluster.delete_mirror("copy")
+    assert re.search("POST /api/admin.*sasl.jaas.config", cluster.output)
+    assert "source-secret" not in cluster.output
+
+
 def test_scenarios_use_every_command_and_option_of_the_http_api(commands):
     for command in commands:
         uses = [step for step in STEPS if step["call"] == command.name.replace("-", "_")
-                and step["on"].endswith(".chaos") != (command.name in generate.CONTROLS)]
+                and step["on"].endswith(".chaos") == command.is_fault]
         assert uses, f"add {command.name} to scenarios.txt"
         used = {option for step in uses for option in step["options"]}
         assert used == {field.name for field in command.optional}, command.name

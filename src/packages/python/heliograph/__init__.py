@@ -13,7 +13,8 @@ from .cluster import Cluster, Node
 from .errors import ChaosError, HeliographError
 from .pair import MirroredPair
 from .program import binary
-from .results import Event, Page, RequestEntry, StoredRecord, Story
+from .results import Event, MirrorListing, MirrorPartition, Page, RequestEntry, StoredRecord, Story
 
-__all__ = ["Chaos", "ChaosError", "Cluster", "Event", "HeliographError", "MirroredPair",
-           "NewRecord", "Node", "Page", "RequestEntry", "StoredRecord", "Story", "binary"]
+__all__ = ["Chaos", "ChaosError", "Cluster", "Event", "HeliographError", "MirrorListing",
+           "MirrorPartition", "MirroredPair", "NewRecord", "Node", "Page", "RequestEntry",
+           "StoredRecord", "Story", "binary"]

@@ -6,7 +6,7 @@ from typing import Any
 from urllib.parse import quote
 
 from .arguments import Target
-from .commands import Faults
+from .commands import ADMIN_COMMANDS, Faults
 from .errors import ChaosError
 
 Request = Callable[[str, dict[str, Any] | None], Any]
@@ -38,7 +38,8 @@ class Chaos(Faults):
 
     def _send(self, command: str, fields: dict[str, Any]) -> dict[str, Any]:
         given = {name: value for name, value in fields.items() if value is not None}
-        report = dict(self._request("/api/chaos", {"command": command, **given}))
+        route = "/api/admin" if command in ADMIN_COMMANDS else "/api/chaos"
+        report = dict(self._request(route, {"command": command, **given}))
         for warning in report.get("warnings", []):
             # Unlike the standard error, pytest also shows this for a test that passes.
             warnings.warn(f"heliograph: warning: {warning}", RuntimeWarning, stacklevel=3)

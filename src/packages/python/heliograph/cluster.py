@@ -261,7 +261,7 @@ class Cluster(Controls):
         except urllib.error.HTTPError as response:
             with response:
                 refusal = json.load(response)
-            raise ChaosError(refusal["kind"], refusal["message"]) from None
+            raise ChaosError(refusal["kind"], refusal["message"], refusal.get("code")) from None
         except (OSError, http.client.HTTPException) as error:
             raise self._error(f"does not respond at {self.http} ({error})") from None
 

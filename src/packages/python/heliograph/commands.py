@@ -4,7 +4,19 @@ from collections.abc import Iterable
 from typing import Any, Literal
 
 from .arguments import Effect, NewRecord, Target, as_names, as_records
-from .results import StoredRecord
+from .results import MirrorListing, MirrorPartition, StoredRecord
+
+ADMIN_COMMANDS = [
+    "create-mirror",
+    "start-mirror-topics",
+    "stop-mirror-topics",
+    "pause-mirror-topics",
+    "resume-mirror-topics",
+    "delete-mirror",
+    "list-mirrors",
+    "describe-mirrors",
+    "await-mirror",
+]
 
 
 class _Sender:
@@ -284,3 +296,61 @@ class Controls(_Sender):
         name: A group, or `transaction:ID`.
         """
         return list(self._send("move-coordinator", {"name": name, "node": node})["hit"])
+
+    def create_mirror(self, mirror: str, configs: dict[str, str]) -> list[str]:
+        """Creates a mirror from its settings, which must include the source's
+        `bootstrap.servers`."""
+        return list(self._send("create-mirror", {"mirror": mirror, "configs": configs})["hit"])
+
+    def start_mirror_topics(self, mirror: str, topics: str | Iterable[str], *,
+                            discard_local_records: bool | None = None,
+                            exclude: str | Iterable[str] | None = None) -> list[str]:
+        """Starts mirroring topics, given as names or regular expressions, and makes them
+        read-only. Returns their names.
+
+        discard_local_records: Allows truncating records that only this cluster has, as a failback
+            may need to.
+        exclude: Regular expressions for topics to leave out.
+        """
+        return list(self._send("start-mirror-topics", {"mirror": mirror,
+            "topics": as_names(topics), "discard_local_records": discard_local_records,
+            "exclude": as_names(exclude)})["hit"])
+
+    def stop_mirror_topics(self, mirror: str, topics: str | Iterable[str]) -> list[str]:
+        """Fails over topics, given as names or regular expressions, and returns their names. They
+        take writes once they are STOPPED."""
+        return list(self._send("stop-mirror-topics", {"mirror": mirror,
+            "topics": as_names(topics)})["hit"])
+
+    def pause_mirror_topics(self, mirror: str, topics: str | Iterable[str]) -> list[str]:
+        """Pauses the named topics, which must be MIRRORING. They stay read-only."""
+        return list(self._send("pause-mirror-topics", {"mirror": mirror,
+            "topics": as_names(topics)})["hit"])
+
+    def resume_mirror_topics(self, mirror: str, topics: str | Iterable[str]) -> list[str]:
+        """Resumes the named topics, which must be PAUSED."""
+        return list(self._send("resume-mirror-topics", {"mirror": mirror,
+            "topics": as_names(topics)})["hit"])
+
+    def delete_mirror(self, mirror: str) -> list[str]:
+        """Deletes a mirror whose topics are all STOPPED. The topics stay."""
+        return list(self._send("delete-mirror", {"mirror": mirror})["hit"])
+
+    def list_mirrors(self) -> list[MirrorListing]:
+        """Lists the mirrors of this cluster."""
+        return list(self._send("list-mirrors", {}).get("mirrors", []))
+
+    def describe_mirrors(self,
+                         mirrors: str | Iterable[str] | None = None) -> list[MirrorPartition]:
+        """Describes the partitions of mirrors, sorted by mirror, topic and index.
+
+        mirrors: By default all.
+        """
+        return list(self._send("describe-mirrors",
+            {"mirrors": as_names(mirrors)}).get("partitions", []))
+
+    def await_mirror(self, mirror: str, state: str) -> list[MirrorPartition]:
+        """Waits up to a minute until a mirror has partitions and all are in one state, such as
+        MIRRORING, PAUSED or STOPPED. Returns them."""
+        return list(self._send("await-mirror", {"mirror": mirror,
+            "state": state}).get("partitions", []))

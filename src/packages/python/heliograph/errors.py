@@ -6,12 +6,14 @@ class HeliographError(Exception):
 
 
 class ChaosError(HeliographError):
-    """A chaos command was refused. `kind` is the reason, such as "no-match" or "invalid"."""
+    """A command was refused. `kind` is the reason, such as "no-match" or "invalid"."""
 
-    def __init__(self, kind: str, message: str) -> None:
+    def __init__(self, kind: str, message: str, code: int | None = None) -> None:
         super().__init__(kind, message)
         self.kind = kind
         self.message = message
+        #: Kafka's error code, if a broker has refused an operation on a mirror.
+        self.code = code
 
     def __str__(self) -> str:
         return self.message

@@ -1,4 +1,4 @@
-"""What a cluster returns: records, and the entries of its journal.
+"""What a cluster returns: records, mirrors, and the entries of its journal.
 
 These are plain dictionaries with the fields of the HTTP API. A field that does not apply is None.
 """
@@ -24,6 +24,35 @@ class StoredRecord(TypedDict):
     value: str | None
     #: In their order. A key can occur more than once.
     headers: list[Header]
+
+
+class MirrorListing(TypedDict):
+    """One mirror of a cluster."""
+
+    name: str
+    topic_count: int
+    #: None until the source has responded.
+    source_cluster_id: str | None
+    source_bootstrap: str
+
+
+class MirrorPartition(TypedDict):
+    """One partition of a mirror. A figure that is not known is None."""
+
+    mirror: str
+    topic: str
+    partition: int
+    #: Such as "MIRRORING", "PAUSED", "STOPPED" or "FAILED".
+    state: str
+    #: The source's end offset, when the source last responded.
+    source_offset: int | None
+    #: The end offset of the copy.
+    destination_offset: int | None
+    lag: int | None
+    #: The source's leader epoch at the end of the copy, as a stop has recorded it.
+    last_mirror_epoch: int | None
+    #: Why the partition has failed or makes no progress.
+    reason: str | None
 
 
 class Page(list[_Entry]):

@@ -34,7 +34,9 @@ public final class ScenarioRunner {
                         new ArrayList<>((List<?>) request.get("args")),
                         Json.object(request.get("options"))));
             } catch (ChaosException error) {
-                respond("error", error.kind() + ": " + error.getMessage());
+                var code = error.code();
+                var cause = code.isPresent() ? "code " + code.getAsInt() : error.kind();
+                respond("error", cause + ": " + error.getMessage());
             } catch (HeliographException error) {
                 respond("error", error.getMessage());
             }
@@ -76,6 +78,8 @@ public final class ScenarioRunner {
             case "produce" -> args.set(1, records((List<?>) args.get(1), isBase64));
             case "events", "requests" ->
                     args = options.isEmpty() ? args : List.of(configure(new Filter(), options));
+            case "start_mirror_topics" -> args.addAll(options.isEmpty() ? List.of()
+                    : List.of(configure(new StartMirrorTopicsOptions(), options)));
             case "clear" -> args.addAll(options.isEmpty() ? List.of(List.of()) : options.values());
             default -> args.addAll(options.values());
         }

@@ -7,7 +7,7 @@ const camel = name => name.replace(/_(.)/g, (_, letter) => letter.toUpperCase())
 const camelKeys = value => typeof value === 'object' && !Array.isArray(value)
   ? Object.fromEntries(Object.entries(value).map(([key, inner]) => [camel(key), inner]))
   : value
-// Records, stories and the journal's entries must have names in camel case.
+// Records, mirrors, stories and the journal's entries must have names in camel case.
 const snake = name => name.includes('_') ? `not camel case: ${name}`
   : name.replace(/[A-Z]/g, letter => `_${letter.toLowerCase()}`)
 
@@ -31,12 +31,13 @@ async function execute({ on, call, args, options }) {
   if (call === 'events' || call === 'requests') {
     return { entries: snakeKeys(result), dropped: result.dropped, next: result.next }
   }
-  return call === 'consume' || call === 'why' ? snakeKeys(result) : result
+  return /^(consume|why)$|_mirror/.test(call) ? snakeKeys(result) : result
 }
 
 for await (const line of createInterface({ input: process.stdin })) {
   const response = await execute(JSON.parse(line)).then((result = null) => ({ result }), error => {
     if (!(error instanceof HeliographError)) throw error
+    if (error.code) return { error: `code ${error.code}: ${error.message}` }
     return { error: (error instanceof ChaosError ? `${error.kind}: ` : '') + error.message }
   })
   console.log(JSON.stringify(response))

@@ -22,7 +22,8 @@ for line in sys.stdin:
     try:
         response = {"result": execute(**json.loads(line))}
     except ChaosError as error:
-        response = {"error": f"{error.kind}: {error}"}
+        cause = f"code {error.code}" if error.code else error.kind
+        response = {"error": f"{cause}: {error}"}
     except HeliographError as error:
         response = {"error": str(error)}
     print(json.dumps(response, default=vars), flush=True)

@@ -24,10 +24,16 @@ type step struct {
 type test struct{ testing.TB }
 type failure string
 
-func (test) Helper()           {}
-func (test) Log(args ...any)   { fmt.Fprintln(os.Stderr, args...) }
-func (test) Cleanup(func())    {}
-func (test) Fatal(args ...any) { panic(failure(fmt.Sprint(args...))) }
+func (test) Helper()         {}
+func (test) Log(args ...any) { fmt.Fprintln(os.Stderr, args...) }
+func (test) Cleanup(func())  {}
+
+func (test) Fatal(args ...any) {
+	if refusal, ok := args[0].(*heliograph.ChaosError); ok && refusal.Code != 0 {
+		panic(failure(fmt.Sprintf("code %d: %s", refusal.Code, refusal.Message)))
+	}
+	panic(failure(fmt.Sprint(args...)))
+}
 
 var started struct {
 	Cluster *heliograph.Cluster
@@ -54,6 +60,10 @@ var functions = map[string]any{
 	"topic":            heliograph.WithTopic,
 	"topics":           heliograph.WithTopics,
 	"transactional_id": heliograph.WithTransactionalID,
+
+	"discard_local_records": heliograph.WithDiscardLocalRecords,
+	"exclude":               heliograph.WithExclude,
+	"mirrors":               heliograph.WithMirrors,
 
 	"effect bare_error":    heliograph.BareErrorCode,
 	"effect close":         heliograph.CloseConnection,
@@ -170,6 +180,12 @@ func translate(arg any, wanted reflect.Type) any {
 			names = append(names, name.(string))
 		}
 		return names
+	case map[string]string:
+		settings := map[string]string{}
+		for key, value := range arg.(map[string]any) {
+			settings[key] = value.(string)
+		}
+		return settings
 	case []heliograph.NewRecord:
 		var records []heliograph.NewRecord
 		for _, record := range arg.([]any) {

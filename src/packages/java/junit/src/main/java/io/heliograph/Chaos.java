@@ -49,7 +49,7 @@ public final class Chaos {
         this.token = token;
     }
 
-    /** Sends any command of the HTTP API. */
+    /** Sends any command of the route /api/chaos. */
     public List<String> command(String command, Map<String, ?> fields) {
         return Json.strings(execute(command, fields).get("hit"));
     }
@@ -241,9 +241,14 @@ public final class Chaos {
 
     /** Sends a command, prints its warnings, and returns its whole report. */
     Map<String, Object> execute(String command, Map<String, ?> fields) {
+        return execute("chaos", command, fields);
+    }
+
+    /** The same for any route below /api. */
+    Map<String, Object> execute(String route, String command, Map<String, ?> fields) {
         var body = new HashMap<String, Object>(fields);
         body.put("command", command);
-        var report = Json.object(request("chaos", body));
+        var report = Json.object(request(route, body));
         printWarnings(report);
         return report;
     }
@@ -278,7 +283,8 @@ public final class Chaos {
                     return Json.readValue(text);
                 }
                 var json = Json.read(text);
-                throw new ChaosException((String) json.get("kind"), (String) json.get("message"));
+                throw new ChaosException((String) json.get("kind"), (String) json.get("message"),
+                        Json.integer(json.get("code")));
             }
         } catch (IOException error) {
             throw process.failure("does not respond at " + address + " (" + error + ")");

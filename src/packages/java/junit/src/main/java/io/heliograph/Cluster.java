@@ -7,6 +7,7 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Arrays;
+import java.util.Collection;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
@@ -333,6 +334,76 @@ public final class Cluster implements AutoCloseable {
         return chaos.command("move-coordinator", Map.of("name", name, "node", node));
     }
 
+    /** Creates a mirror from its settings, which must include the source's bootstrap.servers. */
+    public void createMirror(String mirror, Map<String, String> configs) {
+        administer("create-mirror", Map.of("mirror", mirror, "configs", configs));
+    }
+
+    /**
+     * Starts mirroring topics, given as names or regular expressions, and makes them read-only.
+     * Returns their names. It starts none if that would discard records of this cluster.
+     */
+    public List<String> startMirrorTopics(String mirror, Collection<String> topics) {
+        return startMirrorTopics(mirror, topics, new StartMirrorTopicsOptions());
+    }
+
+    /** Like {@link #startMirrorTopics(String, Collection)}, with options. */
+    public List<String> startMirrorTopics(String mirror, Collection<String> topics,
+            StartMirrorTopicsOptions options) {
+        var fields = Map.of("mirror", mirror, "topics", List.copyOf(topics),
+                "exclude", options.exclude, "discard_local_records", options.mayDiscard);
+        return Json.strings(administer("start-mirror-topics", fields).get("hit"));
+    }
+
+    /**
+     * Fails over topics, given as names or regular expressions, and returns their names. They take
+     * writes once they are STOPPED.
+     */
+    public List<String> stopMirrorTopics(String mirror, Collection<String> topics) {
+        return changeTopics("stop-mirror-topics", mirror, topics);
+    }
+
+    /** Pauses the named topics, which must be MIRRORING. They stay read-only. */
+    public List<String> pauseMirrorTopics(String mirror, Collection<String> topics) {
+        return changeTopics("pause-mirror-topics", mirror, topics);
+    }
+
+    /** Resumes the named topics, which must be PAUSED. */
+    public List<String> resumeMirrorTopics(String mirror, Collection<String> topics) {
+        return changeTopics("resume-mirror-topics", mirror, topics);
+    }
+
+    /** Deletes a mirror whose topics are all STOPPED. The topics stay. */
+    public void deleteMirror(String mirror) {
+        administer("delete-mirror", Map.of("mirror", mirror));
+    }
+
+    /** Lists the mirrors of this cluster. */
+    public List<MirrorListing> listMirrors() {
+        var report = administer("list-mirrors", Map.of());
+        return Json.objects(report.get("mirrors"), MirrorListing::of);
+    }
+
+    /** Describes the partitions of all mirrors, sorted by mirror, topic and index. */
+    public List<MirrorPartition> describeMirrors() {
+        return describeMirrors(List.of());
+    }
+
+    /** Like {@link #describeMirrors()}, for the named mirrors. Naming none selects all. */
+    public List<MirrorPartition> describeMirrors(Collection<String> mirrors) {
+        var report = administer("describe-mirrors", Map.of("mirrors", List.copyOf(mirrors)));
+        return Json.objects(report.get("partitions"), MirrorPartition::of);
+    }
+
+    /**
+     * Waits up to a minute until a mirror has partitions and all are in one state, such as
+     * MIRRORING, PAUSED or STOPPED. Returns them.
+     */
+    public List<MirrorPartition> awaitMirror(String mirror, String state) {
+        var report = administer("await-mirror", Map.of("mirror", mirror, "state", state));
+        return Json.objects(report.get("partitions"), MirrorPartition::of);
+    }
+
     /** The last 64 KB that the cluster has printed. */
     public String output() {
         return process.output();
@@ -357,6 +428,15 @@ public final class Cluster implements AutoCloseable {
                     .forEach(System.err::println);
             process.checkExitCode();
         }
+    }
+
+    private Map<String, Object> administer(String command, Map<String, ?> fields) {
+        return chaos.execute("admin", command, fields);
+    }
+
+    private List<String> changeTopics(String command, String mirror, Collection<String> topics) {
+        var report = administer(command, Map.of("mirror", mirror, "topics", List.copyOf(topics)));
+        return Json.strings(report.get("hit"));
     }
 
     private List<StoredRecord> read(Map<String, ?> fields) {

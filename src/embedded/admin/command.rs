@@ -1,0 +1,112 @@
+//! The Admin operations of KIP-1279 and their results as data. The methods of the libraries for
+//! Python, JavaScript and Go are generated from these types, with their comments.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+
+use mirror::MirroringState;
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use utoipa::ToSchema;
+
+/// One operation on the mirrors of a cluster. In JSON, `command` names the variant.
+#[derive(Deserialize, ToSchema)]
+#[serde(tag = "command", rename_all = "kebab-case", deny_unknown_fields)]
+pub(crate) enum AdminCommand {
+    /// Creates a mirror from its settings, which must include the source's `bootstrap.servers`.
+    CreateMirror { mirror: String, configs: BTreeMap<String, String> },
+    /// Starts mirroring topics, given as names or regular expressions, and makes them read-only.
+    /// Returns their names.
+    StartMirrorTopics {
+        mirror: String,
+        topics: Vec<String>,
+        /// Regular expressions for topics to leave out.
+        #[serde(default)]
+        exclude: Vec<String>,
+        /// Allows truncating records that only this cluster has, as a failback may need to.
+        #[serde(default)]
+        discard_local_records: bool,
+    },
+    /// Fails over topics, given as names or regular expressions, and returns their names. They
+    /// take writes once they are STOPPED.
+    StopMirrorTopics { mirror: String, topics: Vec<String> },
+    /// Pauses the named topics, which must be MIRRORING. They stay read-only.
+    PauseMirrorTopics { mirror: String, topics: Vec<String> },
+    /// Resumes the named topics, which must be PAUSED.
+    ResumeMirrorTopics { mirror: String, topics: Vec<String> },
+    /// Deletes a mirror whose topics are all STOPPED. The topics stay.
+    DeleteMirror { mirror: String },
+    /// Lists the mirrors of this cluster.
+    ListMirrors {},
+    /// Describes the partitions of mirrors, sorted by mirror, topic and index.
+    DescribeMirrors {
+        /// By default all.
+        #[serde(default)]
+        mirrors: Vec<String>,
+    },
+    /// Waits up to a minute until a mirror has partitions and all are in one state, such as
+    /// MIRRORING, PAUSED or STOPPED. Returns them.
+    AwaitMirror {
+        mirror: String,
+        #[serde(deserialize_with = "from_name")]
+        #[schema(value_type = String)]
+        state: MirroringState,
+    },
+}
+
+/// The result of an operation. The lists that do not apply to it are empty.
+#[derive(Debug, Default, Serialize, ToSchema)]
+pub(crate) struct AdminReport {
+    /// The names of the affected topics, or that of the mirror that was created or deleted.
+    pub hit: Vec<String>,
+    pub warnings: Vec<String>,
+    pub mirrors: Vec<MirrorListing>,
+    pub partitions: Vec<MirrorPartition>,
+}
+
+/// One mirror of a cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[non_exhaustive]
+pub struct MirrorListing {
+    pub name: String,
+    pub topic_count: i32,
+    /// Absent until the source has responded.
+    pub source_cluster_id: Option<String>,
+    /// The mirror's `bootstrap.servers`.
+    pub source_bootstrap: String,
+}
+
+/// One partition of a mirror. Figures that are not known are absent.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[non_exhaustive]
+pub struct MirrorPartition {
+    pub mirror: String,
+    pub topic: String,
+    pub partition: i32,
+    #[serde(serialize_with = "by_name")]
+    #[schema(value_type = String)]
+    pub state: MirroringState,
+    /// The source's end offset, when the source last responded.
+    pub source_offset: Option<i64>,
+    /// The end offset of the copy.
+    pub destination_offset: Option<i64>,
+    /// Offsets that the copy is behind, as of the source's last response. To wait for a record
+    /// that was just written, compare `destination_offset` instead.
+    pub lag: Option<i64>,
+    /// The source's leader epoch at the end of the copy, as a stop has recorded it.
+    pub last_mirror_epoch: Option<i32>,
+    /// Why the partition has failed or makes no progress.
+    pub reason: Option<String>,
+}
+
+fn by_name<S: Serializer>(state: &impl Display, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_str(state)
+}
+
+fn from_name<'de, D: Deserializer<'de>>(deserializer: D) -> Result<MirroringState, D::Error> {
+    let name = String::deserialize(deserializer)?;
+    MirroringState::from_name(&name).ok_or_else(|| {
+        let known = MirroringState::ALL.map(MirroringState::name).join(", ");
+        D::Error::custom(format!("'{name}' is not a state: use one of {known}"))
+    })
+}
