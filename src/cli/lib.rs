@@ -14,6 +14,7 @@ mod standby;
 mod storage_tool;
 
 mod container;
+mod headings;
 mod logging;
 mod node_settings;
 mod ready_file;
@@ -26,7 +27,7 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use clap::error::{ContextKind, ErrorKind};
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
 use tools::{
     acls, api_versions, cluster_tool, configs, console_consumer, console_producer,
     consumer_groups, delete_records, dump_log, features, get_offsets, leader_election,
@@ -89,6 +90,9 @@ pub fn run(arguments: Vec<OsString>) -> ExitCode {
                 eprintln!("{hint}");
                 return ExitCode::FAILURE;
             }
+            // The headings take time to render, so a command that runs does without them.
+            let with_headings = headings::add(Arguments::command());
+            let error = with_headings.try_get_matches_from(&arguments).err().unwrap_or(error);
             // Help and version go to standard output, usage errors to standard error.
             let failed = error.use_stderr();
             let printed = error.print();
@@ -146,9 +150,7 @@ fn dispatch(command: Command, started: Instant) -> ExitCode {
             exit_code("kafka-storage", storage_tool::run(&arguments))
         }
         Command::Guide(arguments) => guide::run(&arguments),
-        Command::Completions(arguments) => {
-            completions::run(&arguments, <Arguments as clap::CommandFactory>::command())
-        }
+        Command::Completions(arguments) => completions::run(&arguments, Arguments::command()),
     }
 }
 
@@ -196,13 +198,13 @@ mod tests {
 
     #[test]
     fn clap_definition_is_valid() {
-        <Arguments as clap::CommandFactory>::command().debug_assert();
+        Arguments::command().debug_assert();
     }
 
     /// A command that wraps cannot be copied.
     #[test]
     fn the_examples_fit_a_terminal_of_80_columns() {
-        let command = <Arguments as clap::CommandFactory>::command();
+        let command = Arguments::command();
         let standby = command.find_subcommand("standby").unwrap();
         for part in command.get_subcommands().chain(standby.get_subcommands()) {
             let texts = part.get_after_help().into_iter().chain(part.get_after_long_help());
