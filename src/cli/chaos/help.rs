@@ -159,6 +159,9 @@ ones. `redeliver` lowers the group's offsets and removes its members, as after a
 lost commit, and returns once they have fetched the records again; it works only
 in `dev`. Both fail if the application does not poll.
 
+The application keeps running, so `redeliver` does not expose a deduplication in
+memory. For that, hold its commit with `inject`, and then kill the application.
+
 Examples:
   heliograph chaos rebalance billing
   heliograph chaos expire-members billing
