@@ -71,12 +71,13 @@ pub fn after_failover(figures: &Figures) -> [String; 3] {
 pub fn after_failback(figures: &Figures, moved: usize) -> [String; 3] {
     let (own, new) = (figures.acknowledged, figures.written_to_standby);
     let (all, own) = (thousands(own + new), thousands(own));
-    let kind = if figures.missing == Missing::default() { "unacknowledged" } else { "uncopied" };
     [
         format!("Kafka has all {all} orders: its own {own}, and the {new} new ones."),
         match moved {
             0 => "The new orders have kept their offsets. A failback may change them.".to_owned(),
-            _ => format!("{moved} of the {new} got other offsets: {kind} writes held theirs."),
+            _ => format!(
+                "{moved} got new offsets, as Kafka had used the old ones before it crashed."
+            ),
         },
         "The standby is a read-only copy again, ready for the next outage.".to_owned(),
     ]
