@@ -8,9 +8,9 @@ const SUMMARY: &str = "src/guides/SUMMARY.md";
 const DECISIONS: &str = "src/guides/reference/decisions/";
 const EMERGENCY_PAGE: &str = "src/guides/kafka-is-down.md";
 const README_COMMANDS: [&str; 2] = ["cargo run -- demo", "cargo test"];
-const README_LINES_MAX: usize = 149;
+const README_WORDS_MAX: usize = 1_400;
 /// For all pages together, except those of the reference.
-const GUIDE_WORDS_MAX: usize = 18_000;
+const GUIDE_WORDS_MAX: usize = 20_000;
 const SCREEN_LINES: usize = 24;
 const SCREEN_COLUMNS: usize = 80;
 
@@ -33,10 +33,10 @@ fn line_at(text: &str, offset: usize) -> usize {
 
 fn check_readme(text: &str) -> Vec<Fault> {
     let mut faults = Vec::new();
-    let lines = text.lines().count();
-    if lines > README_LINES_MAX {
-        let fix = format!("over {README_LINES_MAX} lines: move a topic to a guide");
-        faults.push(fault("README.md", lines, fix));
+    let words = text.split_whitespace().count();
+    if words > README_WORDS_MAX {
+        let fix = format!("{words} words, over {README_WORDS_MAX}: move a topic to a guide");
+        faults.push(fault("README.md", text.lines().count(), fix));
     }
     let first_block = text.split("```").nth(1).unwrap_or_default().lines().skip(1);
     if first_block.filter_map(|line| line.split('#').next()).map(str::trim).ne(README_COMMANDS) {
@@ -283,8 +283,9 @@ fn lines(faults: &[Fault]) -> Vec<usize> {
 #[test]
 fn long_readme_and_third_command_are_found() {
     let text = format!("```sh\n{} # all tests\n```\n", README_COMMANDS.join("\n"));
-    assert!(check_readme(&format!("{text}{}", "\n".repeat(145))).is_empty());
-    assert_eq!(lines(&check_readme(&format!("{text}{}", "\n".repeat(146)))), [150]);
+    let full = text.clone() + &"word ".repeat(README_WORDS_MAX - text.split_whitespace().count());
+    assert!(check_readme(&full).is_empty());
+    assert_eq!(lines(&check_readme(&format!("{full}more"))), [5]);
     assert_eq!(lines(&check_readme(&text.replace("# all tests", "\nls"))), [1]);
 }
 

@@ -26,10 +26,11 @@ OFFLINE = (f"PYTHONPATH={shlex.quote(sysconfig.get_path('purelib'))} PIP_NO_INDE
            "PIP_NO_BUILD_ISOLATION=0")
 
 
-# What differs from run to run: times, the free ports of HTTP, which node leads, and which records
-# are lost.
+# What differs from run to run: times, the free ports of HTTP, which node leads, which records are
+# lost, and whether a new mirror has finished its first comparison.
 VARYING = (r"\d+\.\d+s\b|[\d:.]+Z\b|http://127\.0\.0\.1:\d+|node/\d"
-           r"|\d+ records? w\w+ lost|orders-\d@\d+")
+           r"|\d+ records? w\w+ lost|orders-\d@\d+"
+           r"|NOT READY: users, ACLs and quotas have never .*|READY: no record is known .*")
 
 
 @pytest.fixture
@@ -83,8 +84,8 @@ def assert_shown_lines_are_printed(block, output):
 def test_local_cluster_prints_what_the_readme_shows(paste, ports):
     """It runs until Ctrl-C, so this test puts it into the background, and names its ports."""
     block = USES["cluster"]
-    output = paste(f"{block.splitlines()[0]} --port 9092 --schema-registry-port 0 &",
-                   until="Ctrl-C stops it")
+    commands = block.split("\n#")[0]
+    output = paste(f"{commands} --port 9092 --schema-registry-port 0 &", until="Ctrl-C stops it")
     assert_shown_lines_are_printed(ports.replace(block), output)
 
 
@@ -112,6 +113,14 @@ def test_failover_by_hand_works_when_pasted_in_order(paste):
     assert "hello" in paste("heliograph kafka-console-consumer --bootstrap-server 127.0.0.1:9092 "
                             "--topic orders --from-beginning --max-messages 1")
     paste(end)
+
+
+@pytest.mark.long
+def test_mirror_guide_works_when_pasted_in_order(paste, ports):
+    for block in blocks("sh", page("mirror-a-cluster")):
+        output = paste(block)
+        if "\n# " in block:
+            assert_shown_lines_are_printed(ports.replace(block), output)
 
 
 def test_page_of_limits_has_those_of_the_failback_guide():
