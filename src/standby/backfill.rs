@@ -5,6 +5,7 @@
 //! - `checkpoint`: each partition's progress, which the standby stores for later runs.
 //! - `comparison`: where the logs diverge, and which records only the source has.
 //! - `exports`: saves those records to a file.
+//! - `repetitions`: leaves out the transactions that applications have repeated at the source.
 //! - `settings` and `padding`: prepare the topics that the source has lost.
 //! - `staging`: the standby's hidden copies of the source's logs, which will replace its own.
 //! - `records`: copies the committed records, in passes over all partitions.
@@ -30,6 +31,7 @@ mod offsets;
 mod options;
 pub(crate) mod padding;
 pub(crate) mod records;
+pub(crate) mod repetitions;
 mod report;
 mod rereading;
 mod rules;
@@ -191,6 +193,7 @@ impl<'a> Backfill<'a> {
         }
         let mut refusals = comparison.refusals();
         comparison.apply_to(partitions);
+        refusals.extend(Box::pin(repetitions::decide(context, partitions)).await?);
         Box::pin(pass::count_all(context, partitions)).await?;
         let round_trip = Box::pin(records::estimate::measure_round_trip(&context.source)).await?;
         let (mut groups, refusal) = Box::pin(self.choose_offsets(PendingOffsets::Ignore)).await?;

@@ -130,6 +130,10 @@ codes! {
             = "transactions-committed-only-on-standby",
         TransactionsCommittedOnlyAtSource { transactions: List<FailbackDetail> }
             = "transactions-committed-only-at-source",
+        TransactionsLeftOut { transactions: List<FailbackDetail> } = "transactions-left-out",
+        TransactionsLeftOutEarlier { transactions: List<FailbackDetail> }
+            = "transactions-left-out-earlier",
+        TransactionsDoubled { transactions: List<FailbackDetail> } = "transactions-doubled",
 
         // Topics.
         SourceSettingsApply { topics: Vec<String>, keys: List<String> } = "source-settings-apply",
@@ -164,6 +168,9 @@ codes! {
         OffsetInPartition { topic: String, partition: i32, offset: i64 } = "offset-in-partition",
         TransactionInPartition { topic: String, partition: i32, producer: i64, offset: i64 }
             = "transaction-in-partition",
+        RepeatedTransaction {
+            producer: i64, groups: Vec<String>, records: usize, partitions: Vec<TopicPartition>
+        } = "repeated-transaction",
         CostOfChoice { group: String, repeated: u64, skipped: u64 } = "cost-of-choice",
 
         // What a drain waits for, and the groups that cannot be moved.

@@ -1,29 +1,100 @@
 //! Finds out from the standby alone whether anybody has used it since its failover.
 
-use client::Result;
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use client::topic::{Isolation, PartitionReader, Topic};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use mirror::MirroringState;
 use mirror::patterns::PatternSet;
 use operations::admin::MirrorAdmin;
 use operations::rows::PartitionRow;
+use protocol::control::{ControlRecord, TransactionEnd};
 use protocol::ids::TopicPartition;
 
-use crate::backfill::{group_patterns, is_progress};
+use crate::backfill::concurrency::concurrently;
+use crate::backfill::{Error, group_patterns, is_progress};
 use crate::failback::new_topics::NewTopics;
 use crate::settings::{EXCLUDE, StoredSettings};
 
-/// Whether the mirror has failed over, and has got no record, partition or topic since. In
-/// addition, no group may have an offset that only the standby has, not even in an open
-/// transaction. The topics and groups that the mirror excludes do not count.
-pub async fn is_unused(admin: &MirrorAdmin, mirror: &str) -> Result<bool> {
+/// What a standby has got since its failover. The status and the plan of a failback both use this.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Usage {
+    /// Only such a standby can follow the source again while applications keep running there.
+    Unused,
+    /// No client has used it, but the failover has completed forwarded commits with records. The
+    /// source may have aborted those.
+    CompletedCommits,
+    Used,
+}
+
+/// The topics and groups that the mirror excludes do not count.
+pub async fn find(admin: &MirrorAdmin, mirror: &str) -> Result<Usage, Error> {
     let settings = StoredSettings::of(admin, mirror).await?;
-    let excluded = PatternSet::new(&settings.list(EXCLUDE))?;
+    let excluded = PatternSet::new(&settings.list(EXCLUDE)).map_err(client::Error::from)?;
     let mut stopped = admin.describe(Some(mirror)).await?;
     stopped.retain(|row| row.has_left_source() && !excluded.matches(&row.topic));
+    Ok(if !Box::pin(has_had_no_clients(admin, mirror, &settings, &stopped)).await? {
+        Usage::Used
+    } else if Box::pin(has_completed_commits(admin, &stopped)).await? {
+        Usage::CompletedCommits
+    } else {
+        Usage::Unused
+    })
+}
+
+/// Whether the failover has written a commit marker.
+async fn has_completed_commits(
+    admin: &MirrorAdmin,
+    stopped: &[PartitionRow],
+) -> Result<bool, Error> {
+    let markers = |row: &PartitionRow| {
+        let first = row.stop.mirrored_end().max(row.destination.start_offset.unwrap_or(0));
+        first..row.destination.end_offset.unwrap_or(0)
+    };
+    let mut by_topic = BTreeMap::<_, Vec<_>>::new();
+    for row in stopped.iter().filter(|row| !markers(row).is_empty()) {
+        by_topic.entry(row.topic.clone()).or_default().push(row);
+    }
+    if by_topic.is_empty() {
+        return Ok(false);
+    }
+    let names = Vec::from_iter(by_topic.keys().cloned());
+    let topics = Topic::open_all(admin.client(), &names).await;
+    let topics = topics.into_iter().collect::<client::Result<Vec<_>>>()?;
+    let logs = topics.iter().zip(by_topic.values());
+    let logs = logs.flat_map(|(topic, rows)| rows.iter().map(move |row| (topic, *row)));
+    let searches = logs.map(|(topic, row)| has_commit_marker(topic, row.partition, markers(row)));
+    Ok(concurrently(searches).await?.contains(&true))
+}
+
+async fn has_commit_marker(topic: &Topic, index: i32, offsets: Range<i64>) -> Result<bool, Error> {
+    let mut reader = PartitionReader::new(topic, index, offsets, Isolation::Uncommitted);
+    while let Some(batch) = reader.next().await? {
+        if batch.header.is_control()
+            && let Some(ControlRecord::EndTransaction { end, .. }) =
+                ControlRecord::of_batch(&batch)?
+            && end == TransactionEnd::Commit
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Whether the mirror has failed over, and has got no record, partition or topic since. In
+/// addition, no group may have an offset that only the standby has, not even in an open
+/// transaction.
+async fn has_had_no_clients(
+    admin: &MirrorAdmin,
+    mirror: &str,
+    settings: &StoredSettings,
+    stopped: &[PartitionRow],
+) -> client::Result<bool> {
     if stopped.is_empty() || !stopped.iter().all(is_unwritten) {
         return Ok(false);
     }
-    let new = Box::pin(NewTopics::find(admin, &settings, &stopped, &[], &[])).await?;
+    let new = Box::pin(NewTopics::find(admin, settings, stopped, &[], &[])).await?;
     if !new.returning.is_empty() || !new.unmatched.is_empty() {
         return Ok(false);
     }
@@ -33,7 +104,7 @@ pub async fn is_unused(admin: &MirrorAdmin, mirror: &str) -> Result<bool> {
     listings.retain(|listing| patterns.matches(&listing.id));
     let is_stopped =
         |id: &TopicPartition| stopped.iter().any(|row| row.topic == id.topic.as_str());
-    let checks = listings.iter().map(async |listing| -> Result<bool> {
+    let checks = listings.iter().map(async |listing| -> client::Result<bool> {
         let group = standby.group(&listing.id).of_type(&listing.group_type);
         // In this order, a transaction that commits in between is seen at least once.
         let pending = group.pending_partitions().await?;

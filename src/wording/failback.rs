@@ -100,7 +100,8 @@ pub fn discard_lines(discards: &Discards) -> Vec<String> {
 pub fn export_advice(route: Route) -> &'static str {
     if matches!(route, Route::Forwarded { .. }) {
         "Resend a saved record only if its producer wrote directly to Kafka, or did not use \
-         acks=all. The other producers have already resent theirs, or reported an error."
+         acks=all. The other producers have already resent theirs, or reported an error. \
+         Resend nothing for groups that have kept Kafka's offsets, because they skip no record."
     } else {
         "Your consumers may never have seen the saved records. Resend any that you need."
     }

@@ -92,7 +92,7 @@ export function stateOf(mirror) {
     return { label: "FAILING BACK", text, tone: "warn", symbol: "mirrors" };
   }
   if (state === "failed-over" && cause === "source-in-use") {
-    const advice = "Stop them, unless nobody has used the standby.";
+    const advice = "Stop them, unless the failback's plan says that they can keep running.";
     const text = `Applications have written to Kafka since the failover. ${advice} ${headline}`;
     return { label: "FAILED OVER", text, tone: "warn", symbol: "alert" };
   }

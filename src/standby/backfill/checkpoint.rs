@@ -13,7 +13,7 @@ pub(super) mod restoration;
 pub(super) mod rewind;
 pub(super) mod store;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::Range;
 
@@ -170,6 +170,12 @@ pub struct Checkpoint {
     pub first_stranded: Option<StandbyOffset>,
     /// How many of the backfilled records were stranded.
     pub stranded_records: i64,
+    /// The producers whose completed transactions were saved to a file, and are not backfilled.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub left_out_producers: BTreeSet<i64>,
+    /// The groups for which such a transaction has committed an offset in this partition.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub repeating_groups: BTreeSet<String>,
     /// The records that are not backfilled because the source has them, by their offsets on the
     /// standby.
     pub retried: Vec<Retried>,
@@ -252,6 +258,21 @@ impl Checkpoint {
         self.first_stranded = Some(offset);
         self.next = offset;
         self.shift = Some(Shift::Stranded);
+    }
+
+    /// Leaves out a producer's completed transaction. `first_stranded` is the first of the
+    /// stranded records that remain.
+    pub fn leave_out(&mut self, producer: i64, first_stranded: Option<StandbyOffset>) {
+        debug_assert!(!self.has_begun_writing(), "sequences would change their records");
+        self.left_out_producers.insert(producer);
+        self.first_stranded = first_stranded;
+        self.next = first_stranded.unwrap_or(self.next.max(self.start));
+        self.shift.take_if(|shift| *shift == Shift::Stranded && first_stranded.is_none());
+    }
+
+    /// Whether the source has a backfilled record, or may still get one from an earlier run.
+    pub fn has_begun_writing(&self) -> bool {
+        self.records > 0 || !self.announced.is_empty()
     }
 
     /// The number of backfilled records that lie below `equal_end` on the standby.

@@ -1,6 +1,7 @@
 //! Compares the two clusters before anything is backfilled, and again after a loss at the source.
 //! The comparison changes neither of them. `transactions` also aborts the source's hanging ones.
 
+pub(super) mod completed;
 mod divergence;
 pub(super) mod outcomes;
 pub(super) mod restoration;
@@ -222,6 +223,7 @@ async fn scan_partition(partition: &mut Partition, ends: &SourceEnds) -> Result<
         partition.failover.time_ms.is_some_and(|time_ms| scan.newest_foreign_ms > Some(time_ms));
     checkpoint.was_source_in_use |= totals.is_source_in_use;
     partition.stranded = Rc::new(stranded);
+    partition.completed = Box::pin(completed::find(partition, stable_end)).await?;
     partition.totals.in_open_transactions =
         Box::pin(exports::save_open_transactions(partition, &mut Discard)).await?;
     if scan.foreign_records > 0 {

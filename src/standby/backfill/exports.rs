@@ -138,6 +138,31 @@ pub async fn export_open_transactions(
     Ok(records)
 }
 
+/// Saves the records of the transactions that the checkpoints leave out, and returns their number.
+/// Every run does so, because the file of an earlier one may be on a machine that is gone.
+pub async fn export_left_out(partitions: &[Partition], open_sink: OpenSink<'_>) -> Result<u64> {
+    let due = Vec::from_iter(partitions.iter().filter(|partition| {
+        let left_out = &partition.checkpoint.left_out_producers;
+        partition.completed.keys().any(|producer| left_out.contains(producer))
+    }));
+    if due.is_empty() {
+        return Ok(0);
+    }
+    let (mut sink, mut records) = (open_sink()?, 0);
+    for partition in due {
+        let Partition { topic, standby, spanning, .. } = partition;
+        let mut reader = standby.reader(spanning.offsets(), Isolation::Committed);
+        while let Some(batch) = reader.next().await? {
+            if partition.is_left_out(&batch.header) {
+                records +=
+                    save_batch(sink.as_mut(), topic.name(), standby.index, &batch, |_| true)?;
+            }
+        }
+    }
+    sink.finish()?;
+    Ok(records)
+}
+
 async fn export_since_divergence(
     partitions: &[Partition],
     ends: &SourceOffsets,

@@ -4,6 +4,7 @@ pub(super) mod conflicts;
 mod counts;
 pub(super) mod lost_offsets;
 pub(crate) mod moves;
+pub(crate) mod pending;
 pub(crate) mod positions;
 pub(super) mod retries;
 pub(crate) mod search;
@@ -28,6 +29,8 @@ pub struct Group {
     pub commits: Commits,
     pub(crate) metadata: CommitMetadata,
     pub obstacle: Option<Obstacle>,
+    /// The offsets that it had at the source when the run chose between the two clusters.
+    pub(crate) compared_with: Commits,
     /// The partitions in which it keeps the offset that it has at the source.
     pub left_alone: BTreeSet<TopicPartition>,
     /// Whether an offset that it keeps lies between stranded records and their backfilled copies,

@@ -19,10 +19,11 @@ pub struct Options {
     /// Whether the source may be a cluster that the mirror is not bound to yet.
     pub accepts_new_cluster: bool,
     /// Whose offsets count for groups that have worked on both clusters, or whose offset at the
-    /// source lies before the one that the mirror has copied. The former need a choice.
+    /// source lies before the one that the mirror has copied. The former need a choice. So do
+    /// repeated transactions, which are left out if the source is preferred.
     pub preferred_offsets: Option<Cluster>,
     /// Whether to go on despite conflicting schemas, lost records that would follow newer ones,
-    /// or commits that a restore has skipped.
+    /// commits that a restore has skipped, or repeated transactions that are partly copied.
     pub is_forced: bool,
     /// Topics that may stay on the standby although they have changed since the failover.
     pub left_behind: Vec<String>,

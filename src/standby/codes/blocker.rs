@@ -4,6 +4,7 @@ use mirror::codes;
 use mirror::problem::List;
 use mirror::problem::field::Field;
 use mirror::problem::sentences::{Show, Style};
+use protocol::ids::TopicPartition;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -62,6 +63,18 @@ codes! {
         /// Groups have worked on both clusters. The fields say what each cluster's offsets cost.
         GroupsWorkedOnBoth { kafka: List<FailbackDetail>, standby: List<FailbackDetail> }
             = "groups-worked-on-both",
+        /// Transactions at the source hold offsets of these groups, and have not ended in time.
+        OffsetsPendingAtSource { groups: Vec<String> } = "offsets-pending-at-source",
+        /// These groups have committed at the source since the run chose their offsets.
+        GroupsCommittedAtSource { groups: Vec<String> } = "groups-committed-at-source",
+        /// The failover has committed these, and their applications have gone on at the source.
+        TransactionsRepeated { transactions: List<FailbackDetail> } = "transactions-repeated",
+        /// The same, but an earlier run has begun to write them.
+        TransactionsPartlyCopied { transactions: List<FailbackDetail> }
+            = "transactions-partly-copied",
+        /// The group of a transaction that is left out has no offset at the source.
+        NoOffsetToRepeatFrom { group: String, partition: TopicPartition }
+            = "no-offset-to-repeat-from",
         /// A broker of the standby has too little space for the staging logs. Sizes are in MB.
         StagingLacksSpace { broker: i32, needed: u64, missing: u64 } = "staging-lacks-space",
         /// The staging logs have reached the limit of this broker's disk.

@@ -14,7 +14,8 @@ use mirror::problem::{Clusters, Item, Problem};
 use mirror::verdict::remedy::Remedy;
 use operations::check::{Cause, Finding, Readiness, Severity, Verdict};
 use standby::settings::StoredSettings;
-use standby::{stuck_commits, usage};
+use standby::stuck_commits;
+use standby::usage::{self, Usage};
 use wording::direct_clients::LEAVE_BEHIND;
 use wording::failback::UNUSED;
 use wording::remedy;
@@ -127,8 +128,8 @@ async fn watch(dialog: &Dialog, connection: &Connection, arguments: &Arguments) 
 pub(super) struct Status<'a> {
     readiness: Readiness,
     paste: Paste<'a>,
-    /// Whether the standby has got nothing since its failover; `None` if that is unknown.
-    is_unused: Option<bool>,
+    /// What the standby has got since its failover; `None` if that is unknown.
+    usage: Option<Usage>,
     /// The topics whose restore would be refused, because a forwarded commit cannot end; `None` if
     /// they are unknown.
     unrestorable: Option<BTreeSet<String>>,
@@ -147,15 +148,15 @@ impl Status<'_> {
         let readiness = readiness
             .with_context(|| format!("Cannot check the standby at {}", connection.servers))?;
         // These only choose the advice, so the status does not fail without them.
-        let (mut is_unused, mut unrestorable) = (None, None);
+        let (mut usage, mut unrestorable) = (None, None);
         if readiness.verdict == Verdict::FailedOver {
-            is_unused = if_known(usage::is_unused(admin, mirror)).await;
+            usage = if_known(usage::find(admin, mirror)).await;
         }
         if readiness.findings.iter().any(is_loss) {
             unrestorable = if_known(stuck_commits::affected_topics(admin)).await;
         }
         let paste = Paste { connection, is_kafka_secured: !is_plain };
-        Ok(Status { readiness, paste, is_unused, unrestorable })
+        Ok(Status { readiness, paste, usage, unrestorable })
     }
 
     pub fn verdict(&self) -> Verdict {
@@ -309,26 +310,31 @@ impl Status<'_> {
         let is_kafka_in_use = self.readiness.protection.cause == Some(Cause::SourceInUse);
         let report = format!("To see what was lost, run:\n{}", command("status --report"));
         let failback = command("failback");
-        let only_follows =
-            "Unless Kafka has lost or deleted records, a failback only follows Kafka again";
-        match (self.is_unused == Some(true), is_kafka_in_use) {
-            (true, true) => format!(
-                "{UNUSED} Applications have written to Kafka, and can keep running there. \
-                 {only_follows}:\n{failback}"
+        let only_follows = "Unless Kafka lacks records or offsets that the standby has, a \
+            failback only follows Kafka again";
+        let warning = if is_kafka_in_use { self.use_of_kafka() } else { String::new() };
+        match self.usage {
+            Some(Usage::Unused) if is_kafka_in_use => format!(
+                "{UNUSED} Applications have written to Kafka. {only_follows}, and they can keep \
+                 running there:\n{failback}"
             ),
-            (true, false) => format!("{report}\n{UNUSED} {only_follows}:\n{failback}"),
-            (false, true) => {
-                format!("{}{report}\nTo return to Kafka, run:\n{failback}", self.use_of_kafka())
+            Some(Usage::Unused) => format!("{report}\n{UNUSED} {only_follows}:\n{failback}"),
+            Some(Usage::CompletedCommits) => format!(
+                "{warning}{report}\nThe failover has committed transactions that Kafka may have \
+                 aborted, so the failback checks whether they were repeated there. To return to \
+                 Kafka, stop any applications that use it, and run:\n{failback}"
+            ),
+            Some(Usage::Used) | None => {
+                format!("{warning}{report}\nTo return to Kafka, run:\n{failback}")
             }
-            (false, false) => format!("{report}\nTo return to Kafka, run:\n{failback}"),
         }
     }
 
     /// The warning that Kafka has been written to since the failover.
     fn use_of_kafka(&self) -> String {
-        let advice = match self.is_unused {
+        let advice = match self.usage {
             Some(_) => "Stop them.",
-            None => "Stop them, unless nobody has used the standby, which could not be checked.",
+            None => "Stop them, unless the plan of the failback says that they can keep running.",
         };
         let warning = format!("Warning: applications have written to Kafka since then. {advice}");
         let mut problems = self.readiness.findings.iter().map(|finding| &finding.problem);
@@ -461,7 +467,7 @@ fn is_loss(finding: &Finding) -> bool {
 }
 
 /// The result of a query, unless it fails or takes long.
-async fn if_known<T>(query: impl Future<Output = client::Result<T>>) -> Option<T> {
+async fn if_known<T, E>(query: impl Future<Output = Result<T, E>>) -> Option<T> {
     let result = tokio::time::timeout(CHECK_TIMEOUT, Box::pin(query)).await;
     result.ok()?.ok()
 }

@@ -5,6 +5,7 @@
 pub mod command;
 mod pipeline;
 mod promises;
+mod repetitions;
 mod restoration;
 mod source_faults;
 mod stranded;

@@ -59,6 +59,7 @@ fn many_seeds_of_forwarded_transactions() {
         Event::TimeoutAtSource,
         Event::DisasterBetweenMarkers,
         Event::CommittedOnlyOnStandby,
+        Event::RepeatedAtSource,
     ];
     missing.extend(Fault::ALL.map(Event::Fault));
     missing.extend(Ending::ALL.map(Event::Ending));

@@ -57,6 +57,8 @@ impl Checkpoint {
             run: self.run,
             final_settings: std::mem::take(&mut self.final_settings),
             is_staging_stale: self.is_staging_stale,
+            left_out_producers: std::mem::take(&mut self.left_out_producers),
+            repeating_groups: std::mem::take(&mut self.repeating_groups),
             known_offsets,
             last_seen: source,
             ..new

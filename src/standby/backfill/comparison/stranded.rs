@@ -3,7 +3,7 @@
 //! completed a forwarded commit that never reached the source, or the source has lost its marker.
 //!
 //! They are backfilled before all other records. Their offsets may not fit into a checkpoint, so
-//! every run searches for those that are left.
+//! every run searches for those that are left. `repetitions.rs` may take some transactions out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -131,7 +131,8 @@ async fn committed_on_standby(
     let mut reader = partition.standby.reader(offsets.clone(), Isolation::Committed);
     let mut candidates = Candidates::default();
     while let Some(batch) = reader.next().await? {
-        let is_spanning = spanning.has_committed(&batch.header);
+        let is_spanning =
+            spanning.has_committed(&batch.header) && !partition.is_left_out(&batch.header);
         for record in batch.records()? {
             let record = record?;
             let key = record.key.as_deref().filter(|_| topic.is_compacted);

@@ -127,7 +127,7 @@ impl<'a> CommitSearch<'a> {
 
 /// The key of a commit has the record type 0 or 1, the group, the topic and the partition. Strings
 /// begin with their length in two bytes.
-fn parse_commit_key(key: &[u8]) -> Option<Reader> {
+pub fn parse_commit_key(key: &[u8]) -> Option<Reader> {
     fn string(bytes: &[u8]) -> Option<(&str, &[u8])> {
         let (length, rest) = bytes.split_first_chunk()?;
         let (text, rest) = rest.split_at_checked(u16::from_be_bytes(*length).into())?;

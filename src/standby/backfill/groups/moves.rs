@@ -6,6 +6,7 @@ use client::admin::group::commits::{Commit, Commits, Committer};
 use protocol::ids::TopicPartition;
 
 use super::lost_offsets::GroupsBeyondEnd;
+use super::pending::wait_for_pending_offsets;
 use super::translate::{ShiftedOffsets, translate};
 use super::{Group, Obstacle, source_offset_in};
 use crate::backfill::checkpoint::Checkpoint;
@@ -17,6 +18,7 @@ use crate::backfill::offsets::StandbyOffset;
 use crate::backfill::rules::placement::{LogStarts, TranslatedOffset, place};
 use crate::backfill::topics;
 use crate::backfill::topics::partition::Partition;
+use crate::codes::Blocker;
 
 /// What is needed to place groups in one partition.
 struct TranslatedPartition<'a> {
@@ -58,19 +60,29 @@ pub async fn move_groups(
     groups: &mut [Group],
     beyond_end: &GroupsBeyondEnd,
 ) -> Result<()> {
+    let moving = groups.iter().filter(|group| group.obstacle.is_none());
+    Box::pin(wait_for_pending_offsets(context, partitions, moving)).await?;
     let _step = context.events.begin(ProgressStep::MovingGroups);
     let mut groups = Vec::from_iter(groups.iter_mut().filter(|it| it.obstacle.is_none()));
     let translations =
         translate_commits(context, partitions, &groups, ShiftedOffsets::LookUp).await?;
     let has_lost_records = translations.values().any(|partition| partition.has_lost_records);
     let placing = groups.iter_mut().map(async |group| {
-        let theirs = context.group_at_source(group).committed(true).await;
-        let theirs = theirs.map_err(Error::MoveGroup)?;
+        let client = context.group_at_source(group);
+        let theirs =
+            client.committed_with_metadata(true, |id| group.commits.contains_key(id)).await;
+        let (theirs, _) = theirs.map_err(Error::MoveGroup)?;
         place_group(group, &theirs, &translations);
         group.lowered_from = beyond_end.lowered_from(&group.id);
         Ok(theirs)
     });
     let at_source = concurrently(placing).await?;
+    let compared = groups.iter().zip(&at_source);
+    let active = compared.filter(|(group, theirs)| has_new_commit(group, theirs, &translations));
+    let active = Vec::from_iter(active.map(|(group, _)| group.id.clone()));
+    if !active.is_empty() {
+        return Err(Error::Refused(vec![Blocker::GroupsCommittedAtSource { groups: active }]));
+    }
     save_placements(context, partitions, &groups).await?;
     let moves = groups.into_iter().zip(&at_source);
     let moves = moves.map(|(group, theirs)| move_group(context, group, theirs, has_lost_records));
@@ -82,6 +94,17 @@ pub async fn move_groups(
         context.store.save(partitions).await?;
     }
     Ok(())
+}
+
+/// Whether the move would replace an offset that a client has committed since the run chose the
+/// group's offsets. A late request of an earlier run does not count.
+fn has_new_commit(group: &Group, theirs: &Commits, translations: &Translations<'_>) -> bool {
+    group.placements.keys().any(|id| {
+        source_offset_in(theirs, id).is_some_and(|offset| {
+            Some(offset) != source_offset_in(&group.compared_with, id)
+                && !translations[id].checkpoint.known_offsets.has_moved(&group.id, offset)
+        })
+    })
 }
 
 /// Stores what this run is about to commit, so that the next run does not mistake it for the

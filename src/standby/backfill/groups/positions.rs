@@ -179,6 +179,9 @@ async fn translation(
                 at_source: source_offset_in(&reader.at_source, id),
                 source_end,
             };
+            // An earlier run may have made this choice.
+            let repeats = checkpoint.repeating_groups.contains(offsets.group);
+            let preferred = repeats.then_some(Cluster::Source).or(preferred);
             let new = after_swap(&offsets, &checkpoint.known_offsets, preferred);
             has_gone_on |= new > offsets.translated;
             groups.push((reader.group.id.as_str(), Point { old: stored.offset, new: new.get() }));

@@ -1,19 +1,14 @@
 //! Compares the groups' offsets on both clusters. `choice.rs` decides which of them count.
 
-use std::time::Duration;
-
 use client::admin::group::GroupListing;
 use client::admin::group::commits::Commits;
 use client::admin::group::origins::Origins;
-use protocol::error_code::ErrorCode;
-use tokio::time::Instant;
 
 use super::conflicts::{self, Reader};
 use super::{Group, Obstacle, source_offset_in};
 use crate::backfill::concurrency::concurrently;
 use crate::backfill::context::Context;
 use crate::backfill::error::{Error, Result};
-use crate::backfill::event::ProgressStep;
 use crate::backfill::offsets::{SourceOffset, SourceOffsets, StandbyOffset};
 use crate::backfill::options::Cluster;
 use crate::backfill::report::OffsetConflict;
@@ -65,6 +60,7 @@ impl BothOffsets {
             has_source_lost_records: partition.source_lost_mirrored_records(),
             is_source_in_use: checkpoint.was_source_in_use,
             first_stranded: checkpoint.first_stranded,
+            is_transaction_left_out: checkpoint.repeating_groups.contains(&group.id),
         };
         let finding = choice::compare(&pair, known);
         let compared = Compared { partition, pair, finding, has_worked_on_both: false };
@@ -118,6 +114,7 @@ pub async fn compare_offsets(
             }
             group.obstacle = Some(Obstacle::MembersAtSource);
         }
+        group.compared_with.clone_from(&comparison.at_source);
         comparison.note_missing(group, partitions);
         compared.iter().for_each(|it| apply(group, it, cluster(it)));
     }
@@ -181,32 +178,6 @@ async fn warn_of_other_lost_offsets(
     if !groups.is_empty() {
         context.warn(FailbackNote::GroupsBeyondEnd { groups });
     }
-    Ok(())
-}
-
-/// Waits for the source's transactions that hold offsets of these groups. Moving a group waits
-/// for them too, but by then the applications are down.
-pub async fn wait_for_pending_offsets(
-    context: &Context<'_>,
-    groups: &[Group],
-    timeout: Duration,
-) -> Result<()> {
-    let _step = context.events.begin(ProgressStep::AwaitingOffsets);
-    let began = Instant::now();
-    let unstable = Some(ErrorCode::UnstableOffsetCommit);
-    let moving = groups
-        .iter()
-        .filter(|group| matches!(group.obstacle, None | Some(Obstacle::MembersOnStandby)));
-    let waits = moving.map(async |group| {
-        loop {
-            // Each call retries for a while by itself.
-            match context.group_at_source(group).committed(true).await {
-                Err(error) if error.code() == unstable && began.elapsed() < timeout => {}
-                result => return result.map(drop).map_err(Error::MoveGroup),
-            }
-        }
-    });
-    concurrently(waits).await?;
     Ok(())
 }
 

@@ -31,6 +31,8 @@ pub struct OffsetPair<'a> {
     pub is_source_in_use: bool,
     /// The offset of the first record that is written again because the source has aborted it.
     pub first_stranded: Option<StandbyOffset>,
+    /// Whether the standby's offset includes a transaction whose records the backfill leaves out.
+    pub is_transaction_left_out: bool,
 }
 
 /// What the two offsets say about a group.
@@ -89,6 +91,11 @@ pub fn compare(pair: &OffsetPair<'_>, known: &KnownOffsets) -> Finding {
     if known.is_lost(at_source) || known.has_moved(group, at_source) {
         return Finding::OutdatedAtSource;
     }
+    if pair.is_transaction_left_out {
+        // The standby's offset could skip inputs whose results the source will never get.
+        let has_gone_on = is_progress(origin, on_standby.get());
+        return if has_gone_on { Finding::MovedOnBoth } else { Finding::IdleOnStandby };
+    }
     if let Some(copied) = forgotten_offset(pair) {
         return Finding::Forgotten(copied);
     }
@@ -135,6 +142,7 @@ fn forgotten_offset(pair: &OffsetPair<'_>) -> Option<SourceOffset> {
 pub fn has_worked_on_both(pair: &OffsetPair<'_>, time: CommitTime) -> bool {
     let &OffsetPair { on_standby, at_source, divergence, is_source_in_use, .. } = pair;
     match time {
+        _ if pair.is_transaction_left_out => true,
         CommitTime::BeforeFailover => false,
         CommitTime::SinceFailover => true,
         // The operator is asked if the standby's offset would rewind the group, or if the group

@@ -59,6 +59,7 @@ fn choose(command: &str) -> String {
             "share" => pair.is_share = true,
             "copy-start" => pair.copy_start = standby(number),
             "stranded" => pair.first_stranded = Some(standby(number)),
+            "left-out" => pair.is_transaction_left_out = true,
             "kafka-in-use" => pair.is_source_in_use = true,
             "kafka-lost-records" => pair.has_source_lost_records = true,
             "intact-to" => known.note_first_seen(pair.at_source, source(number)),

@@ -1,18 +1,20 @@
 //! What a run knows about one partition. No I/O.
 
 use std::cell::Cell;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::rc::Rc;
 
 use mirror::backfill::BackfillPhase;
 use operations::rows::{Failover, PartitionRow};
+use protocol::batch::BatchHeader;
 use protocol::ids::TopicPartition;
 use tokio::time::Instant;
 
 use super::log::{SourceLog, StandbyLog};
 use super::topic_pair::TopicPair;
 use crate::backfill::checkpoint::{Checkpoint, Fillers, ProducerIds};
+use crate::backfill::comparison::completed::CompletedPart;
 use crate::backfill::comparison::outcomes::Disagreement;
 use crate::backfill::comparison::retried::RetrySearch;
 use crate::backfill::comparison::stranded::SpanningTransactions;
@@ -92,6 +94,8 @@ pub struct Partition {
     pub spanning: SpanningTransactions,
     /// The offsets below the checkpoint's start that this run has to backfill.
     pub stranded: Rc<BTreeSet<StandbyOffset>>,
+    /// The transactions whose commit the failover has completed, by producer id.
+    pub completed: BTreeMap<i64, CompletedPart>,
     pub retries: RetrySearch,
     pub disagreements: Vec<Disagreement>,
     pub checkpoint: Checkpoint,
@@ -132,6 +136,7 @@ impl Partition {
             aborted_producers: row.stop.aborted_producers.clone(),
             spanning: SpanningTransactions::default(),
             stranded: Rc::default(),
+            completed: BTreeMap::new(),
             retries: RetrySearch::default(),
             disagreements: Vec::new(),
             checkpoint: Checkpoint::default(),
@@ -153,6 +158,18 @@ impl Partition {
     /// recognize it at the source.
     pub fn has_announced(&self, offset: StandbyOffset) -> bool {
         self.saved_announced.iter().any(|&(start, end)| (start..end).contains(&offset))
+    }
+
+    /// Whether a batch of the standby was mirrored, and then committed by the failover.
+    pub fn is_completed(&self, batch: &BatchHeader) -> bool {
+        self.spanning.has_committed(batch)
+            && !self.spanning.has_ended_below(batch, self.mirrored_end)
+    }
+
+    /// Whether a batch of the standby is saved to a file instead of being backfilled.
+    pub fn is_left_out(&self, batch: &BatchHeader) -> bool {
+        self.checkpoint.left_out_producers.contains(&batch.producer_id.0)
+            && self.is_completed(batch)
     }
 
     /// Where the standby's log began at the failover; `None` for a partition that was added later.

@@ -7,10 +7,14 @@ use operations::export::sink::{Discard, OpenSink};
 use super::Phase;
 use super::copying::CopyingOnce;
 use super::staging::Staging;
+use crate::backfill::checkpoint::ProducerIds;
 use crate::backfill::comparison::{Comparison, transactions};
-use crate::backfill::groups::search::PendingOffsets;
-use crate::backfill::groups::source_offsets::wait_for_pending_offsets;
-use crate::backfill::{self, Backfill, Cluster, Error, exports, padding, settings, topics};
+use crate::backfill::groups::pending::wait_for_pending_offsets;
+use crate::backfill::groups::search::{PendingOffsets, find_groups};
+use crate::backfill::{
+    self, Backfill, Blocker, Cluster, Error, Obstacle, exports, padding, repetitions, settings,
+    topics,
+};
 use crate::failback::operator::{Event, Operator};
 use crate::failback::options::Goal;
 use crate::failback::plan::Plan;
@@ -55,10 +59,18 @@ impl Exporting {
         if result.is_ok() || backfill.records_exported > 0 {
             run.show(Event::Exported { records: backfill.records_exported });
         }
-        result?;
-        let Backfill { context, partitions, .. } = backfill;
-        Box::pin(settings::relax(context, partitions)).await?;
+        let producer_ids = result?;
+        // No stored checkpoint may leave out a record that is not in a file yet.
         let open_sink = || run.operator.open_sink(Cluster::Standby);
+        let records = Box::pin(exports::export_left_out(&backfill.partitions, &open_sink)).await?;
+        if records > 0 {
+            run.show(Event::DiscardsSaved { records });
+        }
+        topics::grow_source(&backfill.context.source, &backfill.partitions).await?;
+        Box::pin(backfill.prepare_first_write(producer_ids)).await?;
+        let Backfill { context, partitions, .. } = backfill;
+        Box::pin(padding::delete_returned_padding(context, partitions, |_| true)).await?;
+        Box::pin(settings::relax(context, partitions)).await?;
         let records =
             Box::pin(exports::export_open_transactions(context, partitions, &open_sink)).await?;
         if records > 0 {
@@ -72,13 +84,13 @@ impl Exporting {
     }
 }
 
-/// Fences earlier runs, saves the records that only the source has, and stores the first
-/// checkpoints. It aborts the hanging transactions that the operator has `confirmed`.
+/// Fences earlier runs, saves the records that only the source has, and prepares the checkpoints
+/// in memory. It aborts the hanging transactions that the operator has `confirmed`.
 async fn take_over_and_export(
     backfill: &mut Backfill<'_>,
     confirmed: &[OpenTransaction],
     open_sink: OpenSink<'_>,
-) -> backfill::Result<()> {
+) -> backfill::Result<ProducerIds> {
     let producer_ids = backfill.new_producer_ids().await?;
     // No other run has this producer id, so it can identify this run too.
     backfill.run_id = producer_ids.records;
@@ -89,20 +101,27 @@ async fn take_over_and_export(
     if comparison.refusals().is_empty() {
         comparison = Box::pin(export_and_abort(backfill, comparison, open_sink)).await?;
     }
-    let mut refusals = comparison.refusals();
+    refuse_if_any(comparison.refusals())?;
     comparison.apply_to(&mut backfill.partitions);
-    let (groups, refusal) = Box::pin(backfill.choose_offsets(PendingOffsets::Ignore)).await?;
-    refusals.extend(refusal);
-    if !refusals.is_empty() {
-        return Err(Error::Refused(refusals));
-    }
+    Box::pin(make_choices(backfill)).await?;
+    Ok(producer_ids)
+}
 
-    let timeout = transactions::timeout(&backfill.context);
-    Box::pin(wait_for_pending_offsets(&backfill.context, &groups, timeout)).await?;
-    topics::grow_source(&backfill.context.source, &backfill.partitions).await?;
-    Box::pin(backfill.prepare_first_write(producer_ids)).await?;
+/// Decides about repeated transactions and the groups' offsets, or refuses the run.
+async fn make_choices(backfill: &mut Backfill<'_>) -> backfill::Result<()> {
     let Backfill { context, partitions, .. } = backfill;
-    Box::pin(padding::delete_returned_padding(context, partitions, |_| true)).await
+    // Moving a group waits for its pending offsets too, but by then the applications are down.
+    let mut groups = find_groups(context, partitions, PendingOffsets::Ignore).await?;
+    groups.retain(|group| matches!(group.obstacle, None | Some(Obstacle::MembersOnStandby)));
+    Box::pin(wait_for_pending_offsets(context, partitions, groups.iter())).await?;
+    let mut refusals = Box::pin(repetitions::decide(context, partitions)).await?;
+    let (_, refusal) = Box::pin(backfill.choose_offsets(PendingOffsets::Ignore)).await?;
+    refusals.extend(refusal);
+    refuse_if_any(refusals)
+}
+
+fn refuse_if_any(refusals: Vec<Blocker>) -> backfill::Result<()> {
+    if refusals.is_empty() { Ok(()) } else { Err(Error::Refused(refusals)) }
 }
 
 /// Saves the records that the comparison has found, and then aborts its hanging transactions.

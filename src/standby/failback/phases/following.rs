@@ -13,12 +13,13 @@ use protocol::messages::update_backfill_request::BackfillUpdate;
 
 use super::Phase;
 use super::resuming::Resuming;
+use crate::backfill;
 use crate::codes::FailbackFailure;
 use crate::failback::error::Failure;
 use crate::failback::operator::{Event, Operator};
 use crate::failback::run::{Run, RunResult};
 use crate::failback::start;
-use crate::{backfill, usage};
+use crate::usage::{self, Usage};
 
 const POLL_PAUSE: Duration = Duration::from_millis(50);
 
@@ -36,7 +37,7 @@ impl Following {
         // An application may have found the standby since the plan was made.
         Box::pin(store_phase(admin, mirror, &ids, BackfillPhase::ReadOnly)).await?;
         Box::pin(wait_until_read_only(admin, mirror, topics)).await?;
-        if !Box::pin(usage::is_unused(admin, mirror)).await? {
+        if Box::pin(usage::find(admin, mirror)).await? != Usage::Unused {
             Box::pin(store_phase(admin, mirror, &ids, BackfillPhase::Abandoned)).await?;
             return Ok(None);
         }

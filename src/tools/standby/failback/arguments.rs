@@ -46,7 +46,8 @@ pub struct CommonArguments {
     #[arg(help_heading = COPY)]
     shift_offsets: Option<String>,
     /// Whose offsets count for a group that has worked on both clusters, or that you have rewound
-    /// on Kafka; --yes alone does not choose
+    /// on Kafka. kafka also leaves out transactions that were repeated there; --yes alone does not
+    /// choose
     #[arg(long, value_name = "CLUSTER")]
     #[arg(help_heading = CONFLICTS)]
     offsets: Option<Offsets>,

@@ -90,6 +90,11 @@ impl Laptop {
         self.configuration_directory().unwrap().join("heliograph/standbys/main/connection.json")
     }
 
+    /// Makes every attempt to write a file fail.
+    pub fn lose_directory(&self) {
+        std::fs::remove_dir_all(self.home.path()).unwrap();
+    }
+
     /// The values in all complete export files.
     pub fn exported(&self) -> BTreeSet<u64> {
         let paths = self.home.path().read_dir().unwrap().map(|entry| entry.unwrap().path());

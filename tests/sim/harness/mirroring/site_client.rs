@@ -26,7 +26,7 @@ use crate::harness::clients::transactional_producer::{
 use crate::harness::simulation::{Running, WAIT_TIMEOUT};
 use crate::harness::trace::Trace;
 
-/// The transactional id of every [`SiteProducer`].
+/// The transactional id of a [`SiteProducer`], unless its client is given another one.
 pub const TRANSACTIONAL_ID: &str = "application";
 
 /// A producer whose transactions stay open for as long as a test needs.
@@ -37,6 +37,8 @@ pub struct SiteClient {
     running: Running,
     random: Entropy,
     trace: Trace,
+    transactional_id: &'static str,
+    group: &'static str,
     /// Selects the errors of coordinators that are returned instead of retried.
     is_final: fn(ErrorCode) -> bool,
 }
@@ -49,6 +51,8 @@ impl SiteClient {
             running: Arc::clone(&site.cluster.running),
             random: site.cluster.random.clone(),
             trace: site.cluster.trace.clone(),
+            transactional_id: TRANSACTIONAL_ID,
+            group: GROUP,
             is_final: |_| false,
         }
     }
@@ -56,6 +60,11 @@ impl SiteClient {
     /// Makes the client return the errors of coordinators that are not retriable.
     pub fn with_final_errors(self) -> SiteClient {
         SiteClient { is_final: |code| !code.is_retriable(), ..self }
+    }
+
+    /// Makes it the client of another application.
+    pub fn named(self, transactional_id: &'static str, group: &'static str) -> SiteClient {
+        SiteClient { transactional_id, group, ..self }
     }
 
     fn brokers(&self) -> Vec<Arc<Broker>> {
@@ -108,9 +117,9 @@ impl SiteClient {
     /// The first lookup creates the coordinator's topic.
     pub async fn find(&self, coordinator: Coordinator) -> Result<NodeId, String> {
         let request = match coordinator {
-            Coordinator::Group => FindCoordinatorRequest::for_group(GROUP),
+            Coordinator::Group => FindCoordinatorRequest::for_group(self.group),
             Coordinator::Transaction => {
-                FindCoordinatorRequest::for_key(TRANSACTION_KEY_TYPE, TRANSACTIONAL_ID)
+                FindCoordinatorRequest::for_key(TRANSACTION_KEY_TYPE, self.transactional_id)
             }
         };
         let response: FindCoordinatorResponse = self.call_any(request).await?;
@@ -134,15 +143,15 @@ impl SiteClient {
 impl Transport for SiteClient {
     fn settings(&self) -> ProducerSettings {
         ProducerSettings {
-            transactional_id: TRANSACTIONAL_ID.to_owned(),
-            group: GROUP.to_owned(),
+            transactional_id: self.transactional_id.to_owned(),
+            group: self.group.to_owned(),
             transaction_timeout: Duration::from_secs(600),
             has_own_epochs: true,
         }
     }
 
     fn note(&self, text: &str) {
-        self.trace.note(&format!("{TRANSACTIONAL_ID}: {text}"));
+        self.trace.note(&format!("{}: {text}", self.transactional_id));
     }
 
     async fn now(&self) -> TimestampMs {
@@ -173,7 +182,7 @@ impl Transport for SiteClient {
 
     async fn produce(&self, batches: BTreeMap<TopicPartition, Bytes>) -> Result<(), ErrorCode> {
         for (target, batch) in batches {
-            self.write(&target, batch, Some(TRANSACTIONAL_ID)).await?;
+            self.write(&target, batch, Some(self.transactional_id)).await?;
         }
         Ok(())
     }

@@ -39,18 +39,18 @@ enum Write {
 /// Another producer's record lies among those of the transaction.
 const INTERLEAVED: [Write; 4] = [Plain(1), InTransaction(2), Plain(3), InTransaction(4)];
 
-fn partition() -> TopicPartition {
+pub fn partition() -> TopicPartition {
     TopicPartition::new(TOPIC, 0)
 }
 
-async fn write(site: &Site, batch: BatchBuilder, value: u64) {
+pub async fn write(site: &Site, batch: BatchBuilder, value: u64) {
     let now = site.brokers()[0].host.clock.wall_time();
     let key = (value % 10).to_be_bytes();
     let batch = batch.record(now, Some(&key[..]), Some(&value.to_be_bytes()[..]));
     site.write(&partition(), batch, &[]).await.unwrap();
 }
 
-async fn values(site: &Site) -> Vec<u64> {
+pub async fn values(site: &Site) -> Vec<u64> {
     settled_records(site, 0).await.into_values().collect()
 }
 
@@ -60,7 +60,7 @@ async fn unread(site: &Site, group: &str) -> Vec<u64> {
     settled_records(site, 0).await.split_off(&offset).into_values().collect()
 }
 
-async fn forward_transactions(pair: &Pair, cleanup_policy: &str) {
+pub async fn forward_transactions(pair: &Pair, cleanup_policy: &str) {
     pair.source.set(TOPIC_RESOURCE, TOPIC, "cleanup.policy", cleanup_policy).await;
     pair.standby.set(MIRROR_RESOURCE, MIRROR, "mirror.writes", "forward").await;
     pair.standby.set(MIRROR_RESOURCE, MIRROR, config::TRANSACTIONAL_IDS, TRANSACTIONAL_ID).await;

@@ -98,6 +98,20 @@ pub async fn run(story: &Story<'_>) {
     }
 }
 
+/// The application has gone on at the source, whose records the failback must not change.
+pub async fn run_after_work_at_source(story: &Story<'_>) {
+    let pair = &story.clusters.pair;
+    let before = story.application.check(&pair.source).await;
+    let command = format!("failback --yes --offsets kafka --on {STANDBY}");
+    let tool = Arc::new(Tool::new(pair));
+    let result = Box::pin(fail_back_with_faults(story, &tool, &command)).await;
+    if result["discardedFile"].is_string() {
+        story.record(Event::RepeatedAtSource);
+    }
+    story.clusters.wait_for_copy().await;
+    assert_eq!(story.application.check(&pair.source).await.records, before.records);
+}
+
 /// Repeats the failback until it succeeds, and then waits for all late requests.
 async fn fail_back_with_faults(story: &Story<'_>, tool: &Arc<Tool>, command: &str) -> Value {
     let pair = &story.clusters.pair;

@@ -92,6 +92,8 @@ pub enum Event {
     DisasterBetweenMarkers,
     /// The standby committed records that the source has aborted.
     CommittedOnlyOnStandby,
+    /// The application repeated that work at the source, and the failback left the records out.
+    RepeatedAtSource,
 }
 
 pub struct Story<'a> {
@@ -358,7 +360,7 @@ impl Story<'_> {
             // It fails only for the connections that are held already.
             _ => {}
         }
-        let keeps_running = !self.happens(4);
+        let keeps_running = !self.happens(2);
         if !keeps_running {
             self.application.kill(&INSTANCES);
         }
@@ -368,7 +370,12 @@ impl Story<'_> {
         }
         holds.into_iter().filter(|_| self.happens(2)).for_each(Hold::lose);
         self.clusters.pair.standby.cluster.to_source.heal();
-        Box::pin(failback::run(self)).await;
+        if !keeps_running && self.happens(2) {
+            self.application.finish(&self.clusters.pair.source).await;
+            Box::pin(failback::run_after_work_at_source(self)).await;
+        } else {
+            Box::pin(failback::run(self)).await;
+        }
         self.application.finish(&self.clusters.pair.standby).await;
         self.application.check(&self.clusters.pair.source).await;
         self.clusters.wait_for_copy().await;

@@ -21,7 +21,7 @@ use crate::harness::faults::kill_plan::Moment;
 use crate::harness::mirroring::laptop::{Laptop, STANDBY};
 use crate::harness::mirroring::site::TOPIC;
 
-async fn until_shown(laptop: &Laptop, phrase: &str) {
+pub async fn until_shown(laptop: &Laptop, phrase: &str) {
     while !laptop.has_shown(phrase) {
         sleep(Duration::from_millis(1)).await;
     }

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use protocol::api::{ApiKey, Request};
+use protocol::control::TransactionEnd;
 use protocol::ids::TopicPartition;
 use serde_json::{Value, json};
 use tokio::join;
@@ -16,12 +17,13 @@ use super::complete;
 use super::incidents::STOP_APPLICATIONS;
 use super::losses::NOTICE_TIME;
 use super::plan::{Incident, Plan, Setup, Trigger};
-use super::preparation::run_with_change;
+use super::preparation::{run_with_change, until_shown};
 use super::story::{self, LAST_RESPONSES, Story};
 use crate::harness::faults::holds::Message;
 use crate::harness::faults::kill_plan::{KillPlan, Kills, Moment};
 use crate::harness::mirroring::clients::GROUP;
 use crate::harness::mirroring::site::{TOPIC, retry};
+use crate::harness::mirroring::site_client::{SiteClient, SiteProducer};
 use crate::harness::seeds::{check_seeds, seeds};
 
 /// The status and the plan both say this.
@@ -249,6 +251,46 @@ fn run_that_is_killed_while_it_moves_groups_leaves_the_choice_open() {
         Box::pin(story.fail_back("--offsets kafka")).await;
         assert_eq!(story.kafka.position(&input(), SPLIT).await, on_kafka);
     });
+}
+
+#[test]
+fn offset_in_a_transaction_that_is_open_at_the_last_check_is_replaced_only_after_an_abort() {
+    for (end, error, position) in [
+        (Some(TransactionEnd::Commit), json!("groups-committed-at-source"), 3),
+        (Some(TransactionEnd::Abort), Value::Null, 2),
+        (None, json!("offsets-pending-at-source"), 3),
+    ] {
+        story::run(1, Setup::default(), async |story| {
+            for _ in 0..4 {
+                story.applications.write(&input()).await;
+            }
+            story.kafka.commit(&input(), SPLIT, 1).await;
+            sleep(NOTICE_TIME).await;
+            Box::pin(story.fail_over("--force")).await;
+            story.standby.commit(&input(), SPLIT, 2).await;
+            let client = SiteClient::of(&story.pair.source).named("job", SPLIT);
+            let mut job = SiteProducer::start(client).await;
+            let run = story.command("failback --timeout 90s");
+            let working = async {
+                until_shown(story.laptops.last().unwrap(), STOP_APPLICATIONS).await;
+                job.send_offsets(None, &[(input(), 3)]).await.unwrap();
+                if let Some(end) = end {
+                    sleep(Duration::from_secs(10)).await;
+                    job.end(end).await.unwrap();
+                }
+            };
+            let (result, ()) = join!(run, Box::pin(working));
+            if end.is_none() {
+                job.end(TransactionEnd::Commit).await.unwrap();
+            }
+            assert_eq!(story.kafka.position(&input(), SPLIT).await, position);
+            assert_eq!(result["errors"][0]["code"], error, "{result}");
+            if !error.is_null() {
+                let next = story.command("failback").await;
+                assert_eq!(next["errors"][0]["code"], "groups-worked-on-both", "{next}");
+            }
+        });
+    }
 }
 
 /// Kills one run at a random request, which may leave the standby read-only.

@@ -16,7 +16,7 @@ use crate::failback::phases::following::Following;
 use crate::failback::phases::resuming::Resuming;
 use crate::failback::run::{Run, RunResult};
 use crate::failback::start;
-use crate::usage;
+use crate::usage::{self, Usage};
 
 pub(super) async fn plan<O: Operator>(run: &Run<'_, O>) -> RunResult<O, AfterPlanning> {
     let Run { admin, options, scope, .. } = *run;
@@ -40,7 +40,7 @@ pub(super) async fn plan<O: Operator>(run: &Run<'_, O>) -> RunResult<O, AfterPla
             && !plan.has_lost_data
             && plan.preview.is_source_complete()
             && !previews.iter().any(needs_consent)
-            && Box::pin(usage::is_unused(admin, &options.mirror)).await?;
+            && Box::pin(usage::find(admin, &options.mirror)).await? == Usage::Unused;
         let affected = previews.into_iter().filter(|it| it.deleted_at_source.minimum() > 0);
         plan.topics_with_discards = affected.map(|preview| preview.outcome.topic).collect();
     }

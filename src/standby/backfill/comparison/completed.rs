@@ -1,0 +1,66 @@
+//! Finds the transactions whose forwarded commit the failover has *completed*, and how the source
+//! has ended them. A producer has at most one, so its id names the transaction in all partitions.
+
+use std::collections::BTreeMap;
+
+use client::topic::Isolation;
+use protocol::ids::ProducerEpoch;
+
+use crate::backfill::error::Result;
+use crate::backfill::offsets::{SourceOffset, StandbyOffset};
+use crate::backfill::options::Cluster;
+use crate::backfill::topics::partition::Partition;
+
+/// What a completed transaction has written to one partition.
+pub struct CompletedPart {
+    pub epoch: ProducerEpoch,
+    pub offsets: Vec<StandbyOffset>,
+    pub at_source: Outcome,
+}
+
+/// What the source's log says about those records.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Outcome {
+    Committed,
+    Aborted,
+    /// Retention or compaction has removed them.
+    Unknown,
+    /// They lie behind an open transaction. Only a dry run does not wait for its end.
+    Unstable,
+}
+
+/// The parts by producer id. The partition must have its stranded records and disagreements.
+pub async fn find(
+    partition: &Partition,
+    source_stable_end: SourceOffset,
+) -> Result<BTreeMap<i64, CompletedPart>> {
+    let mut parts = BTreeMap::new();
+    let mut reader = partition.standby.reader(partition.spanning.offsets(), Isolation::Committed);
+    while let Some(batch) = reader.next().await? {
+        if !partition.is_completed(&batch.header) {
+            continue;
+        }
+        let part = parts.entry(batch.header.producer_id.0).or_insert(CompletedPart {
+            epoch: batch.header.producer_epoch,
+            offsets: Vec::new(),
+            at_source: Outcome::Committed,
+        });
+        for record in batch.records()? {
+            let offset = StandbyOffset::from(record?.offset);
+            part.offsets.push(offset);
+            if offset.same_at_source() >= source_stable_end {
+                part.at_source = Outcome::Unstable;
+            } else if partition.stranded.contains(&offset) {
+                part.at_source = Outcome::Unknown;
+            }
+        }
+    }
+    for disagreement in &partition.disagreements {
+        if disagreement.committed_on == Cluster::Standby
+            && let Some(part) = parts.get_mut(&disagreement.producer_id)
+        {
+            part.at_source = Outcome::Aborted;
+        }
+    }
+    Ok(parts)
+}

@@ -1,0 +1,89 @@
+//! Waits for the source's open transactions that hold offsets of the groups to move. A job that
+//! joins no group shows in no other way, and a move would replace what it is about to commit.
+
+use std::time::Duration;
+
+use client::admin::group::Group as GroupClient;
+use client::wait::Wait;
+use protocol::api::ApiKey;
+use protocol::error_code::ErrorCode;
+use protocol::messages::offset_fetch_request::{
+    OffsetFetchRequestGroup, OffsetFetchRequestTopics,
+};
+use protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
+
+use super::Group;
+use crate::backfill::comparison::transactions;
+use crate::backfill::concurrency::concurrently;
+use crate::backfill::context::Context;
+use crate::backfill::error::{Error, Result};
+use crate::backfill::event::ProgressStep;
+use crate::backfill::topics::partition::Partition;
+use crate::codes::Blocker;
+
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// Refuses the run if such a transaction does not end in time.
+pub async fn wait_for_pending_offsets(
+    context: &Context<'_>,
+    partitions: &[Partition],
+    groups: impl Iterator<Item = &Group>,
+) -> Result<()> {
+    let _step = context.events.begin(ProgressStep::AwaitingOffsets);
+    let wait = Wait::new(transactions::timeout(context), PAUSE);
+    let waits = groups.filter(|group| !group.is_share_group()).map(async |group| {
+        let (client, query) = (context.group_at_source(group), query(group, partitions));
+        let poll = || has_pending_offsets(&client, &query);
+        while context.source.retry(poll).await.map_err(Error::MoveGroup)? {
+            if !wait.pause().await {
+                return Ok(Some(group.id.clone()));
+            }
+        }
+        Ok(None)
+    });
+    let groups = Vec::from_iter(concurrently(waits).await?.into_iter().flatten());
+    if groups.is_empty() {
+        return Ok(());
+    }
+    Err(Error::Refused(vec![Blocker::OffsetsPendingAtSource { groups }]))
+}
+
+/// The partitions must be named. Among "all offsets" of a group, Kafka omits a partition whose
+/// first commit is pending.
+fn query(group: &Group, partitions: &[Partition]) -> OffsetFetchRequestGroup {
+    let inputs = partitions.iter().filter(|partition| group.commits.contains_key(&partition.id));
+    let inputs = Vec::from_iter(inputs);
+    let topics =
+        inputs.chunk_by(|a, b| a.id.topic == b.id.topic).map(|inputs| OffsetFetchRequestTopics {
+            name: inputs[0].topic.name().to_owned(),
+            topic_id: inputs[0].topic.source.id().0,
+            partition_indexes: inputs.iter().map(|input| input.index()).collect(),
+        });
+    OffsetFetchRequestGroup {
+        group_id: group.id.clone(),
+        topics: Some(topics.collect()),
+        ..Default::default()
+    }
+}
+
+async fn has_pending_offsets(
+    group: &GroupClient,
+    query: &OffsetFetchRequestGroup,
+) -> client::Result<bool> {
+    let request = |version: i16| {
+        let mut request = if version < OffsetFetchRequest::MANY_GROUPS_VERSION {
+            OffsetFetchRequest::for_single_group(query.clone())
+        } else {
+            OffsetFetchRequest { groups: vec![query.clone()], ..Default::default() }
+        };
+        request.require_stable = version >= OffsetFetchRequest::STABLE_VERSION;
+        request.into()
+    };
+    let mut response: OffsetFetchResponse =
+        group.call_versioned(ApiKey::OffsetFetch, Duration::ZERO, request).await?;
+    group.check(response.error_code, None)?;
+    let found = response.groups.pop().unwrap_or_else(|| response.into_single_group(group.id()));
+    group.check(found.error_code, None)?;
+    let mut partitions = found.topics.iter().flat_map(|topic| &topic.partitions);
+    Ok(partitions.any(|partition| partition.error_code == ErrorCode::UnstableOffsetCommit.code()))
+}
