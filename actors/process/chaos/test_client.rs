@@ -34,6 +34,9 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the last check of a wait may go on after the wait's timeout.
 const LAST_CHECK: Duration = Duration::from_secs(5);
 
+/// How often a read that has not ended checks that the log still has its offsets.
+const TRUNCATION_CHECK: Duration = Duration::from_millis(250);
+
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const FETCH_BYTES: i32 = 256 * 1024;
 
@@ -88,6 +91,16 @@ impl Deadline {
 /// A temporary error, after which a wait checks again.
 pub fn not_yet(reason: impl std::fmt::Display) -> Error {
     ErrorKind::TimedOut.because(reason.to_string())
+}
+
+/// Returns once a log ends below `end`. Its reader would wait for records that may never come.
+async fn await_truncation(topic: &Topic, partition: i32, end: i64) {
+    loop {
+        tokio::time::sleep(TRUNCATION_CHECK).await;
+        if topic.end(partition, Isolation::Uncommitted).await.is_ok_and(|current| current < end) {
+            return;
+        }
+    }
 }
 
 /// A client for one command.
@@ -185,7 +198,7 @@ impl TestClient {
     }
 
     /// Passes the batches in a range of offsets to `visit`, until that returns false. Markers are
-    /// left out.
+    /// left out. A truncation into the range is a temporary error.
     pub async fn visit_batches(
         &self,
         at: &TopicPartition,
@@ -197,14 +210,22 @@ impl TestClient {
         }
         let topic =
             Box::pin(Topic::open(self.admin.client(), &at.topic)).await.map_err(not_yet)?;
+        let truncated = Box::pin(await_truncation(&topic, at.partition.0, offsets.end));
         let reader = PartitionReader::new(&topic, at.partition.0, offsets, isolation);
         let mut reader = reader.with_fetch_bytes(FETCH_BYTES);
-        while let Some(batch) = Box::pin(reader.next()).await.map_err(not_yet)? {
-            if !batch.header.is_control() && !visit(&batch)? {
-                break;
+        let read = async {
+            while let Some(batch) = Box::pin(reader.next()).await.map_err(not_yet)? {
+                if !batch.header.is_control() && !visit(&batch)? {
+                    break;
+                }
             }
+            Ok(())
+        };
+        tokio::select! {
+            biased;
+            outcome = read => outcome,
+            () = truncated => Err(not_yet(format!("{at} was truncated while it was read"))),
         }
-        Ok(())
     }
 
     /// Passes the committed records in a range of offsets to `visit`, until that returns false.
