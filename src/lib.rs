@@ -96,6 +96,6 @@ pub use embedded::builder::ClusterBuilder;
 pub use embedded::client_files::ClientFiles;
 pub use embedded::cluster::Cluster;
 pub use embedded::error::{Error, Result};
-pub use embedded::mirrors::StartOptions;
+pub use embedded::mirrors::{AwaitOptions, StartOptions};
 pub use embedded::pair::MirroredPair;
 pub use mirror::MirroringState;

@@ -4,23 +4,25 @@
 pub mod command;
 pub(crate) mod route;
 
-use std::time::{Duration, Instant};
-
+use actors::process::chaos::test_client::{Deadline, not_yet};
 use actors::process::dev::DevCluster;
 use client::settings::ClientSettings;
+use client::text::plural;
 use mirror::MirroringState;
-use operations::admin::{MirrorAdmin, TopicOutcome};
+use operations::admin::{MirrorAdmin, TopicOutcome, TopicPreview};
+use operations::outcome::{Change, OperationError, Outcome};
 use operations::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
 use operations::rows::{ListRow, PartitionRow, PartitionState};
+use operations::selection::{self, Scope};
 use operations::start::{self, Verdict};
+use protocol::error_code::{ErrorCode, MirrorErrorCode};
 
 use self::command::{AdminCommand, AdminReport, MirrorListing, MirrorPartition};
 use crate::error::{Error, Result};
 use crate::security::Security;
 
 const CLIENT_ID: &str = "heliograph-library";
-const AWAIT_TIMEOUT: Duration = Duration::from_secs(60);
-const AWAIT_POLL: Duration = Duration::from_millis(20);
+const AWAIT_TIMEOUT_MS: u32 = 60_000;
 
 /// An ordinary client of a development cluster, to which faults and ACLs apply.
 #[derive(Debug, Clone)]
@@ -54,21 +56,23 @@ impl AdminClient {
                 report.hit.push(mirror);
             }
             AdminCommand::StartMirrorTopics { mirror, topics, exclude, discard_local_records } => {
-                let topics = TopicSelector::parse(&topics.join(","));
+                let topics = selector(&topics);
                 let request =
                     TopicRequest { exclude: &exclude, ..TopicRequest::new(&mirror, &topics) };
                 report.hit =
                     Box::pin(start_topics(&admin, &request, discard_local_records)).await?;
             }
             AdminCommand::StopMirrorTopics { mirror, topics } => {
-                let topics = TopicSelector::parse(&topics.join(","));
+                let topics = selector(&topics);
                 report.hit = names(admin.stop(&TopicRequest::new(&mirror, &topics)).await?)?;
             }
             AdminCommand::PauseMirrorTopics { mirror, topics } => {
-                report.hit = names(admin.pause(&mirror, &topics).await?)?;
+                report.hit =
+                    changed(operations::pause(&admin, &mirror, &selector(&topics)).await?)?;
             }
             AdminCommand::ResumeMirrorTopics { mirror, topics } => {
-                report.hit = names(admin.resume(&mirror, &topics).await?)?;
+                report.hit =
+                    changed(operations::resume(&admin, &mirror, &selector(&topics)).await?)?;
             }
             AdminCommand::DeleteMirror { mirror } => {
                 admin.delete(&mirror).await?;
@@ -80,35 +84,69 @@ impl AdminClient {
             AdminCommand::DescribeMirrors { mirrors } => {
                 report.partitions = Box::pin(describe(&admin, mirrors)).await?;
             }
-            AdminCommand::AwaitMirror { mirror, state } => {
+            AdminCommand::AwaitMirror { mirror, state, topics, timeout_ms } => {
                 let has_state = |partition: &MirrorPartition| partition.state == state;
-                report.partitions = self.await_mirror(&mirror, &has_state).await?;
+                report.partitions =
+                    self.await_mirror(&mirror, &topics, timeout_ms, &has_state).await?;
             }
         }
         Ok(report)
     }
 
-    /// Waits until a mirror has partitions and all of them meet `condition`, and returns them.
+    /// Waits until a mirror has `topics`, or any topic if none is given, and all their partitions
+    /// meet `condition`. Returns those partitions.
     pub async fn await_mirror(
         &self,
         mirror: &str,
+        topics: &[String],
+        timeout_ms: Option<u32>,
         condition: &(dyn Fn(&MirrorPartition) -> bool + Sync),
     ) -> Result<Vec<MirrorPartition>> {
-        let until = Instant::now() + AWAIT_TIMEOUT;
-        loop {
-            let partitions = Box::pin(describe(&self.connect(), vec![mirror.to_owned()])).await?;
-            let obstacle = match partitions.iter().find(|partition| !condition(partition)) {
-                Some(partition) => format!("{partition:?}"),
-                None if partitions.is_empty() => "no partitions".to_owned(),
-                None => return Ok(partitions),
+        let check = || async {
+            let (partitions, missing) = match Box::pin(self.describe_topics(mirror, topics)).await
+            {
+                Ok(found) => found,
+                Err(error) => return Ok(Err(error)),
             };
-            if Instant::now() >= until {
-                let why = format!("after {AWAIT_TIMEOUT:?}, mirror '{mirror}' has {obstacle}");
-                return Err(Error::TimedOut(why));
+            if let Some(topic) = missing.first() {
+                return Err(not_yet(format!("mirror '{mirror}' has no topic '{topic}'")));
             }
-            tokio::time::sleep(AWAIT_POLL).await;
-        }
+            match partitions.iter().find(|partition| !condition(partition)) {
+                Some(partition) => Err(not_yet(status(partition))),
+                None if partitions.is_empty() => {
+                    Err(not_yet(format!("mirror '{mirror}' has no topics")))
+                }
+                None => Ok(Ok(partitions)),
+            }
+        };
+        let deadline = Deadline::after(timeout_ms.or(Some(AWAIT_TIMEOUT_MS)));
+        deadline.wait(check).await.map_err(|error| Error::TimedOut(error.message))?
     }
+
+    /// The partitions of `topics`, or all, and the names and patterns that match none.
+    async fn describe_topics(
+        &self,
+        mirror: &str,
+        topics: &[String],
+    ) -> Result<(Vec<MirrorPartition>, Vec<String>)> {
+        let mut rows = self.connect().describe(Some(mirror)).await?;
+        let wanted = selector(topics);
+        let selected = selection::select(&wanted, Scope::All, &rows)?.names;
+        let missing = selection::unmatched(&wanted, &rows)?;
+        rows.retain(|row| topics.is_empty() || selected.contains(&row.topic));
+        Ok((sorted(rows), missing))
+    }
+}
+
+fn selector(topics: &[String]) -> TopicSelector {
+    TopicSelector::parse(&topics.join(","))
+}
+
+fn status(described: &MirrorPartition) -> String {
+    let MirrorPartition { mirror, topic, partition, state, lag, reason, .. } = described;
+    let lag = lag.map(|lag| format!(" with a lag of {lag}")).unwrap_or_default();
+    let reason = reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+    format!("{topic}-{partition} of mirror '{mirror}' is {state}{lag}{reason}")
 }
 
 async fn start_topics(
@@ -120,15 +158,30 @@ async fn start_topics(
     match start::if_allowed(admin, request, policy).await? {
         Verdict::Allowed(outcomes) => names(outcomes),
         Verdict::Blocked(previews) => {
-            let losing = previews.iter().filter(|preview| start::needs_consent(preview));
-            let losing = Vec::from_iter(losing.map(|preview| preview.outcome.topic.clone()));
-            if !may_discard && !losing.is_empty() {
-                return Err(Error::LocalRecords(losing));
+            let losses = String::from_iter(previews.iter().flat_map(losses));
+            if !may_discard && !losses.is_empty() {
+                let message = format!(
+                    "{losses}Nothing was started. To allow this, set discard_local_records."
+                );
+                return Err(Error::Refused { code: ErrorCode::PolicyViolation.code(), message });
             }
             // A log cannot be compared, so its preview has failed.
             names(previews.into_iter().map(|preview| preview.outcome).collect())
         }
     }
+}
+
+/// A line for each kind of record that a start would remove from a topic.
+fn losses(preview: &TopicPreview) -> impl Iterator<Item = String> {
+    let kinds = [
+        (preview.records_to_truncate, "that only this cluster has"),
+        (preview.deleted_at_source, "that the source has deleted"),
+        (preview.copied_again, "that must be copied again"),
+    ];
+    kinds.into_iter().filter(|(count, _)| count.minimum() > 0).map(|(count, kind)| {
+        let (topic, records) = (&preview.outcome.topic, plural(count, "record"));
+        format!("Topic '{topic}' would lose {records} {kind}.\n")
+    })
 }
 
 /// The partitions of the named mirrors, or of all if none is named.
@@ -139,8 +192,35 @@ async fn describe(admin: &MirrorAdmin, mut mirrors: Vec<String>) -> Result<Vec<M
     for mirror in &mirrors {
         rows.extend(admin.describe(Some(mirror)).await?);
     }
+    Ok(sorted(rows))
+}
+
+fn sorted(mut rows: Vec<PartitionRow>) -> Vec<MirrorPartition> {
     rows.sort_by_cached_key(|row| (row.mirror.clone(), row.topic.clone(), row.partition));
-    Ok(rows.into_iter().map(partition).collect())
+    rows.into_iter().map(partition).collect()
+}
+
+/// The topics that were paused or resumed, unless any was refused or a pattern selects none.
+fn changed(outcome: Outcome) -> Result<Vec<String>> {
+    let (mut code, mut lines) = (None, Vec::new());
+    for failure in outcome.failures {
+        if let OperationError::Topic(topic) = failure {
+            code.get_or_insert(topic.code);
+            lines.extend(topic.failure_line());
+        } else if let OperationError::UnmatchedPattern(pattern)
+        | OperationError::OnlyStoppedTopics(pattern) = failure
+        {
+            code.get_or_insert(MirrorErrorCode::TopicNotInMirror.code());
+            lines.push(format!("No running or paused topic of the mirror matches '{pattern}'."));
+        }
+    }
+    if let Some(code) = code {
+        return Err(Error::Refused { code, message: lines.join("\n") });
+    }
+    let Some(Change::Paused(names) | Change::Resumed(names)) = outcome.change else {
+        return Ok(Vec::new());
+    };
+    Ok(names)
 }
 
 /// The sorted names of the topics, unless any was refused.

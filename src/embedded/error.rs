@@ -13,7 +13,7 @@ pub enum Error {
     /// A chaos command was invalid, matched nothing, failed or timed out.
     #[error(transparent)]
     Chaos(#[from] chaos::Error),
-    /// The cluster refused an admin request, or some of its topics.
+    /// An admin operation was refused, or some of its topics.
     #[error("{message}")]
     Refused {
         /// The error code of Kafka or KIP-1279; with several topics, that of the first.
@@ -21,10 +21,6 @@ pub enum Error {
         /// The reason for each of them.
         message: String,
     },
-    /// No mirror topic was started, because these topics would lose records: local ones, ones that
-    /// the source has deleted, or all until they are copied again.
-    #[error("a start would discard local records of {}: set discard_local_records", .0.join(", "))]
-    LocalRecords(Vec<String>),
     /// A mirrored pair cannot catch up or fail over.
     #[error("{0}")]
     Mirror(String),

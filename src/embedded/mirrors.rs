@@ -10,10 +10,20 @@ use crate::error::{Error, Result};
 /// The options of [`Cluster::start_mirror_topics_with`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StartOptions {
-    /// Regular expressions for topics to leave out.
+    /// Regular expressions for topics to leave out. If one is already mirrored, it is stopped
+    /// (failed over), and takes writes.
     pub exclude: Vec<String>,
     /// Allows truncating records that only this cluster has, as a failback may need to.
     pub discard_local_records: bool,
+}
+
+/// The options of [`Cluster::await_mirror_with`].
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct AwaitOptions {
+    /// Names or regular expressions of the topics to wait for; by default all.
+    pub topics: Vec<String>,
+    /// 60 seconds by default.
+    pub timeout_ms: Option<u32>,
 }
 
 /// # Mirroring (KIP-1279)
@@ -51,10 +61,9 @@ impl Cluster {
     /// Starts mirroring topics, given as names or regular expressions, and makes them read-only.
     ///
     /// # Errors
-    /// [`Error::LocalRecords`] if the start would discard records of this cluster, and
-    /// [`Error::Refused`] if a log cannot be compared with the source's. In both cases no topic is
-    /// started. Also [`Error::Refused`] if the mirror does not exist, or a topic cannot be
-    /// mirrored.
+    /// [`Error::Refused`] if the start would discard records of this cluster (`POLICY_VIOLATION`),
+    /// or a log cannot be compared with the source's. In both cases no topic is started. Also if
+    /// the mirror does not exist, or a topic cannot be mirrored.
     pub fn start_mirror_topics(&self, mirror: &str, topics: &[&str]) -> Result<Vec<String>> {
         self.start_mirror_topics_with(mirror, topics, &StartOptions::default())
     }
@@ -63,7 +72,7 @@ impl Cluster {
     ///
     /// # Errors
     /// The same as for [`start_mirror_topics`](Self::start_mirror_topics), except that
-    /// [`StartOptions::discard_local_records`] rules out [`Error::LocalRecords`].
+    /// [`StartOptions::discard_local_records`] allows the loss of records.
     pub fn start_mirror_topics_with(
         &self,
         mirror: &str,
@@ -89,7 +98,7 @@ impl Cluster {
         Ok(self.administer(AdminCommand::StopMirrorTopics { mirror, topics })?.hit)
     }
 
-    /// Pauses the named topics. They stay read-only.
+    /// Pauses topics, given as names or regular expressions. They stay read-only.
     ///
     /// # Errors
     /// [`Error::Refused`] if the mirror does not exist, or a topic is not in it or is stopped.
@@ -98,7 +107,7 @@ impl Cluster {
         Ok(self.administer(AdminCommand::PauseMirrorTopics { mirror, topics })?.hit)
     }
 
-    /// Resumes the named topics where they were paused.
+    /// Resumes topics, given as names or regular expressions, where they were paused.
     ///
     /// # Errors
     /// [`Error::Refused`] if the mirror does not exist, or a topic is not in it or is stopped.
@@ -143,7 +152,23 @@ impl Cluster {
         mirror: &str,
         condition: impl Fn(&MirrorPartition) -> bool + Sync,
     ) -> Result<Vec<MirrorPartition>> {
-        self.block_on(async || self.admin_client.await_mirror(mirror, &condition).await)
+        self.await_mirror_with(mirror, &AwaitOptions::default(), condition)
+    }
+
+    /// [`await_mirror`](Self::await_mirror) with options.
+    ///
+    /// # Errors
+    /// The same as for [`await_mirror`](Self::await_mirror).
+    pub fn await_mirror_with(
+        &self,
+        mirror: &str,
+        options: &AwaitOptions,
+        condition: impl Fn(&MirrorPartition) -> bool + Sync,
+    ) -> Result<Vec<MirrorPartition>> {
+        let AwaitOptions { topics, timeout_ms } = options;
+        self.block_on(async || {
+            self.admin_client.await_mirror(mirror, topics, *timeout_ms, &condition).await
+        })
     }
 
     /// A client of this cluster at `bootstrap`, which logs in as the first user.

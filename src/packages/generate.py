@@ -34,7 +34,8 @@ TYPES = {
     "integer": ("int", "number", "int"),
     "number": ("float", "number", "float64"),
     "boolean": ("bool", "boolean", "bool"),
-    "object": ("dict[str, str]", "Record<string, string>", "map[string]string"),
+    "object": ("Mapping[str, str | float | bool]", "Record<string, string | number | boolean>",
+               "map[string]string"),
     "NodeRef": ("Target", "Target", "Target"),
     "Endpoint": ("Target", "Endpoint", "Target"),
     "Effect": ("Effect", "Effect", "Effect"),
@@ -160,7 +161,7 @@ def python(commands):
 
     yield f'''"""{HEAD}"""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Any, Literal
 
 from .arguments import Effect, NewRecord, Target, as_names, as_records

@@ -143,7 +143,7 @@ async fn typed_api_covers_the_mirror_lifecycle() {
 
     fixture.produce(fixture.id("orders", 0), "local").await;
     let refused = standby.start_mirror_topics("m", &["orders"]);
-    assert_eq!(refused, Err(Error::LocalRecords(vec!["orders".to_owned()])));
+    assert!(matches!(refused, Err(Error::Refused { code: 44, .. })), "{refused:?}");
     let options = StartOptions { discard_local_records: true, ..StartOptions::default() };
     standby.start_mirror_topics_with("m", &["orders"], &options).unwrap();
     assert_eq!(reach(MirroringState::Mirroring)[0].destination_offset, Some(0));

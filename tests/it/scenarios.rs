@@ -5,7 +5,8 @@ use std::io::{Seek, Write};
 use std::time::Duration;
 
 use heliograph::{
-    Cluster, ClusterBuilder, Command, Error, MirroredPair, NewRecord, Report, Result, StartOptions,
+    AwaitOptions, Cluster, ClusterBuilder, Command, Error, MirroredPair, NewRecord, Report,
+    Result, StartOptions,
 };
 use regex::Regex;
 use serde_json::{Value, from_value, json};
@@ -140,7 +141,8 @@ fn administer(cluster: &Cluster, step: &ScenarioStep<'_>) -> Result<Value> {
     Ok(match step.call {
         "create_mirror" => {
             let configs = second.as_object().unwrap().iter();
-            let configs = configs.map(|(key, value)| (key.as_str(), value.as_str().unwrap()));
+            let configs = Vec::from_iter(configs.map(|(key, value)| (key, text(value))));
+            let configs = configs.iter().map(|(key, value)| (key.as_str(), value.as_str()));
             cluster.create_mirror_with(mirror, &Vec::from_iter(configs)).map(|()| Value::Null)?
         }
         "start_mirror_topics" => {
@@ -157,7 +159,14 @@ fn administer(cluster: &Cluster, step: &ScenarioStep<'_>) -> Result<Value> {
         "list_mirrors" => json!(cluster.list_mirrors()?),
         "describe_mirrors" => json!(cluster.describe_mirrors(&strings(&step.options["mirrors"]))?),
         "await_mirror" => {
-            json!(cluster.await_mirror(mirror, |partition| *second == partition.state.name())?)
+            let options = AwaitOptions {
+                topics: from_value(step.options["topics"].clone()).unwrap_or_default(),
+                timeout_ms: from_value(step.options["timeout_ms"].clone()).unwrap(),
+            };
+            let partitions = cluster.await_mirror_with(mirror, &options, |partition| {
+                *second == partition.state.name()
+            });
+            json!(partitions?)
         }
         name => panic!("the library lacks {name}"),
     })

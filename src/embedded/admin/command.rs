@@ -7,6 +7,7 @@ use std::fmt::Display;
 use mirror::MirroringState;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::Value;
 use utoipa::ToSchema;
 
 /// One operation on the mirrors of a cluster. In JSON, `command` names the variant.
@@ -14,13 +15,18 @@ use utoipa::ToSchema;
 #[serde(tag = "command", rename_all = "kebab-case", deny_unknown_fields)]
 pub(crate) enum AdminCommand {
     /// Creates a mirror from its settings, which must include the source's `bootstrap.servers`.
-    CreateMirror { mirror: String, configs: BTreeMap<String, String> },
+    CreateMirror {
+        mirror: String,
+        #[serde(deserialize_with = "from_scalars")]
+        configs: BTreeMap<String, String>,
+    },
     /// Starts mirroring topics, given as names or regular expressions, and makes them read-only.
     /// Returns their names.
     StartMirrorTopics {
         mirror: String,
         topics: Vec<String>,
-        /// Regular expressions for topics to leave out.
+        /// Regular expressions for topics to leave out. If one is already mirrored, it is stopped
+        /// (failed over), and takes writes.
         #[serde(default)]
         exclude: Vec<String>,
         /// Allows truncating records that only this cluster has, as a failback may need to.
@@ -30,9 +36,9 @@ pub(crate) enum AdminCommand {
     /// Fails over topics, given as names or regular expressions, and returns their names. They
     /// take writes once they are STOPPED.
     StopMirrorTopics { mirror: String, topics: Vec<String> },
-    /// Pauses the named topics, which must be MIRRORING. They stay read-only.
+    /// Pauses MIRRORING topics, given as names or regular expressions. They stay read-only.
     PauseMirrorTopics { mirror: String, topics: Vec<String> },
-    /// Resumes the named topics, which must be PAUSED.
+    /// Resumes PAUSED topics, given as names or regular expressions.
     ResumeMirrorTopics { mirror: String, topics: Vec<String> },
     /// Deletes a mirror whose topics are all STOPPED. The topics stay.
     DeleteMirror { mirror: String },
@@ -44,13 +50,18 @@ pub(crate) enum AdminCommand {
         #[serde(default)]
         mirrors: Vec<String>,
     },
-    /// Waits up to a minute until a mirror has partitions and all are in one state, such as
-    /// MIRRORING, PAUSED or STOPPED. Returns them.
+    /// Waits until a mirror has partitions and all are in one state, such as MIRRORING, PAUSED or
+    /// STOPPED. Returns them.
     AwaitMirror {
         mirror: String,
         #[serde(deserialize_with = "from_name")]
         #[schema(value_type = String)]
         state: MirroringState,
+        /// Names or regular expressions of the topics to wait for; by default all.
+        #[serde(default)]
+        topics: Vec<String>,
+        /// 60 seconds by default.
+        timeout_ms: Option<u32>,
     },
 }
 
@@ -95,12 +106,27 @@ pub struct MirrorPartition {
     pub lag: Option<i64>,
     /// The source's leader epoch at the end of the copy, as a stop has recorded it.
     pub last_mirror_epoch: Option<i32>,
-    /// Why the partition has failed or makes no progress.
+    /// Why the partition has failed or makes no progress. A healthy one may have a remark here,
+    /// such as how many records its start has truncated.
     pub reason: Option<String>,
 }
 
 fn by_name<S: Serializer>(state: &impl Display, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.collect_str(state)
+}
+
+/// Takes numbers and booleans as their text.
+fn from_scalars<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<BTreeMap<String, String>, D::Error> {
+    let as_text = |(name, value)| match value {
+        Value::String(text) => Ok((name, text)),
+        Value::Number(_) | Value::Bool(_) => Ok((name, value.to_string())),
+        Value::Null | Value::Array(_) | Value::Object(_) => {
+            Err(D::Error::custom(format!("'{name}' must be a string, a number or a boolean")))
+        }
+    };
+    BTreeMap::<String, Value>::deserialize(deserializer)?.into_iter().map(as_text).collect()
 }
 
 fn from_name<'de, D: Deserializer<'de>>(deserializer: D) -> Result<MirroringState, D::Error> {

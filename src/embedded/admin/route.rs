@@ -28,7 +28,7 @@ struct AdminError {
     kind: ErrorKind,
     /// It names each topic that was refused.
     message: String,
-    /// The error code with which a broker has responded; with several topics, that of the first.
+    /// Kafka's error code if the operation was refused; with several topics, that of the first.
     code: Option<i16>,
 }
 

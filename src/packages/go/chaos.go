@@ -34,7 +34,7 @@ type ChaosError struct {
 	// Kind is the reason, such as "no-match", "invalid" or "timed-out".
 	Kind    string
 	Message string
-	// Code is Kafka's error code if a broker has refused an operation on a mirror, and otherwise 0.
+	// Code is Kafka's error code if an operation on a mirror was refused, and otherwise 0.
 	Code int
 }
 

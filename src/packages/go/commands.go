@@ -350,7 +350,8 @@ func (c *Cluster) CreateMirror(t testing.TB, mirror string, configs map[string]s
 // Its options:
 //   - [WithDiscardLocalRecords]: allows truncating records that only this cluster has, as a
 //     failback may need to.
-//   - [WithExclude]: regular expressions for topics to leave out.
+//   - [WithExclude]: regular expressions for topics to leave out. If one is already mirrored, it
+//     is stopped (failed over), and takes writes.
 func (c *Cluster) StartMirrorTopics(t testing.TB, mirror string, topics []string, options ...CommandOption) []string {
 	t.Helper()
 	return c.Chaos.send(t, "start-mirror-topics", map[string]any{"mirror": mirror, "topics": topics}, options...).Hit
@@ -363,13 +364,14 @@ func (c *Cluster) StopMirrorTopics(t testing.TB, mirror string, topics []string)
 	return c.Chaos.send(t, "stop-mirror-topics", map[string]any{"mirror": mirror, "topics": topics}).Hit
 }
 
-// PauseMirrorTopics pauses the named topics, which must be MIRRORING. They stay read-only.
+// PauseMirrorTopics pauses MIRRORING topics, given as names or regular expressions. They stay
+// read-only.
 func (c *Cluster) PauseMirrorTopics(t testing.TB, mirror string, topics []string) []string {
 	t.Helper()
 	return c.Chaos.send(t, "pause-mirror-topics", map[string]any{"mirror": mirror, "topics": topics}).Hit
 }
 
-// ResumeMirrorTopics resumes the named topics, which must be PAUSED.
+// ResumeMirrorTopics resumes PAUSED topics, given as names or regular expressions.
 func (c *Cluster) ResumeMirrorTopics(t testing.TB, mirror string, topics []string) []string {
 	t.Helper()
 	return c.Chaos.send(t, "resume-mirror-topics", map[string]any{"mirror": mirror, "topics": topics}).Hit
@@ -396,11 +398,15 @@ func (c *Cluster) DescribeMirrors(t testing.TB, options ...CommandOption) []Mirr
 	return c.Chaos.send(t, "describe-mirrors", map[string]any{}, options...).Partitions
 }
 
-// AwaitMirror waits up to a minute until a mirror has partitions and all are in one state, such as
-// MIRRORING, PAUSED or STOPPED. Returns them.
-func (c *Cluster) AwaitMirror(t testing.TB, mirror string, state string) []MirrorPartition {
+// AwaitMirror waits until a mirror has partitions and all are in one state, such as MIRRORING,
+// PAUSED or STOPPED. Returns them.
+//
+// Its options:
+//   - [WithTimeout]: 60 seconds by default.
+//   - [WithTopics]: names or regular expressions of the topics to wait for; by default all.
+func (c *Cluster) AwaitMirror(t testing.TB, mirror string, state string, options ...CommandOption) []MirrorPartition {
 	t.Helper()
-	return c.Chaos.send(t, "await-mirror", map[string]any{"mirror": mirror, "state": state}).Partitions
+	return c.Chaos.send(t, "await-mirror", map[string]any{"mirror": mirror, "state": state}, options...).Partitions
 }
 
 // WithBase64 is an option of [Cluster.Produce], [Cluster.Consume].
@@ -490,7 +496,7 @@ func WithShare(share float64) CommandOption {
 
 // WithTimeout is an option of [Chaos.Inject], [Chaos.AwaitRule], [Chaos.Rebalance],
 // [Chaos.UndoAll], [Chaos.Redeliver], [Cluster.AwaitGroup], [Cluster.Clear], [Cluster.Consume],
-// [Cluster.AwaitRecords], [Cluster.AwaitIdle].
+// [Cluster.AwaitRecords], [Cluster.AwaitIdle], [Cluster.AwaitMirror].
 func WithTimeout(timeout time.Duration) CommandOption {
 	return CommandOption{"timeout_ms", timeout.Milliseconds()}
 }
@@ -500,7 +506,7 @@ func WithTopic(topic string) CommandOption {
 	return CommandOption{"topic", topic}
 }
 
-// WithTopics is an option of [Cluster.Clear].
+// WithTopics is an option of [Cluster.Clear], [Cluster.AwaitMirror].
 func WithTopics(topics ...string) CommandOption {
 	return CommandOption{"topics", topics}
 }

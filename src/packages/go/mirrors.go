@@ -24,5 +24,6 @@ type MirrorPartition struct {
 	// LastMirrorEpoch is the source's leader epoch at the end of the copy, once it has stopped.
 	LastMirrorEpoch *int `json:"last_mirror_epoch"`
 	// Reason says why the partition has failed or makes no progress.
+	// A healthy one may have a remark.
 	Reason string `json:"reason"`
 }

@@ -20,6 +20,9 @@ function asRecords(given) {
 function renameKeys(value, rename) {
   if (Array.isArray(value)) return value.map(item => renameKeys(item, rename))
   if (!isObject(value)) return value
+  if (value instanceof RegExp) {
+    throw new TypeError(`a command cannot contain the RegExp ${value}: give a string`)
+  }
   if (ArrayBuffer.isView(value)) {
     throw new TypeError('a command cannot contain bytes: give text, or base64 with base64: true')
   }

@@ -185,21 +185,22 @@ export class Controls {
    * partition. */
   moveCoordinator(name: string, node: Target): Hit
   /** Creates a mirror from its settings, which must include the source's `bootstrap.servers`. */
-  createMirror(mirror: string, configs: Record<string, string>): Hit
+  createMirror(mirror: string, configs: Record<string, string | number | boolean>): Hit
   /** Starts mirroring topics, given as names or regular expressions, and makes them read-only.
    * Returns their names. */
   startMirrorTopics(mirror: string, topics: string | readonly string[], options?: {
     /** Allows truncating records that only this cluster has, as a failback may need to. */
     discardLocalRecords?: boolean
-    /** Regular expressions for topics to leave out. */
+    /** Regular expressions for topics to leave out. If one is already mirrored, it is stopped
+     * (failed over), and takes writes. */
     exclude?: string | readonly string[]
   }): Hit
   /** Fails over topics, given as names or regular expressions, and returns their names. They take
    * writes once they are STOPPED. */
   stopMirrorTopics(mirror: string, topics: string | readonly string[]): Hit
-  /** Pauses the named topics, which must be MIRRORING. They stay read-only. */
+  /** Pauses MIRRORING topics, given as names or regular expressions. They stay read-only. */
   pauseMirrorTopics(mirror: string, topics: string | readonly string[]): Hit
-  /** Resumes the named topics, which must be PAUSED. */
+  /** Resumes PAUSED topics, given as names or regular expressions. */
   resumeMirrorTopics(mirror: string, topics: string | readonly string[]): Hit
   /** Deletes a mirror whose topics are all STOPPED. The topics stay. */
   deleteMirror(mirror: string): Hit
@@ -210,7 +211,12 @@ export class Controls {
     /** By default all. */
     mirrors?: string | readonly string[]
   }): Promise<MirrorPartition[]>
-  /** Waits up to a minute until a mirror has partitions and all are in one state, such as
-   * MIRRORING, PAUSED or STOPPED. Returns them. */
-  awaitMirror(mirror: string, state: string): Promise<MirrorPartition[]>
+  /** Waits until a mirror has partitions and all are in one state, such as MIRRORING, PAUSED or
+   * STOPPED. Returns them. */
+  awaitMirror(mirror: string, state: string, options?: {
+    /** 60 seconds by default. */
+    timeoutMs?: number
+    /** Names or regular expressions of the topics to wait for; by default all. */
+    topics?: string | readonly string[]
+  }): Promise<MirrorPartition[]>
 }

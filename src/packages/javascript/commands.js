@@ -157,8 +157,8 @@ class Controls {
   describeMirrors(options) {
     return this.chaos.report('describe-mirrors', { ...options, mirrors: asNames(options?.mirrors) }).then(({ partitions = [] }) => partitions)
   }
-  awaitMirror(mirror, state) {
-    return this.chaos.report('await-mirror', { mirror, state }).then(({ partitions = [] }) => partitions)
+  awaitMirror(mirror, state, options) {
+    return this.chaos.report('await-mirror', { mirror, state, ...options, topics: asNames(options?.topics) }).then(({ partitions = [] }) => partitions)
   }
 }
 

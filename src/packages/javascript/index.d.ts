@@ -11,7 +11,7 @@ export class HeliographError extends Error {}
 /** A command was refused. */
 export class ChaosError extends HeliographError {
   readonly kind: 'invalid' | 'unauthorized' | 'forbidden' | 'no-match' | 'failed' | 'timed-out'
-  /** Kafka's error code, if a broker has refused an operation on a mirror. */
+  /** Kafka's error code, if an operation on a mirror was refused. */
   readonly code: number | undefined
 }
 
@@ -201,7 +201,7 @@ export interface MirrorPartition {
   lag: number | null
   /** The source's leader epoch at the end of the copy, as a stop has recorded it. */
   lastMirrorEpoch: number | null
-  /** Why the partition has failed or makes no progress. */
+  /** Why the partition has failed or makes no progress. A healthy one may have a remark. */
   reason: string | null
 }
 

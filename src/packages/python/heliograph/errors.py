@@ -12,7 +12,7 @@ class ChaosError(HeliographError):
         super().__init__(kind, message)
         self.kind = kind
         self.message = message
-        #: Kafka's error code, if a broker has refused an operation on a mirror.
+        #: Kafka's error code, if an operation on a mirror was refused.
         self.code = code
 
     def __str__(self) -> str:

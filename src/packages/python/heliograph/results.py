@@ -51,7 +51,7 @@ class MirrorPartition(TypedDict):
     lag: int | None
     #: The source's leader epoch at the end of the copy, as a stop has recorded it.
     last_mirror_epoch: int | None
-    #: Why the partition has failed or makes no progress.
+    #: Why the partition has failed or makes no progress. A healthy one may have a remark.
     reason: str | None
 
 

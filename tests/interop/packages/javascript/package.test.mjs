@@ -25,12 +25,13 @@ test('a binary that is missing or hangs is reported', async t => {
   await failsWith(Cluster.start({ timeoutMs: 50 }), /not ready within/)
 })
 
-test('a failed tool and a stopped cluster are reported', async t => {
+test('a failed tool, a RegExp and a stopped cluster are reported', async t => {
   const cluster = await Cluster.start({ nodes: 1 })
   t.after(() => cluster.stop())
   await failsWith(cluster.run('kafka-mirrors', ['--nonsense']), /exit code 1:\n.*--nonsense/)
   await failsWith(cluster.run('kafka-mirrors', ['--describe', '--watch'], { timeoutMs: 100 }),
     /did not end within/)
+  await assert.rejects(cluster.startMirrorTopics('main', /ord.*/), /RegExp .*: give a string/)
   await cluster.stop()
   await failsWith(cluster.chaos.status(), /does not respond/)
 })

@@ -183,7 +183,7 @@ func translate(arg any, wanted reflect.Type) any {
 	case map[string]string:
 		settings := map[string]string{}
 		for key, value := range arg.(map[string]any) {
-			settings[key] = value.(string)
+			settings[key] = fmt.Sprint(value)
 		}
 		return settings
 	case []heliograph.NewRecord:

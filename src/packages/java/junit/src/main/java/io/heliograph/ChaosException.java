@@ -24,7 +24,7 @@ public final class ChaosException extends HeliographException {
         return kind;
     }
 
-    /** Kafka's error code, if a broker has refused an operation on a mirror. */
+    /** Kafka's error code, if an operation on a mirror was refused. */
     public OptionalInt code() {
         return code == null ? OptionalInt.empty() : OptionalInt.of(code);
     }

@@ -335,7 +335,7 @@ public final class Cluster implements AutoCloseable {
     }
 
     /** Creates a mirror from its settings, which must include the source's bootstrap.servers. */
-    public void createMirror(String mirror, Map<String, String> configs) {
+    public void createMirror(String mirror, Map<String, ?> configs) {
         administer("create-mirror", Map.of("mirror", mirror, "configs", configs));
     }
 
@@ -363,12 +363,12 @@ public final class Cluster implements AutoCloseable {
         return changeTopics("stop-mirror-topics", mirror, topics);
     }
 
-    /** Pauses the named topics, which must be MIRRORING. They stay read-only. */
+    /** Pauses MIRRORING topics, given as names or regular expressions. They stay read-only. */
     public List<String> pauseMirrorTopics(String mirror, Collection<String> topics) {
         return changeTopics("pause-mirror-topics", mirror, topics);
     }
 
-    /** Resumes the named topics, which must be PAUSED. */
+    /** Resumes PAUSED topics, given as names or regular expressions. */
     public List<String> resumeMirrorTopics(String mirror, Collection<String> topics) {
         return changeTopics("resume-mirror-topics", mirror, topics);
     }
@@ -400,7 +400,25 @@ public final class Cluster implements AutoCloseable {
      * MIRRORING, PAUSED or STOPPED. Returns them.
      */
     public List<MirrorPartition> awaitMirror(String mirror, String state) {
-        var report = administer("await-mirror", Map.of("mirror", mirror, "state", state));
+        return awaitMirror(mirror, state, List.of());
+    }
+
+    /** Like {@link #awaitMirror(String, String)}, with a time limit. */
+    public List<MirrorPartition> awaitMirror(String mirror, String state, Duration timeout) {
+        return awaitMirror(mirror, state, List.of(), timeout);
+    }
+
+    /** Waits only for these topics, given as names or regular expressions. None selects all. */
+    public List<MirrorPartition> awaitMirror(String mirror, String state,
+            Collection<String> topics) {
+        return awaitMirror(mirror, state, topics, Duration.ofMinutes(1));
+    }
+
+    /** Like {@link #awaitMirror(String, String, Collection)}, with a time limit. */
+    public List<MirrorPartition> awaitMirror(String mirror, String state,
+            Collection<String> topics, Duration timeout) {
+        var report = administer("await-mirror", Map.of("mirror", mirror, "state", state,
+                "topics", List.copyOf(topics), "timeout_ms", timeout.toMillis()));
         return Json.objects(report.get("partitions"), MirrorPartition::of);
     }
 

@@ -9,7 +9,8 @@ import java.util.Map;
  * @param sourceOffset the source's end offset, when the source last responded
  * @param destinationOffset the end offset of the copy
  * @param lastMirrorEpoch the source's leader epoch at the end of the copy, once it has stopped
- * @param reason why the partition has failed or makes no progress, or null
+ * @param reason why the partition has failed or makes no progress, a remark on a healthy one,
+ *     or null
  */
 public record MirrorPartition(String mirror, String topic, int partition, String state,
         Long sourceOffset, Long destinationOffset, Long lag, Integer lastMirrorEpoch,

@@ -17,7 +17,10 @@ public final class StartMirrorTopicsOptions {
         this.mayDiscard = mayDiscard;
     }
 
-    /** Leaves out the topics that match these regular expressions. */
+    /**
+     * Leaves out the topics that match these regular expressions. If one is already mirrored, it
+     * is stopped (failed over), and takes writes.
+     */
     public StartMirrorTopicsOptions exclude(String... patterns) {
         return new StartMirrorTopicsOptions(List.of(patterns), mayDiscard);
     }
