@@ -122,6 +122,25 @@ def test_admin_operations_log_in_on_the_admin_port_and_log_no_password(monkeypat
     assert "source-secret" not in cluster.output
 
 
+@pytest.mark.long
+def test_consume_returns_while_a_start_truncates_the_log(monkeypatch):
+    """About one read in six finds the log's end before the truncation, and fetches after it."""
+    monkeypatch.setenv("HELIOGRAPH_BIN", str(harness.heliograph_binary()))
+    with heliograph.Cluster(1, topics={"orders": 1}) as source, heliograph.Cluster(1) as copy:
+        source.produce("orders", "copied")
+        copy.create_mirror("main", {"bootstrap.servers": source.bootstrap})
+        copy.start_mirror_topics("main", "orders")
+        copy.await_records("orders", 1)
+        for _ in range(50):
+            copy.await_mirror("main", "MIRRORING")
+            copy.stop_mirror_topics("main", "orders")
+            copy.await_mirror("main", "STOPPED")
+            copy.produce("orders", "local")
+            copy.start_mirror_topics("main", "orders", discard_local_records=True)
+            copy.describe_mirrors()
+            assert copy.consume("orders")[0]["value"] == "copied"
+
+
 def test_scenarios_use_every_command_and_option_of_the_http_api(commands):
     for command in commands:
         uses = [step for step in STEPS if step["call"] == command.name.replace("-", "_")
