@@ -193,7 +193,7 @@ impl<'a> Backfill<'a> {
         }
         let mut refusals = comparison.refusals();
         comparison.apply_to(partitions);
-        refusals.extend(Box::pin(repetitions::decide(context, partitions)).await?);
+        refusals.extend(Box::pin(repetitions::decide(context, partitions, None)).await?);
         Box::pin(pass::count_all(context, partitions)).await?;
         let round_trip = Box::pin(records::estimate::measure_round_trip(&context.source)).await?;
         let (mut groups, refusal) = Box::pin(self.choose_offsets(PendingOffsets::Ignore)).await?;

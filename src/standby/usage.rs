@@ -1,6 +1,6 @@
 //! Finds out from the standby alone whether anybody has used it since its failover.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use client::topic::{Isolation, PartitionReader, Topic};
@@ -23,7 +23,8 @@ pub enum Usage {
     /// Only such a standby can follow the source again while applications keep running there.
     Unused,
     /// No client has used it, but the failover has completed forwarded commits with records. The
-    /// source may have aborted those.
+    /// source may have aborted those. Even if it has not, following it would truncate their
+    /// markers, and a failover at that moment would abort them.
     CompletedCommits,
     Used,
 }
@@ -36,39 +37,52 @@ pub async fn find(admin: &MirrorAdmin, mirror: &str) -> Result<Usage, Error> {
     stopped.retain(|row| row.has_left_source() && !excluded.matches(&row.topic));
     Ok(if !Box::pin(has_had_no_clients(admin, mirror, &settings, &stopped)).await? {
         Usage::Used
-    } else if Box::pin(has_completed_commits(admin, &stopped)).await? {
+    } else if !Box::pin(completed_commits(admin, &stopped)).await?.is_empty() {
         Usage::CompletedCommits
     } else {
         Usage::Unused
     })
 }
 
-/// Whether the failover has written a commit marker.
-async fn has_completed_commits(
+/// By producer id, the topics to which the failover has written a commit marker.
+pub(crate) async fn completed_commits(
     admin: &MirrorAdmin,
     stopped: &[PartitionRow],
-) -> Result<bool, Error> {
+) -> Result<BTreeMap<i64, BTreeSet<String>>, Error> {
     let markers = |row: &PartitionRow| {
         let first = row.stop.mirrored_end().max(row.destination.start_offset.unwrap_or(0));
-        first..row.destination.end_offset.unwrap_or(0)
+        first..row.destination.end_offset.min(row.stop.failover.log_end_offset).unwrap_or(0)
     };
     let mut by_topic = BTreeMap::<_, Vec<_>>::new();
     for row in stopped.iter().filter(|row| !markers(row).is_empty()) {
         by_topic.entry(row.topic.clone()).or_default().push(row);
     }
     if by_topic.is_empty() {
-        return Ok(false);
+        return Ok(BTreeMap::new());
     }
     let names = Vec::from_iter(by_topic.keys().cloned());
     let topics = Topic::open_all(admin.client(), &names).await;
     let topics = topics.into_iter().collect::<client::Result<Vec<_>>>()?;
     let logs = topics.iter().zip(by_topic.values());
     let logs = logs.flat_map(|(topic, rows)| rows.iter().map(move |row| (topic, *row)));
-    let searches = logs.map(|(topic, row)| has_commit_marker(topic, row.partition, markers(row)));
-    Ok(concurrently(searches).await?.contains(&true))
+    let searches = logs.map(async |(topic, row)| {
+        Ok((&row.topic, committing_producers(topic, row.partition, markers(row)).await?))
+    });
+    let mut found = BTreeMap::<_, BTreeSet<_>>::new();
+    for (topic, producers) in concurrently(searches).await? {
+        for producer in producers {
+            found.entry(producer).or_default().insert(topic.clone());
+        }
+    }
+    Ok(found)
 }
 
-async fn has_commit_marker(topic: &Topic, index: i32, offsets: Range<i64>) -> Result<bool, Error> {
+async fn committing_producers(
+    topic: &Topic,
+    index: i32,
+    offsets: Range<i64>,
+) -> Result<Vec<i64>, Error> {
+    let mut producers = Vec::new();
     let mut reader = PartitionReader::new(topic, index, offsets, Isolation::Uncommitted);
     while let Some(batch) = reader.next().await? {
         if batch.header.is_control()
@@ -76,10 +90,10 @@ async fn has_commit_marker(topic: &Topic, index: i32, offsets: Range<i64>) -> Re
                 ControlRecord::of_batch(&batch)?
             && end == TransactionEnd::Commit
         {
-            return Ok(true);
+            producers.push(batch.header.producer_id.0);
         }
     }
-    Ok(false)
+    Ok(producers)
 }
 
 /// Whether the mirror has failed over, and has got no record, partition or topic since. In

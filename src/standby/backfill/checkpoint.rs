@@ -260,11 +260,9 @@ impl Checkpoint {
         self.shift = Some(Shift::Stranded);
     }
 
-    /// Leaves out a producer's completed transaction. `first_stranded` is the first of the
-    /// stranded records that remain.
-    pub fn leave_out(&mut self, producer: i64, first_stranded: Option<StandbyOffset>) {
+    /// Begins with the first stranded record that remains after a transaction is left out.
+    pub fn change_first_stranded(&mut self, first_stranded: Option<StandbyOffset>) {
         debug_assert!(!self.has_begun_writing(), "sequences would change their records");
-        self.left_out_producers.insert(producer);
         self.first_stranded = first_stranded;
         self.next = first_stranded.unwrap_or(self.next.max(self.start));
         self.shift.take_if(|shift| *shift == Shift::Stranded && first_stranded.is_none());

@@ -72,6 +72,11 @@ impl Group {
         self.commits.get(id).map(|commit| StandbyOffset::new(commit.offset))
     }
 
+    /// Whether its move sets its offset in this partition.
+    fn moves_in(&self, id: &TopicPartition) -> bool {
+        self.commits.contains_key(id) && !self.left_alone.contains(id)
+    }
+
     /// Whether it will never be moved, so that a drain does not wait for it.
     pub fn is_left_out(&self) -> bool {
         matches!(

@@ -23,7 +23,8 @@ pub struct Options {
     /// repeated transactions, which are left out if the source is preferred.
     pub preferred_offsets: Option<Cluster>,
     /// Whether to go on despite conflicting schemas, lost records that would follow newer ones,
-    /// commits that a restore has skipped, or repeated transactions that are partly copied.
+    /// commits that a restore has skipped, transactions that the selection of topics splits, or
+    /// repeated transactions that cannot be left out.
     pub is_forced: bool,
     /// Topics that may stay on the standby although they have changed since the failover.
     pub left_behind: Vec<String>,

@@ -4,21 +4,28 @@
 //! The operator chooses. A transaction is left out with its offsets, so that its group repeats at
 //! the source whatever it has not repeated yet. The choice is final once a checkpoint has it, or
 //! has announced a write, because each record's sequence depends on the records before it.
+//!
+//! Records and offsets must not part. A run therefore takes all topics of a transaction or none,
+//! and leaves a transaction out only if it can hold back every one of its offsets.
 
 mod evidence;
+mod history;
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use client::topic::Isolation;
 use mirror::problem::List;
 use protocol::ids::ProducerEpoch;
 
 use self::evidence::Evidence;
 use super::comparison::completed::Outcome;
+use super::comparison::stranded;
 use super::context::Context;
 use super::error::Result;
 use super::offsets::StandbyOffset;
 use super::options::Cluster;
+use super::report::Warnings;
 use super::topics::partition::Partition;
 use crate::codes::{Blocker, FailbackDetail, FailbackNote};
 
@@ -31,40 +38,77 @@ enum Decision {
     NeedsChoice,
     /// It can only be written, and the operator has not agreed to that.
     PartlyCopied,
+    /// The same, because the run could not hold back all its offsets.
+    NotWhole,
+    /// The operator has confirmed a plan that did not say what happens to it.
+    Unconfirmed,
 }
 
 /// Applies the operator's choice to the checkpoints in memory, and returns the reasons to refuse
 /// the run. The checkpoints must not be stored before the records that they leave out are saved.
-pub async fn decide(context: &Context<'_>, partitions: &mut [Partition]) -> Result<Vec<Blocker>> {
-    let candidates = candidates(partitions);
-    if candidates.is_empty() {
+/// A real run passes the warnings of the plan that the operator has `confirmed`.
+pub async fn decide(
+    context: &Context<'_>,
+    partitions: &mut [Partition],
+    confirmed: Option<&Warnings>,
+) -> Result<Vec<Blocker>> {
+    let (options, candidates) = (&context.options, candidates(partitions));
+    if candidates.is_empty() && (options.are_frozen || !context.forwards_transactions) {
         return Ok(Vec::new());
     }
-    let (mut refusals, mut decided) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
-    for (producer, evidence) in Box::pin(evidence::find(context, partitions, &candidates)).await? {
+    let findings = Box::pin(evidence::find(context, partitions, &candidates)).await?;
+    if !findings.missing_topics.is_empty() && !options.is_forced {
+        let topics = Vec::from_iter(findings.missing_topics);
+        return Ok(vec![Blocker::TransactionsSplit { topics }]);
+    }
+    let mut decided = BTreeMap::<_, Vec<_>>::new();
+    for (producer, evidence) in findings.by_producer {
         let has_begun = partitions.iter().any(|partition| {
             partition.completed.contains_key(&producer) && partition.checkpoint.has_begun_writing()
         });
-        let decision = match context.options.preferred_offsets {
+        let mut decision = match options.preferred_offsets {
             _ if is_left_out(partitions, producer) => Decision::LeftOutEarlier,
             _ if !evidence.has_worked_at_source => continue,
             Some(Cluster::Standby) => Decision::Write,
-            Some(Cluster::Source) if !has_begun => Decision::LeaveOut,
-            Some(Cluster::Source) if context.options.is_forced => Decision::Write,
-            None if !has_begun => Decision::NeedsChoice,
-            Some(Cluster::Source) | None => Decision::PartlyCopied,
+            Some(Cluster::Source) if !has_begun && evidence.is_whole => Decision::LeaveOut,
+            Some(Cluster::Source) if options.is_forced => Decision::Write,
+            _ if has_begun => Decision::PartlyCopied,
+            None if evidence.is_whole => Decision::NeedsChoice,
+            Some(Cluster::Source) | None => Decision::NotWhole,
         };
+        let entry = (producer, decision == Decision::Write);
+        context.warnings.borrow_mut().repeated_transactions.insert(entry);
+        if matches!(decision, Decision::LeaveOut | Decision::Write)
+            && confirmed.is_some_and(|plan| !plan.repeated_transactions.contains(&entry))
+        {
+            decision = Decision::Unconfirmed;
+        }
         decided.entry(decision).or_default().push(describe(partitions, producer, &evidence));
         if matches!(decision, Decision::LeaveOut | Decision::LeftOutEarlier) {
             for partition in &mut *partitions {
                 Box::pin(leave_out(partition, producer, &evidence)).await?;
             }
-            let missing = evidence.readers.into_iter().filter(|(_, offset)| offset.is_none());
-            refusals.extend(missing.map(|((group, partition), _)| {
-                Blocker::NoOffsetToRepeatFrom { group, partition }
-            }));
         }
     }
+    let mut refusals = report(context, decided);
+    for Partition { id, checkpoint, .. } in &*partitions {
+        for group in &checkpoint.repeating_groups {
+            let reader = (group.clone(), id.clone());
+            if findings.at_source.get(&reader) == Some(&None) {
+                let (group, partition) = reader;
+                refusals.push(Blocker::NoOffsetToRepeatFrom { group, partition });
+            }
+        }
+    }
+    Ok(refusals)
+}
+
+/// Warns of the decisions that are made, and returns the others as refusals.
+fn report(
+    context: &Context<'_>,
+    decided: BTreeMap<Decision, Vec<FailbackDetail>>,
+) -> Vec<Blocker> {
+    let mut refusals = Vec::new();
     for (decision, transactions) in decided {
         let transactions = List::complete(transactions);
         match decision {
@@ -77,17 +121,24 @@ pub async fn decide(context: &Context<'_>, partitions: &mut [Partition]) -> Resu
             Decision::PartlyCopied => {
                 refusals.push(Blocker::TransactionsPartlyCopied { transactions })
             }
+            Decision::NotWhole => refusals.push(Blocker::TransactionsNotWhole { transactions }),
+            Decision::Unconfirmed => {
+                refusals.push(Blocker::TransactionsNotInPlan { transactions })
+            }
         }
     }
-    Ok(refusals)
+    refusals
 }
 
-/// The producers of the completed transactions that are left out, or have records left to write.
+/// The producers of the completed transactions that are left out, or may have records to write.
 fn candidates(partitions: &[Partition]) -> BTreeMap<i64, ProducerEpoch> {
     let mut candidates = BTreeMap::new();
     for Partition { completed, stranded, checkpoint, .. } in partitions {
-        let is_due =
-            |offset: &StandbyOffset| *offset >= checkpoint.next && stranded.contains(offset);
+        // A record that another transaction has replaced is due once that one is left out.
+        let may_change = !stranded.is_empty() && !checkpoint.has_begun_writing();
+        let is_due = |offset: &StandbyOffset| {
+            may_change || (*offset >= checkpoint.next && stranded.contains(offset))
+        };
         for (producer, part) in completed {
             if checkpoint.left_out_producers.contains(producer)
                 || (part.at_source != Outcome::Unstable && part.offsets.iter().any(is_due))
@@ -96,8 +147,9 @@ fn candidates(partitions: &[Partition]) -> BTreeMap<i64, ProducerEpoch> {
             }
         }
     }
+    // No application repeats what the source has committed, even if it has lost some markers.
     candidates.retain(|&producer, _| {
-        is_left_out(partitions, producer) || !has_lost_marker(partitions, producer)
+        is_left_out(partitions, producer) || !has_outcome(partitions, producer, Outcome::Committed)
     });
     candidates
 }
@@ -107,18 +159,16 @@ fn is_left_out(partitions: &[Partition], producer: i64) -> bool {
     partitions.iter().any(|partition| partition.checkpoint.left_out_producers.contains(&producer))
 }
 
-/// Whether the source has committed the transaction in only some partitions. No application
-/// repeats such a transaction.
-fn has_lost_marker(partitions: &[Partition], producer: i64) -> bool {
-    let parts = partitions.iter().filter_map(|partition| partition.completed.get(&producer));
-    let outcomes = Vec::from_iter(parts.map(|part| part.at_source));
-    outcomes.contains(&Outcome::Committed) && outcomes.contains(&Outcome::Aborted)
+/// Whether any partition of the source shows this outcome of a producer's completed transaction.
+fn has_outcome(partitions: &[Partition], producer: i64, outcome: Outcome) -> bool {
+    let mut parts = partitions.iter().filter_map(|partition| partition.completed.get(&producer));
+    parts.any(|part| part.at_source == outcome)
 }
 
 fn describe(partitions: &[Partition], producer: i64, evidence: &Evidence) -> FailbackDetail {
     let written =
         partitions.iter().filter(|partition| partition.completed.contains_key(&producer));
-    let mut groups = Vec::from_iter(evidence.readers.keys().map(|(group, _)| group.clone()));
+    let mut groups = Vec::from_iter(evidence.readers.iter().map(|(group, _)| group.clone()));
     groups.dedup();
     FailbackDetail::RepeatedTransaction {
         producer,
@@ -133,14 +183,18 @@ fn describe(partitions: &[Partition], producer: i64, evidence: &Evidence) -> Fai
 
 /// Takes a transaction's records and offsets out of the backfill of one partition.
 async fn leave_out(partition: &mut Partition, producer: i64, evidence: &Evidence) -> Result<()> {
-    let Partition { id, source, completed, stranded, checkpoint, totals, .. } = partition;
-    let readers = evidence.readers.keys().filter(|(_, input)| input == id);
+    let Partition { id, completed, checkpoint, .. } = partition;
+    let readers = evidence.readers.iter().filter(|(_, input)| input == id);
     checkpoint.repeating_groups.extend(readers.map(|(group, _)| group.clone()));
-    let Some(part) = completed.get(&producer).filter(|_| !checkpoint.has_begun_writing()) else {
+    if !completed.contains_key(&producer) || checkpoint.has_begun_writing() {
         return Ok(());
-    };
-    Rc::make_mut(stranded).retain(|offset| part.offsets.binary_search(offset).is_err());
-    checkpoint.leave_out(producer, stranded.first().copied());
+    }
+    checkpoint.left_out_producers.insert(producer);
+    let stable_end = partition.source.end(Isolation::Committed).await?;
+    let remaining = Box::pin(stranded::find(partition, StandbyOffset::ZERO, stable_end)).await?;
+    let Partition { source, stranded, checkpoint, totals, .. } = partition;
+    *stranded = Rc::new(remaining);
+    checkpoint.change_first_stranded(stranded.first().copied());
     totals.stranded = stranded.len();
     totals.of_unknown_outcome = stranded.range(..source.start().await?.same_on_standby()).count();
     Ok(())

@@ -1,5 +1,6 @@
 //! The result of a backfill, or of its dry run.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -109,6 +110,8 @@ pub struct Warnings {
     pub notes: Vec<FailbackNote>,
     /// The hanging transactions that a dry run has found at the source.
     pub hanging_transactions: Vec<OpenTransaction>,
+    /// The producers of the repeated transactions, each with whether its records are written.
+    pub repeated_transactions: BTreeSet<(i64, bool)>,
     /// Whether it may not ask the source's coordinators which transactions hang.
     pub are_transactions_hidden: bool,
     /// The hanging transactions that the run has aborted.

@@ -72,6 +72,12 @@ codes! {
         /// The same, but an earlier run has begun to write them.
         TransactionsPartlyCopied { transactions: List<FailbackDetail> }
             = "transactions-partly-copied",
+        /// The same, but some of their offsets are unknown, or some topics are not in the run.
+        TransactionsNotWhole { transactions: List<FailbackDetail> } = "transactions-not-whole",
+        /// The same, but the confirmed plan has not said what happens to them.
+        TransactionsNotInPlan { transactions: List<FailbackDetail> } = "transactions-not-in-plan",
+        /// These unselected topics may share a completed transaction with selected ones.
+        TransactionsSplit { topics: Vec<String> } = "transactions-split",
         /// The group of a transaction that is left out has no offset at the source.
         NoOffsetToRepeatFrom { group: String, partition: TopicPartition }
             = "no-offset-to-repeat-from",

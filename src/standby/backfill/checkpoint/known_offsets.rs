@@ -97,6 +97,11 @@ impl KnownOffsets {
         self.moved.contains(&hash(group, offset))
     }
 
+    /// Whether a run has committed an offset for any group, or was about to.
+    pub fn has_moved_any(&self) -> bool {
+        !self.moved.is_empty()
+    }
+
     /// Notes groups and offsets whose commits come from a run, and not from a client.
     pub fn note_moved<'a>(&mut self, moved: impl Iterator<Item = (&'a str, SourceOffset)>) {
         let moved = moved.map(|(group, offset)| hash(group, offset));

@@ -21,6 +21,7 @@ pub struct CompletedPart {
 /// What the source's log says about those records.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
+    /// Its consumers get at least one of them.
     Committed,
     Aborted,
     /// Retention or compaction has removed them.
@@ -29,7 +30,7 @@ pub enum Outcome {
     Unstable,
 }
 
-/// The parts by producer id. The partition must have its stranded records and disagreements.
+/// The parts by producer id. The partition must have its disagreements.
 pub async fn find(
     partition: &Partition,
     source_stable_end: SourceOffset,
@@ -43,16 +44,29 @@ pub async fn find(
         let part = parts.entry(batch.header.producer_id.0).or_insert(CompletedPart {
             epoch: batch.header.producer_epoch,
             offsets: Vec::new(),
-            at_source: Outcome::Committed,
+            at_source: Outcome::Unknown,
         });
         for record in batch.records()? {
             let offset = StandbyOffset::from(record?.offset);
             part.offsets.push(offset);
             if offset.same_at_source() >= source_stable_end {
                 part.at_source = Outcome::Unstable;
-            } else if partition.stranded.contains(&offset) {
-                part.at_source = Outcome::Unknown;
             }
+        }
+    }
+    if parts.is_empty() {
+        return Ok(parts);
+    }
+    let offsets = partition.spanning.offsets();
+    let start = offsets.start.same_at_source().max(partition.source.start().await?);
+    let end = offsets.end.same_at_source().min(source_stable_end);
+    let mut visible = partition.source.reader(start..end, Isolation::Committed);
+    while let Some(batch) = visible.next().await? {
+        if partition.is_completed(&batch.header)
+            && batch.records()?.next().is_some()
+            && let Some(part) = parts.get_mut(&batch.header.producer_id.0)
+        {
+            part.at_source = Outcome::Committed;
         }
     }
     for disagreement in &partition.disagreements {

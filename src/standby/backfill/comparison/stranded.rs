@@ -131,8 +131,10 @@ async fn committed_on_standby(
     let mut reader = partition.standby.reader(offsets.clone(), Isolation::Committed);
     let mut candidates = Candidates::default();
     while let Some(batch) = reader.next().await? {
-        let is_spanning =
-            spanning.has_committed(&batch.header) && !partition.is_left_out(&batch.header);
+        if partition.is_left_out(&batch.header) {
+            continue;
+        }
+        let is_spanning = spanning.has_committed(&batch.header);
         for record in batch.records()? {
             let record = record?;
             let key = record.key.as_deref().filter(|_| topic.is_compacted);

@@ -62,21 +62,31 @@ pub async fn move_groups(
 ) -> Result<()> {
     let moving = groups.iter().filter(|group| group.obstacle.is_none());
     Box::pin(wait_for_pending_offsets(context, partitions, moving)).await?;
-    let _step = context.events.begin(ProgressStep::MovingGroups);
+    let step = context.events.begin(ProgressStep::MovingGroups);
     let mut groups = Vec::from_iter(groups.iter_mut().filter(|it| it.obstacle.is_none()));
     let translations =
         translate_commits(context, partitions, &groups, ShiftedOffsets::LookUp).await?;
     let has_lost_records = translations.values().any(|partition| partition.has_lost_records);
     let placing = groups.iter_mut().map(async |group| {
-        let client = context.group_at_source(group);
-        let theirs =
-            client.committed_with_metadata(true, |id| group.commits.contains_key(id)).await;
-        let (theirs, _) = theirs.map_err(Error::MoveGroup)?;
-        place_group(group, &theirs, &translations);
+        let theirs = context.group_at_source(group).committed(false).await;
+        place_group(group, &theirs.map_err(Error::MoveGroup)?, &translations);
         group.lowered_from = beyond_end.lowered_from(&group.id);
-        Ok(theirs)
+        Ok(())
     });
-    let at_source = concurrently(placing).await?;
+    concurrently(placing).await?;
+    drop(step);
+    // A transaction may have begun while the translation read the logs.
+    let moving = groups.iter().map(|group| &**group);
+    Box::pin(wait_for_pending_offsets(context, partitions, moving)).await?;
+    let _step = context.events.begin(ProgressStep::MovingGroups);
+    let reads = groups.iter().map(async |group| {
+        let may_be_set = |id: &TopicPartition| {
+            group.moves_in(id) || (has_lost_records && group.commits.contains_key(id))
+        };
+        let client = context.group_at_source(group);
+        Ok(client.committed_with_metadata(true, may_be_set).await.map_err(Error::MoveGroup)?.0)
+    });
+    let at_source = concurrently(reads).await?;
     let compared = groups.iter().zip(&at_source);
     let active = compared.filter(|(group, theirs)| has_new_commit(group, theirs, &translations));
     let active = Vec::from_iter(active.map(|(group, _)| group.id.clone()));

@@ -31,27 +31,32 @@ pub async fn wait_for_pending_offsets(
 ) -> Result<()> {
     let _step = context.events.begin(ProgressStep::AwaitingOffsets);
     let wait = Wait::new(transactions::timeout(context), PAUSE);
-    let waits = groups.filter(|group| !group.is_share_group()).map(async |group| {
-        let (client, query) = (context.group_at_source(group), query(group, partitions));
-        let poll = || has_pending_offsets(&client, &query);
-        while context.source.retry(poll).await.map_err(Error::MoveGroup)? {
-            if !wait.pause().await {
-                return Ok(Some(group.id.clone()));
-            }
+    let queries = groups
+        .filter(|group| {
+            !group.is_share_group() && group.commits.keys().any(|id| group.moves_in(id))
+        })
+        .map(|group| (context.group_at_source(group), query(group, partitions)));
+    let queries = Vec::from_iter(queries);
+    loop {
+        // Each round asks about all groups, because one may begin while another is awaited.
+        let polls = queries.iter().map(async |(client, query)| {
+            let is_pending = context.source.retry(|| has_pending_offsets(client, query)).await;
+            Ok(is_pending.map_err(Error::MoveGroup)?.then(|| query.group_id.clone()))
+        });
+        let groups = Vec::from_iter(concurrently(polls).await?.into_iter().flatten());
+        if groups.is_empty() {
+            return Ok(());
         }
-        Ok(None)
-    });
-    let groups = Vec::from_iter(concurrently(waits).await?.into_iter().flatten());
-    if groups.is_empty() {
-        return Ok(());
+        if !wait.pause().await {
+            return Err(Error::Refused(vec![Blocker::OffsetsPendingAtSource { groups }]));
+        }
     }
-    Err(Error::Refused(vec![Blocker::OffsetsPendingAtSource { groups }]))
 }
 
 /// The partitions must be named. Among "all offsets" of a group, Kafka omits a partition whose
 /// first commit is pending.
 fn query(group: &Group, partitions: &[Partition]) -> OffsetFetchRequestGroup {
-    let inputs = partitions.iter().filter(|partition| group.commits.contains_key(&partition.id));
+    let inputs = partitions.iter().filter(|partition| group.moves_in(&partition.id));
     let inputs = Vec::from_iter(inputs);
     let topics =
         inputs.chunk_by(|a, b| a.id.topic == b.id.topic).map(|inputs| OffsetFetchRequestTopics {

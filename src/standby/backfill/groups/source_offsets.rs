@@ -119,7 +119,11 @@ pub async fn compare_offsets(
         compared.iter().for_each(|it| apply(group, it, cluster(it)));
     }
 
-    let on_both = all.iter().flatten().filter(|it| it.has_worked_on_both);
+    // The plan that leaves a transaction out must say what that costs its groups.
+    let on_both = all.iter().flatten().filter(|compared| {
+        compared.has_worked_on_both
+            || (compared.finding == Finding::MustRepeat && preferred == Some(Cluster::Source))
+    });
     Box::pin(concurrently(on_both.map(|it| conflicts::describe(it.partition, &it.pair)))).await
 }
 

@@ -6,72 +6,143 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use client::topic::{Isolation, PartitionReader, Topic};
-use mirror::keys::coordinator_of;
 use operations::export::lost::LostRecords;
 use operations::export::sink::Discard;
 use operations::export::tail::Tail;
-use protocol::batch::{BatchHeader, RecordBatch};
-use protocol::control::{ControlRecord, TransactionEnd};
-use protocol::ids::ProducerEpoch;
-use protocol::record::Record;
+use operations::rows::PartitionRow;
+use protocol::batch::BatchHeader;
+use protocol::ids::{ProducerEpoch, TopicPartition};
 
+use super::has_outcome;
+use super::history::{Advance, History};
+use crate::backfill::comparison::completed::Outcome;
 use crate::backfill::concurrency::concurrently;
 use crate::backfill::context::Context;
 use crate::backfill::error::Result;
-use crate::backfill::groups::conflicts::{
-    OFFSETS_TOPIC, Reader, committed_since, parse_commit_key,
-};
+use crate::backfill::groups::conflicts::{Reader, committed_since};
 use crate::backfill::groups::search::{PendingOffsets, find_groups};
 use crate::backfill::offsets::{SourceOffset, untyped};
 use crate::backfill::rereading::despite_deletions;
 use crate::backfill::topics::partition::Partition;
+use crate::usage::completed_commits;
 
 /// Readers with their committed offsets, if they have any.
 type ReaderOffsets = BTreeMap<Reader, Option<i64>>;
 
+/// What is known about the applications of the completed transactions.
+#[derive(Default)]
+pub struct Findings {
+    pub by_producer: BTreeMap<i64, Evidence>,
+    /// The source's offsets of the readers that have committed through the forwarding standby.
+    pub at_source: ReaderOffsets,
+    /// The stopped topics that are not in this run, but may share a transaction with one that is.
+    pub missing_topics: BTreeSet<String>,
+}
+
 /// What is known about the application of one transaction.
 pub struct Evidence {
     pub has_worked_at_source: bool,
-    /// The readers for which the transaction has committed, with their offsets at the source.
-    pub readers: ReaderOffsets,
+    /// The readers for which the transaction has committed.
+    pub readers: BTreeSet<Reader>,
+    /// Whether all its readers are known, and no other run decides about any of its topics.
+    pub is_whole: bool,
 }
 
-/// The evidence for the completed transaction of each of the `producers`.
+/// Finds the evidence for the completed transaction of each of the `producers`.
 pub async fn find(
     context: &Context<'_>,
     partitions: &[Partition],
     producers: &BTreeMap<i64, ProducerEpoch>,
-) -> Result<BTreeMap<i64, Evidence>> {
+) -> Result<Findings> {
+    let selected = BTreeSet::from_iter(partitions.iter().map(|partition| partition.topic.name()));
+    let describe = || context.admin.describe(Some(&context.options.mirror));
+    let mut rows = context.standby.retry(describe).await?;
+    rows.retain(|row| !selected.contains(row.topic.as_str()));
+    let unselected = BTreeSet::from_iter(rows.iter().map(|row| row.topic.clone()));
+    rows.retain(PartitionRow::has_left_source);
+    let mut topics = Box::pin(completed_commits(context.admin, &rows)).await?;
+    topics.retain(|&producer, _| !has_outcome(partitions, producer, Outcome::Committed));
+    if producers.is_empty() && topics.is_empty() {
+        return Ok(Findings::default());
+    }
+    let failovers = partitions.iter().filter_map(|partition| partition.failover.time_ms);
+    let failover_ms = failovers.min().unwrap_or(0);
+    let at_source = Box::pin(forwarded_readers(context, partitions)).await?;
+    let mut history = Box::pin(History::read(context, producers, failover_ms)).await?;
+    let is_unselected = |id: &TopicPartition| unselected.contains(id.topic.as_str());
+    history.untraced.retain(|reader| at_source.contains_key(reader) || is_unselected(&reader.1));
+
+    for &producer in producers.keys() {
+        topics.entry(producer).or_default();
+    }
+    let mut missing_topics = BTreeSet::new();
+    for (producer, topics) in &mut topics {
+        topics.extend(history.input_topics.remove(producer).unwrap_or_default());
+        topics.extend(history.untraced.iter().map(|(_, id)| id.topic.to_string()));
+        if producers.contains_key(producer) || selected.iter().any(|name| topics.contains(*name)) {
+            let stopped = rows.iter().map(|row| &row.topic);
+            missing_topics.extend(stopped.filter(|name| topics.contains(*name)).cloned());
+        }
+    }
+
+    let working = working_producers(context, partitions, &history, &at_source, failover_ms);
+    let working = Box::pin(working).await?;
+    let by_producer = producers.keys().map(|producer| {
+        let readers = history.advances.remove(producer).unwrap_or_default().into_keys().collect();
+        let is_whole = history.untraced.is_empty()
+            && topics[producer].is_disjoint(&unselected)
+            && !may_have_been_moved(partitions, &readers);
+        let evidence =
+            Evidence { has_worked_at_source: working.contains(producer), readers, is_whole };
+        (*producer, evidence)
+    });
+    Ok(Findings { by_producer: by_producer.collect(), at_source, missing_topics })
+}
+
+/// The producers whose applications have worked at the source, or may have.
+async fn working_producers(
+    context: &Context<'_>,
+    partitions: &[Partition],
+    history: &History,
+    at_source: &ReaderOffsets,
+    failover_ms: i64,
+) -> Result<BTreeSet<i64>> {
     let written = partitions.iter().filter(|partition| partition.checkpoint.has_exported());
     let scans = written
         .map(|partition| despite_deletions(async move || active_producers(partition).await));
-    let active = BTreeSet::from_iter(concurrently(scans).await?.into_iter().flatten());
-    let at_source = Box::pin(forwarded_readers(context, partitions)).await?;
-    // A higher offset alone proves nothing, because compaction may have removed the earlier one.
-    let mut suspects = BTreeSet::from_iter(at_source.keys().cloned());
-    if active.is_empty() && !suspects.is_empty() {
-        let failovers = partitions.iter().filter_map(|partition| partition.failover.time_ms);
-        let recent = committed_since(&context.source, &suspects, failovers.min().unwrap_or(0));
-        suspects = Box::pin(recent).await?.unwrap_or_default();
+    let mut working = BTreeSet::from_iter(concurrently(scans).await?.into_iter().flatten());
+    let mut in_doubt = Vec::new();
+    for (&producer, advances) in &history.advances {
+        let is_aborted = has_outcome(partitions, producer, Outcome::Aborted);
+        for (reader, &Advance { before, after }) in advances {
+            let Some(&Some(offset)) = at_source.get(reader) else { continue };
+            if Some(offset) <= before || !is_from_client(partitions, reader, offset) {
+                continue;
+            }
+            let may_be_earlier_offset = before.is_none() && offset <= after;
+            let may_be_own_offset = !is_aborted && offset == after;
+            if may_be_earlier_offset || may_be_own_offset {
+                in_doubt.push((producer, reader));
+            } else {
+                working.insert(producer);
+            }
+        }
     }
-    let mut inputs = BTreeMap::new();
-    if !suspects.is_empty() {
-        inputs = Box::pin(History::read(context, &at_source, producers)).await?;
+    if !in_doubt.is_empty() {
+        let readers = in_doubt.iter().map(|&(_, reader)| reader.clone()).collect();
+        let recent = Box::pin(committed_since(&context.source, &readers, failover_ms)).await?;
+        // If the source hides the times of its commits, the operator has to decide.
+        in_doubt.retain(|&(_, reader)| recent.as_ref().is_none_or(|found| found.contains(reader)));
+        working.extend(in_doubt.into_iter().map(|(producer, _)| producer));
     }
-    let has_moved_on = |(reader, before): (&Reader, &Option<i64>)| {
-        suspects.contains(reader)
-            && at_source[reader] > *before
-            && at_source[reader].is_some_and(|offset| is_from_client(partitions, reader, offset))
-    };
-    let evidence = producers.keys().map(|producer| {
-        let mut before = inputs.remove(producer).unwrap_or_default();
-        before.retain(|reader, _| at_source.contains_key(reader));
-        let has_worked_at_source = active.contains(producer) || before.iter().any(has_moved_on);
-        let readers = before.keys().map(|reader| (reader.clone(), at_source[reader])).collect();
-        (*producer, Evidence { has_worked_at_source, readers })
-    });
-    Ok(evidence.collect())
+    Ok(working)
+}
+
+/// Whether an earlier run has moved groups in a partition of these readers.
+fn may_have_been_moved(partitions: &[Partition], readers: &BTreeSet<Reader>) -> bool {
+    partitions.iter().any(|Partition { id, checkpoint, .. }| {
+        checkpoint.known_offsets.has_moved_any() && readers.iter().any(|(_, input)| input == id)
+    })
 }
 
 /// Whether no earlier run has committed this offset at the source.
@@ -116,95 +187,4 @@ async fn forwarded_readers(
         })))
     });
     Ok(concurrently(reads).await?.into_iter().flatten().collect())
-}
-
-/// A replay of the standby's offsets topic, which alone says whose offsets a transaction had.
-#[derive(Default)]
-struct History {
-    committed: BTreeMap<Reader, i64>,
-    open: BTreeMap<i64, OpenCommits>,
-    /// By producer, the readers of its completed transaction, with their offsets before that.
-    before_transaction: BTreeMap<i64, ReaderOffsets>,
-}
-
-/// The offsets in a transaction whose marker has not been read yet.
-#[derive(Default)]
-struct OpenCommits {
-    offsets: BTreeMap<Reader, i64>,
-    /// Whether it is a completed one. Each forwarded transaction has an epoch of its own.
-    is_wanted: bool,
-}
-
-impl History {
-    /// Returns `before_transaction` of all partitions that store offsets of the `readers`.
-    async fn read(
-        context: &Context<'_>,
-        readers: &ReaderOffsets,
-        producers: &BTreeMap<i64, ProducerEpoch>,
-    ) -> Result<BTreeMap<i64, ReaderOffsets>> {
-        let topic = Box::pin(Topic::open(context.standby.client(), OFFSETS_TOPIC)).await?;
-        let count = i32::try_from(topic.listed_partitions().len())?.max(1);
-        let indexes = readers.keys().map(|(group, _)| coordinator_of(group, count).0);
-        let mut all = BTreeMap::<_, ReaderOffsets>::new();
-        for index in BTreeSet::from_iter(indexes) {
-            let offsets =
-                topic.start(index).await?..topic.end(index, Isolation::Uncommitted).await?;
-            let mut log = PartitionReader::new(&topic, index, offsets, Isolation::Uncommitted);
-            let mut history = History::default();
-            while let Some(batch) = log.next().await? {
-                history.replay(&batch, producers)?;
-            }
-            for (producer, before) in history.before_transaction {
-                all.entry(producer).or_default().extend(before);
-            }
-        }
-        Ok(all)
-    }
-
-    fn replay(
-        &mut self,
-        batch: &RecordBatch,
-        producers: &BTreeMap<i64, ProducerEpoch>,
-    ) -> Result<()> {
-        let producer = batch.header.producer_id.0;
-        if batch.header.is_control() {
-            if let Some(ControlRecord::EndTransaction { end, .. }) =
-                ControlRecord::of_batch(batch)?
-                && let Some(commits) = self.open.remove(&producer)
-                && end == TransactionEnd::Commit
-            {
-                self.commit(producer, commits);
-            }
-            return Ok(());
-        }
-        let has_epoch = producers.get(&producer) == Some(&batch.header.producer_epoch);
-        for record in batch.records()? {
-            let Some((reader, offset)) = parse_commit(record?) else { continue };
-            if batch.header.is_transactional() {
-                let commits = self.open.entry(producer).or_default();
-                commits.offsets.insert(reader, offset);
-                commits.is_wanted = has_epoch;
-            } else {
-                self.committed.insert(reader, offset);
-            }
-        }
-        Ok(())
-    }
-
-    fn commit(&mut self, producer: i64, commits: OpenCommits) {
-        let mut before = ReaderOffsets::new();
-        for (reader, offset) in commits.offsets {
-            before.insert(reader.clone(), self.committed.insert(reader, offset));
-        }
-        if commits.is_wanted {
-            self.before_transaction.insert(producer, before);
-        }
-    }
-}
-
-/// Returns `None` for a tombstone, and for the other types of records. A value begins with its
-/// version in two bytes, and the offset.
-fn parse_commit(record: Record) -> Option<(Reader, i64)> {
-    let (reader, value) = (parse_commit_key(&record.key?)?, record.value?);
-    Some((reader, i64::from_be_bytes(*value.get(2..)?.first_chunk()?)))
 }

@@ -50,6 +50,9 @@ pub enum Finding {
     Forgotten(SourceOffset),
     /// Both clusters have offsets that the other has never had. See [`has_worked_on_both`].
     MovedOnBoth,
+    /// It has gone on from a transaction that is left out. The standby's offset could skip inputs
+    /// whose results the source will never get, so no option selects it.
+    MustRepeat,
 }
 
 /// When the source has last stored a commit of a group in a partition.
@@ -65,7 +68,7 @@ impl Finding {
     pub fn cluster(self, has_worked_on_both: bool, preferred: Option<Cluster>) -> Cluster {
         let is_open = has_worked_on_both || matches!(self, Finding::Forgotten(_));
         match self {
-            Finding::IdleOnStandby => Cluster::Source,
+            Finding::IdleOnStandby | Finding::MustRepeat => Cluster::Source,
             Finding::OutdatedAtSource
             | Finding::CommittedOnlyOnStandby
             | Finding::Forgotten(_)
@@ -88,13 +91,12 @@ fn is_forwarded_transaction(origin: OffsetOrigin) -> bool {
 /// Compares a group's offsets. `known` has what earlier runs have found out, and committed.
 pub fn compare(pair: &OffsetPair<'_>, known: &KnownOffsets) -> Finding {
     let &OffsetPair { group, is_share, on_standby, origin, at_source, divergence, .. } = pair;
+    if pair.is_transaction_left_out && !known.is_lost(at_source) {
+        let has_gone_on = is_progress(origin, on_standby.get());
+        return if has_gone_on { Finding::MustRepeat } else { Finding::IdleOnStandby };
+    }
     if known.is_lost(at_source) || known.has_moved(group, at_source) {
         return Finding::OutdatedAtSource;
-    }
-    if pair.is_transaction_left_out {
-        // The standby's offset could skip inputs whose results the source will never get.
-        let has_gone_on = is_progress(origin, on_standby.get());
-        return if has_gone_on { Finding::MovedOnBoth } else { Finding::IdleOnStandby };
     }
     if let Some(copied) = forgotten_offset(pair) {
         return Finding::Forgotten(copied);
@@ -142,7 +144,6 @@ fn forgotten_offset(pair: &OffsetPair<'_>) -> Option<SourceOffset> {
 pub fn has_worked_on_both(pair: &OffsetPair<'_>, time: CommitTime) -> bool {
     let &OffsetPair { on_standby, at_source, divergence, is_source_in_use, .. } = pair;
     match time {
-        _ if pair.is_transaction_left_out => true,
         CommitTime::BeforeFailover => false,
         CommitTime::SinceFailover => true,
         // The operator is asked if the standby's offset would rewind the group, or if the group

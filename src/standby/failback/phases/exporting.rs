@@ -1,7 +1,6 @@
 //! The phase Exporting: takes over from earlier runs, saves the records that only the source has,
 //! and prepares its partitions for the first write.
 
-use client::admin::transactions::OpenTransaction;
 use operations::export::sink::{Discard, OpenSink};
 
 use super::Phase;
@@ -10,10 +9,10 @@ use super::staging::Staging;
 use crate::backfill::checkpoint::ProducerIds;
 use crate::backfill::comparison::{Comparison, transactions};
 use crate::backfill::groups::pending::wait_for_pending_offsets;
-use crate::backfill::groups::search::{PendingOffsets, find_groups};
+use crate::backfill::groups::search::PendingOffsets;
 use crate::backfill::{
-    self, Backfill, Blocker, Cluster, Error, Obstacle, exports, padding, repetitions, settings,
-    topics,
+    self, Backfill, Blocker, Cluster, Error, Obstacle, Warnings, exports, padding, repetitions,
+    settings, topics,
 };
 use crate::failback::operator::{Event, Operator};
 use crate::failback::options::Goal;
@@ -53,9 +52,9 @@ impl Exporting {
         run: &Run<'_, O>,
         backfill: &mut Backfill<'_>,
     ) -> RunResult<O, AfterExport> {
-        let hanging = &self.plan.preview.warnings.hanging_transactions;
+        let confirmed = &self.plan.preview.warnings;
         let open_sink = || run.operator.open_sink(Cluster::Source);
-        let result = Box::pin(take_over_and_export(backfill, hanging, &open_sink)).await;
+        let result = Box::pin(take_over_and_export(backfill, confirmed, &open_sink)).await;
         if result.is_ok() || backfill.records_exported > 0 {
             run.show(Event::Exported { records: backfill.records_exported });
         }
@@ -88,7 +87,7 @@ impl Exporting {
 /// in memory. It aborts the hanging transactions that the operator has `confirmed`.
 async fn take_over_and_export(
     backfill: &mut Backfill<'_>,
-    confirmed: &[OpenTransaction],
+    confirmed: &Warnings,
     open_sink: OpenSink<'_>,
 ) -> backfill::Result<ProducerIds> {
     let producer_ids = backfill.new_producer_ids().await?;
@@ -97,24 +96,24 @@ async fn take_over_and_export(
     topics::check_none_is_missing(&backfill.partitions)?;
     backfill.context.store.take_over(&mut backfill.partitions, backfill.run_id).await?;
 
-    let mut comparison = Box::pin(backfill.compare(confirmed)).await?;
+    let mut comparison = Box::pin(backfill.compare(&confirmed.hanging_transactions)).await?;
     if comparison.refusals().is_empty() {
         comparison = Box::pin(export_and_abort(backfill, comparison, open_sink)).await?;
     }
     refuse_if_any(comparison.refusals())?;
     comparison.apply_to(&mut backfill.partitions);
-    Box::pin(make_choices(backfill)).await?;
+    Box::pin(make_choices(backfill, confirmed)).await?;
     Ok(producer_ids)
 }
 
 /// Decides about repeated transactions and the groups' offsets, or refuses the run.
-async fn make_choices(backfill: &mut Backfill<'_>) -> backfill::Result<()> {
-    let Backfill { context, partitions, .. } = backfill;
+async fn make_choices(backfill: &mut Backfill<'_>, confirmed: &Warnings) -> backfill::Result<()> {
     // Moving a group waits for its pending offsets too, but by then the applications are down.
-    let mut groups = find_groups(context, partitions, PendingOffsets::Ignore).await?;
+    let (mut groups, _) = Box::pin(backfill.choose_offsets(PendingOffsets::Ignore)).await?;
+    let Backfill { context, partitions, .. } = backfill;
     groups.retain(|group| matches!(group.obstacle, None | Some(Obstacle::MembersOnStandby)));
     Box::pin(wait_for_pending_offsets(context, partitions, groups.iter())).await?;
-    let mut refusals = Box::pin(repetitions::decide(context, partitions)).await?;
+    let mut refusals = Box::pin(repetitions::decide(context, partitions, Some(confirmed))).await?;
     let (_, refusal) = Box::pin(backfill.choose_offsets(PendingOffsets::Ignore)).await?;
     refusals.extend(refusal);
     refuse_if_any(refusals)

@@ -51,7 +51,8 @@ pub struct CommonArguments {
     #[arg(long, value_name = "CLUSTER")]
     #[arg(help_heading = CONFLICTS)]
     offsets: Option<Offsets>,
-    /// Continue even though both clusters have new schemas, or only the standby checks ACLs
+    /// Continue even though both clusters have new schemas, only the standby checks ACLs, or a
+    /// transaction may reach Kafka twice
     #[arg(long)]
     #[arg(help_heading = CONFLICTS)]
     force: bool,

@@ -82,19 +82,20 @@ impl Site {
 
     /// What a start would remove.
     pub async fn preview_start(&self) -> StartPreview {
-        self.send_start(Start::DryRun).await
+        self.start_topic(TOPIC, Start::DryRun).await
     }
 
     /// Starts the topic. A dry run returns the number of records that would be discarded.
     pub async fn start(&self, how: Start) -> i64 {
-        let it = self.send_start(how).await;
+        let it = self.start_topic(TOPIC, how).await;
         it.records_to_truncate + it.records_deleted_at_source + it.records_copied_again
     }
 
-    async fn send_start(&self, how: Start) -> StartPreview {
+    /// Starts any topic.
+    pub async fn start_topic(&self, topic: &str, how: Start) -> StartPreview {
         let request = StartMirroringRequest {
             mirror_name: MIRROR.to_owned(),
-            topics: vec![StartMirrorTopic { topic_name: TOPIC.to_owned(), ..Default::default() }],
+            topics: vec![StartMirrorTopic { topic_name: topic.to_owned(), ..Default::default() }],
             keep_local_records: matches!(how, Start::Keep | Start::From(_)),
             start_position: if let Start::From(at) = how { Some(at.to_owned()) } else { None },
             discard_local_records: how == Start::Discard,
@@ -124,10 +125,18 @@ impl Site {
 
     /// The same, and says whether a drain came first.
     pub async fn stop_as(&self, is_drained: bool) {
+        self.stop_topics(&[TOPIC], is_drained).await;
+    }
+
+    /// The same for any topics.
+    pub async fn stop_topics(&self, topics: &[&str], is_drained: bool) {
+        let topics = topics
+            .iter()
+            .map(|&name| StopMirrorTopic { topic_name: name.to_owned(), ..Default::default() });
         let request = StopMirroringRequest {
             is_drained,
             mirror_name: MIRROR.to_owned(),
-            topics: vec![StopMirrorTopic { topic_name: TOPIC.to_owned(), ..Default::default() }],
+            topics: topics.collect(),
             ..Default::default()
         };
         retry("a stop", async || {

@@ -5,9 +5,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::api::ApiKey;
+use chaos::Command as Chaos;
+use protocol::api::{ApiKey, Request};
 use protocol::batch::BatchBuilder;
 use protocol::control::TransactionEnd::{Abort, Commit};
+use protocol::ids::TopicPartition;
 use protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse};
 use serde_json::Value;
 use tokio::join;
@@ -15,12 +17,13 @@ use tokio::time::sleep;
 
 use super::stranded::{forward_transactions, partition, values, write};
 use crate::harness::clients::transactional_producer::Output;
+use crate::harness::faults::holds::Message;
 use crate::harness::faults::kill_plan::{KillPlan, KillPoint, Kills, Moment};
 use crate::harness::mirroring::clients::GROUPS;
 use crate::harness::mirroring::laptop::{Laptop, STANDBY};
-use crate::harness::mirroring::operator::{MIRROR, MIRROR_RESOURCE};
+use crate::harness::mirroring::operator::{MIRROR, MIRROR_RESOURCE, Start};
 use crate::harness::mirroring::pair::{self, Pair};
-use crate::harness::mirroring::site::Site;
+use crate::harness::mirroring::site::{Site, TOPIC};
 use crate::harness::mirroring::site_client::{SiteClient, SiteProducer};
 use crate::harness::mirroring::tool::Tool;
 use crate::harness::seeds::{check_seeds, seeds};
@@ -30,6 +33,7 @@ type Job = (&'static str, &'static str);
 
 const MOVING: Job = ("moving", GROUPS[0]);
 const STAYING: Job = ("staying", GROUPS[1]);
+const SECOND_INPUT: &str = "second-input";
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Case {
@@ -40,6 +44,14 @@ struct Case {
     /// Whether the job's transactions have no offsets, so that only its producer shows it.
     only_produces: bool,
     is_compacted: bool,
+    /// Whether Kafka has committed both transactions instead.
+    is_committed: bool,
+    /// Whether the job's transaction also has an offset in a topic to which it writes nothing.
+    has_second_input: bool,
+    /// Whether the job's last record has the key of the other job's record, and follows it.
+    shares_key: bool,
+    /// Whether the job commits only offsets on Kafka.
+    has_no_results: bool,
 }
 
 struct Story<'a> {
@@ -91,20 +103,37 @@ impl Story<'_> {
         for job in [MOVING, STAYING] {
             begin(standby, job, &[], Some(1)).await.end(Commit).await.unwrap();
         }
+        let second_input = TopicPartition::new(SECOND_INPUT, 0);
+        if self.case.has_second_input {
+            source.create_topic(SECOND_INPUT, 1).await;
+            source.write(&second_input, BatchBuilder::new(), &[1]).await.unwrap();
+            let mut job = begin(source, MOVING, &[], None).await;
+            job.send_offsets(None, &[(second_input.clone(), 0)]).await.unwrap();
+            job.end(Commit).await.unwrap();
+            standby.start_topic(SECOND_INPUT, Start::Keep).await;
+            sleep(Duration::from_secs(5)).await;
+        }
         let offset = (!self.case.only_produces).then_some(3);
         let mut moving = begin(standby, MOVING, &[11, 12], offset).await;
         let mut staying = begin(standby, STAYING, &[13], Some(3)).await;
+        if self.case.has_second_input {
+            moving.send_offsets(None, &[(second_input, 1)]).await.unwrap();
+        }
+        if self.case.shares_key {
+            moving.send(&[Output { target: partition(), key: Some(3), value: 33 }]).await.unwrap();
+        }
         standby.cluster.to_source.cut();
         for (job, producer) in [(MOVING, &moving), (STAYING, &staying)] {
             let mut twin = SiteProducer::resume(client(source, job), producer.id, producer.epoch);
-            twin.end(Abort).await.unwrap();
+            twin.end(if self.case.is_committed { Commit } else { Abort }).await.unwrap();
         }
         let failover = async {
             if self.case.is_early {
                 self.repeat_on_kafka().await;
             }
             sleep(Duration::from_secs(5)).await;
-            standby.stop().await;
+            let topics = [TOPIC, SECOND_INPUT];
+            standby.stop_topics(&topics[..=usize::from(self.case.has_second_input)], false).await;
             standby.wait_for("STOPPED", |row| row.state == "STOPPED").await;
         };
         let (first, second, ()) =
@@ -117,7 +146,8 @@ impl Story<'_> {
     async fn repeat_on_kafka(&self) {
         let job = if self.case.has_new_id { ("moved", MOVING.1) } else { MOVING };
         let offset = (!self.case.only_produces).then_some(2);
-        begin(&self.pair.source, job, &[21], offset).await.end(Commit).await.unwrap();
+        let outputs: &[u64] = if self.case.has_no_results { &[] } else { &[21] };
+        begin(&self.pair.source, job, outputs, offset).await.end(Commit).await.unwrap();
         values(&self.pair.source).await;
     }
 
@@ -153,8 +183,11 @@ impl Story<'_> {
         let offset = if self.case.only_produces { 1 } else { offset };
         for site in [&self.pair.source, &self.pair.standby] {
             assert_eq!(values(site).await[3..], *outputs);
-            assert_eq!(site.committed_by(MOVING.1, 0).await, Some(offset));
             assert_eq!(site.committed_by(STAYING.1, 0).await, Some(3));
+        }
+        for admin in [self.tool.source(), self.tool.standby().patient()] {
+            let commits = admin.group(MOVING.1).committed(false).await.unwrap();
+            assert_eq!(commits[&partition()].offset, offset);
         }
         for value in [11, 12] {
             assert_ne!(outputs.contains(&value), self.saved.contains(&value), "{value}");
@@ -252,6 +285,154 @@ fn transaction_is_not_left_out_while_kafka_has_no_offset_from_which_to_repeat_it
 }
 
 #[test]
+#[ignore = "long: a rare case that needs clusters of its own"]
+fn no_later_choice_moves_a_group_past_a_transaction_that_is_left_out() {
+    run(1, Case::default(), async |story| {
+        story.repeat_on_kafka().await;
+        story.pair.standby.commit_for(MOVING.1, 0, 4).await;
+        story.kill_at(Moment::After, ApiKey::Produce, "--offsets kafka").await;
+        story.fail_back("--offsets standby").await;
+        story.check(&[21, 13], 2).await;
+    });
+}
+
+#[test]
+#[ignore = "long: a rare case that needs clusters of its own"]
+fn force_writes_a_partly_copied_transaction_and_keeps_kafkas_offsets() {
+    run(1, Case::default(), async |story| {
+        story.kill_at(Moment::Before, ApiKey::Produce, "").await;
+        story.repeat_on_kafka().await;
+        story.pair.standby.commit_for(MOVING.1, 0, 4).await;
+        story.fail_back("--offsets kafka --force").await;
+        assert!(story.laptop.has_shown("each record twice"));
+        story.check(&[21, 11, 12, 13], 2).await;
+    });
+}
+
+#[test]
+#[ignore = "long: a rare case that needs clusters of its own"]
+fn transaction_whose_offsets_compaction_has_removed_is_not_left_out() {
+    run(1, Case::default(), async |story| {
+        story.repeat_on_kafka().await;
+        sleep(Duration::from_secs(5)).await;
+        story.pair.standby.commit_for(MOVING.1, 0, 3).await;
+        let compaction = Chaos::RunCompaction { topic: Some("__consumer_offsets".to_owned()) };
+        story.pair.standby.cluster.chaos().execute(compaction).await.unwrap();
+        story.expect_refusal("--offsets kafka", "transactions-not-whole").await;
+        story.fail_back("--offsets standby").await;
+        story.check(&[21, 11, 12, 13], 3).await;
+    });
+}
+
+#[test]
+#[ignore = "long: a rare case that needs clusters of its own"]
+fn topics_of_a_transaction_return_together_or_it_is_written() {
+    let only = |topic| format!("--offsets kafka --until copied --topics {topic}");
+    for is_forced in [false, true] {
+        run(1, Case { has_second_input: true, ..Case::default() }, async |story| {
+            story.repeat_on_kafka().await;
+            story.expect_refusal(&only(TOPIC), "transactions-split").await;
+            story.expect_refusal(&only(SECOND_INPUT), "transactions-split").await;
+            if is_forced {
+                story.fail_back(&format!("{} --force", only(SECOND_INPUT))).await;
+                story.expect_refusal("--offsets kafka", "transactions-not-whole").await;
+                story.fail_back("--offsets standby").await;
+                story.check(&[21, 11, 12, 13], 3).await;
+            } else {
+                story.fail_back("--offsets kafka").await;
+                story.check(&[21, 13], 2).await;
+            }
+            let offsets = story.tool.source().group(MOVING.1).committed(true).await.unwrap();
+            let offset = offsets[&TopicPartition::new(SECOND_INPUT, 0)].offset;
+            assert_eq!(offset, i64::from(is_forced));
+        });
+    }
+}
+
+#[test]
+#[ignore = "long: a rare case that needs clusters of its own"]
+fn transaction_that_kafka_has_committed_and_deleted_is_not_taken_as_repeated() {
+    // Kafka deletes one of the transaction's records, or both.
+    for start in [4, 5] {
+        run(1, Case { is_committed: true, ..Case::default() }, async |story| {
+            let source = &story.pair.source;
+            begin(source, ("other", "other"), &[25], None).await.end(Commit).await.unwrap();
+            values(source).await;
+            source.delete_records(0, start).await;
+            story.fail_back("--until copied").await;
+        });
+    }
+}
+
+#[test]
+#[ignore = "long: a rare case that needs clusters of its own"]
+fn offset_alone_shows_a_repetition_from_before_the_failover() {
+    run(1, Case { is_early: true, has_no_results: true, ..Case::default() }, async |story| {
+        story.expect_refusal("", "transactions-repeated").await;
+    });
+}
+
+#[test]
+#[ignore = "long: a rare case that needs clusters of its own"]
+fn repetition_that_the_plan_did_not_name_is_neither_left_out_nor_doubled() {
+    for options in ["--offsets kafka", "--offsets standby"] {
+        run(1, Case::default(), async |story| {
+            let after_plan =
+                story.tool.faults.holds.add(|message| {
+                    matches!(message, Message::Request(Request::InitProducerId(_)))
+                });
+            let repetition = async {
+                after_plan.reached().await;
+                story.repeat_on_kafka().await;
+                drop(after_plan);
+            };
+            let command = format!("failback --yes --on {STANDBY} {options}");
+            let (result, ()) = join!(Box::pin(story.laptop.run(&command)), Box::pin(repetition));
+            assert_eq!(result["errors"][0]["code"], "transactions-not-in-plan", "{result}");
+            story.fail_back("--offsets kafka").await;
+            story.check(&[21, 13], 2).await;
+        });
+    }
+}
+
+#[test]
+#[ignore = "long: a rare case that needs clusters of its own"]
+fn status_and_plan_agree_if_kafka_has_committed_the_transactions_too() {
+    run(1, Case { is_committed: true, ..Case::default() }, async |story| {
+        begin(&story.pair.source, MOVING, &[21], Some(4)).await.end(Commit).await.unwrap();
+        sleep(Duration::from_secs(60)).await;
+        Box::pin(story.laptop.run(&format!("status --on {STANDBY}"))).await;
+        assert!(story.laptop.has_shown("stop any applications that use it"));
+        story.fail_back("").await;
+        assert!(story.laptop.has_shown("Copied 0 records"));
+        assert_eq!(values(&story.pair.source).await[3..], [11, 12, 13, 21]);
+        assert_eq!(values(&story.pair.standby).await[3..], [11, 12, 13, 21]);
+    });
+}
+
+#[test]
+#[ignore = "long: a rare case that needs clusters of its own"]
+fn records_are_saved_even_if_nothing_else_is_left_to_copy() {
+    run(1, Case::default(), async |story| {
+        story.repeat_on_kafka().await;
+        begin(&story.pair.source, STAYING, &[23], Some(3)).await.end(Commit).await.unwrap();
+        values(&story.pair.source).await;
+        story.fail_back("--offsets kafka").await;
+        story.check(&[21, 23], 2).await;
+    });
+}
+
+#[test]
+#[ignore = "long: a rare case that needs clusters of its own"]
+fn record_that_is_left_out_replaces_no_other_record_of_its_key() {
+    run(1, Case { is_compacted: true, shares_key: true, ..Case::default() }, async |story| {
+        story.repeat_on_kafka().await;
+        story.fail_back("--offsets kafka").await;
+        story.check(&[21, 13], 2).await;
+    });
+}
+
+#[test]
 #[ignore = "long: many seeds"]
 fn many_seeds_of_interrupted_failbacks_with_repeated_transactions() {
     check_seeds(seeds(300), |seed| {
@@ -260,6 +441,7 @@ fn many_seeds_of_interrupted_failbacks_with_repeated_transactions() {
             only_produces: seed % 3 == 1,
             is_early: seed % 2 == 0,
             is_compacted: seed % 7 < 2,
+            ..Case::default()
         };
         run(seed, case, async |story| {
             if !case.is_early {

@@ -2,7 +2,7 @@
 //! healthy, and the standby only loses its link to it.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use protocol::api::{ApiKey, Request};
@@ -291,6 +291,61 @@ fn offset_in_a_transaction_that_is_open_at_the_last_check_is_replaced_only_after
             }
         });
     }
+}
+
+#[test]
+#[ignore = "long: a rare case that needs clusters of its own"]
+fn first_commit_that_becomes_pending_while_offsets_are_translated_is_not_replaced() {
+    story::run(1, Setup::default(), async |story| {
+        for _ in 0..4 {
+            story.applications.write(&input()).await;
+        }
+        sleep(NOTICE_TIME).await;
+        Box::pin(story.fail_over("--force")).await;
+        story.standby.commit(&input(), SPLIT, 2).await;
+        let client = SiteClient::of(&story.pair.source).named("job", SPLIT);
+        let mut job = SiteProducer::start(client).await;
+        let run = story.command("failback --timeout 90s");
+        let working = async {
+            until_shown(story.laptops.last().unwrap(), STOP_APPLICATIONS).await;
+            let has_waited = AtomicBool::new(false);
+            let translation = story.tool.faults.holds.add(move |message| {
+                if let Message::Request(Request::OffsetFetch(request)) = message
+                    && request.groups.iter().any(|group| group.topics.is_some())
+                {
+                    has_waited.store(true, Ordering::Relaxed);
+                }
+                has_waited.load(Ordering::Relaxed)
+                    && matches!(message, Message::Request(Request::ListOffsets(_)))
+            });
+            translation.reached().await;
+            job.send_offsets(None, &[(input(), 3)]).await.unwrap();
+            drop(translation);
+            sleep(Duration::from_secs(10)).await;
+            job.end(TransactionEnd::Commit).await.unwrap();
+        };
+        let (result, ()) = join!(run, Box::pin(working));
+        assert_eq!(result["errors"][0]["code"], "groups-committed-at-source", "{result}");
+        assert_eq!(story.kafka.position(&input(), SPLIT).await, 3);
+    });
+}
+
+#[test]
+#[ignore = "long: a rare case that needs clusters of its own"]
+fn pending_offset_that_the_failback_leaves_alone_does_not_stop_it() {
+    story::run(1, Setup::default(), async |story| {
+        story.applications.write(&input()).await;
+        story.kafka.commit(&input(), SPLIT, 0).await;
+        sleep(NOTICE_TIME).await;
+        Box::pin(story.fail_over("--force")).await;
+        story.applications.write(&input()).await;
+        let client = SiteClient::of(&story.pair.source).named("job", SPLIT);
+        let mut job = SiteProducer::start(client).await;
+        job.send_offsets(None, &[(input(), 1)]).await.unwrap();
+        story.succeed("failback --until copied").await;
+        job.end(TransactionEnd::Commit).await.unwrap();
+        assert_eq!(story.kafka.position(&input(), SPLIT).await, 1);
+    });
 }
 
 /// Kills one run at a random request, which may leave the standby read-only.
