@@ -14,7 +14,7 @@ import warnings
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, NoReturn, cast
+from typing import Any, cast
 from urllib.parse import urlencode
 
 from .chaos import Chaos
@@ -251,7 +251,7 @@ class Cluster(Controls):
         headers = {"Content-Type": "application/json"}
         if token := self._ready.get("http_token"):
             headers["Authorization"] = f"Bearer {token}"
-        data = None if body is None else json.dumps(body, default=_refuse).encode()
+        data = None if body is None else json.dumps(body, default=_as_dict).encode()
         request = urllib.request.Request(self.http + path, data, headers)
         seconds = _REQUEST_SECONDS + (body or {}).get("timeout_ms", 0) / 1000
         without_proxy = urllib.request.build_opener(urllib.request.ProxyHandler({}))
@@ -274,7 +274,9 @@ def _joined(names: str | Sequence[str] | None) -> str | None:
     return names if names is None or isinstance(names, str) else ",".join(names)
 
 
-def _refuse(value: object) -> NoReturn:
+def _as_dict(value: object) -> dict[str, Any]:
+    if isinstance(value, Mapping):
+        return dict(value)
     advice = ": give text, or base64 with base64=True" if isinstance(value, bytes) else ""
     raise TypeError(f"a command cannot contain {type(value).__name__}{advice}")
 
