@@ -154,6 +154,7 @@ impl Observation {
             }
             Request::Fetch(request) => {
                 self.frequency = Frequency::Frequent;
+                self.entry().read_committed = Some(request.isolation_level != 0);
                 for topic in &request.topics {
                     for from in &topic.partitions {
                         let place = Place::new(&topic.topic, topic.topic_id, from.partition);
@@ -165,6 +166,15 @@ impl Observation {
             Request::ShareFetch(request) => {
                 let mut partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
                 self.idle_if(partitions.all(|it| it.acknowledgement_batches.is_empty()));
+                for topic in &request.topics {
+                    for from in &topic.partitions {
+                        self.add(Place::new("", topic.topic_id, from.partition_index));
+                    }
+                }
+            }
+            Request::ApiVersions(request) => {
+                let name = &request.client_software_name;
+                self.entry().software = (!name.is_empty()).then(|| short_name(name));
             }
             Request::Heartbeat(_) => self.idle_if(true),
             Request::ConsumerGroupHeartbeat(request) => self.idle_if(request.member_epoch > 0),
@@ -260,7 +270,10 @@ impl Observation {
                 let place = Place::new("", topic.topic_id, data.partition_index);
                 for range in &data.acquired_records {
                     self.idle_if(false);
-                    let Some(entry) = self.add(place) else { break };
+                    // The first range goes into the request's own entry, if there is one.
+                    let is_unused = self.find(place).is_some_and(|entry| entry.count.is_none());
+                    let entry = if is_unused { self.find(place) } else { self.add(place) };
+                    let Some(entry) = entry else { break };
                     entry.offset = Some(range.first_offset);
                     entry.count = Some(range.last_offset - range.first_offset + 1);
                 }

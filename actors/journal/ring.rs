@@ -83,7 +83,7 @@ impl Entry for RequestEntry {
         let inner =
             partitions.iter().map(|it| bytes_of_texts([Some(&it.topic), it.error.as_ref()]));
         bytes_of_texts(names)
-            + bytes_of_texts([error.as_ref(), rule.as_ref()])
+            + bytes_of_texts([error.as_ref(), rule.as_ref(), self.software.as_ref()])
             + (partitions.capacity() * size_of::<chaos::PartitionEntry>() + ALLOCATION_BYTES)
             + inner.sum::<usize>()
     }

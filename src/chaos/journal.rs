@@ -88,6 +88,10 @@ pub struct RequestEntry {
     pub partitions: Vec<PartitionEntry>,
     /// For a write: -1 for all replicas, 1 or 0.
     pub acks: Option<i16>,
+    /// For a fetch: whether it asks only for the records of committed transactions.
+    pub read_committed: Option<bool>,
+    /// For `ApiVersions`: the name of the client library, if that sends one.
+    pub software: Option<String>,
     /// Whether it has more partitions than the journal keeps for one request.
     pub truncated: bool,
     /// The first error anywhere in its response, such as `NOT_COORDINATOR`.
@@ -187,6 +191,8 @@ impl RequestEntry {
             transactional_id: None,
             partitions: Vec::new(),
             acks: None,
+            read_committed: None,
+            software: None,
             truncated: false,
             error: None,
             rule: None,

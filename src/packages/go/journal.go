@@ -86,6 +86,10 @@ type RequestEntry struct {
 	Partitions      []PartitionEntry `json:"partitions"`
 	// Acks is that of a write: -1 for all replicas, 1 or 0. It is nil for other requests.
 	Acks *int `json:"acks"`
+	// ReadCommitted is set for a fetch that asks only for the records of committed transactions.
+	ReadCommitted bool `json:"read_committed"`
+	// Software is the name of the client library in an ApiVersions request, or empty.
+	Software string `json:"software"`
 	// Truncated is set if it has more partitions than the journal keeps for one request.
 	Truncated bool `json:"truncated"`
 	// Error is the first error anywhere in its response, such as "NOT_COORDINATOR", or empty.

@@ -274,6 +274,10 @@ export interface RequestEntry {
   partitions: PartitionEntry[]
   /** For a write: -1 for all replicas, 1 or 0. */
   acks: number | null
+  /** For a fetch: whether it asks only for the records of committed transactions. */
+  readCommitted: boolean | null
+  /** For `ApiVersions`: the name of the client library, if that sends one. */
+  software: string | null
   /** Whether it has more partitions than the journal keeps for one request. */
   truncated: boolean
   /** The first error anywhere in its response, such as `NOT_COORDINATOR`. */

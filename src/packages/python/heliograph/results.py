@@ -112,6 +112,10 @@ class RequestEntry(TypedDict):
     partitions: list[PartitionEntry]
     #: For a write: -1 for all replicas, 1 or 0.
     acks: int | None
+    #: For a fetch: whether it asks only for the records of committed transactions.
+    read_committed: bool | None
+    #: For ApiVersions: the name of the client library, if that sends one.
+    software: str | None
     #: Whether it has more partitions than the journal keeps for one request.
     truncated: bool
     #: The first error anywhere in its response, such as "NOT_COORDINATOR".

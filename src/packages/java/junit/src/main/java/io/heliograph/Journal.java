@@ -67,6 +67,8 @@ public final class Journal {
      * @param duration from its arrival until its response was ready
      * @param api Kafka's name of the API, such as "Produce"
      * @param acks for a write: -1 for all replicas, 1 or 0
+     * @param readCommitted for a fetch: whether it asks only for committed records
+     * @param software for ApiVersions: the name of the client library, if that sends one
      * @param truncated whether it has more partitions than the journal keeps for one request
      * @param error the first error anywhere in its response, such as "NOT_COORDINATOR"
      * @param rule the last rule that has hit it
@@ -74,14 +76,16 @@ public final class Journal {
      */
     public record Request(Instant time, Duration duration, int node, String clientId, String api,
             int version, String group, String transactionalId, List<Partition> partitions,
-            Integer acks, boolean truncated, String error, String rule, boolean responded) {
+            Integer acks, Boolean readCommitted, String software, boolean truncated, String error,
+            String rule, boolean responded) {
         static Request of(Map<String, Object> json) {
             return new Request(timeOf(json), durationOf(json.get("duration_ms")),
                     Json.integer(json.get("node")), (String) json.get("client_id"),
                     (String) json.get("api"), Json.integer(json.get("version")),
                     (String) json.get("group"), (String) json.get("transactional_id"),
                     Json.objects(json.get("partitions"), Partition::of),
-                    Json.integer(json.get("acks")), (Boolean) json.get("truncated"),
+                    Json.integer(json.get("acks")), (Boolean) json.get("read_committed"),
+                    (String) json.get("software"), (Boolean) json.get("truncated"),
                     (String) json.get("error"), (String) json.get("rule"),
                     (Boolean) json.get("responded"));
         }
