@@ -8,9 +8,8 @@ use config::Properties;
 use embedded::file::{ClusterFile, DeclaredTopic};
 use embedded::topics::NewTopic;
 
-use crate::application::REGISTRY_PLACEHOLDER;
-use crate::options::Options;
-use crate::scenario::Scenario;
+use crate::launcher::REGISTRY_PLACEHOLDER;
+use crate::plan::Plan;
 
 const NODES: usize = 3;
 
@@ -29,9 +28,9 @@ const RISKY_SETTINGS: [&str; 4] =
     ["replication.factor", "min.isr", "retention.", "unclean.leader.election"];
 
 /// Returns the test's cluster, and a warning if that leaves out parts of the user's file.
-pub fn read(options: &Options) -> Result<(ClusterFile, Option<String>)> {
-    let mut file = options.file.as_deref().map(ClusterFile::read).transpose()?.unwrap_or_default();
-    check(options, &file)?;
+pub fn read(plan: &Plan) -> Result<(ClusterFile, Option<String>)> {
+    let mut file = plan.file.as_deref().map(ClusterFile::read).transpose()?.unwrap_or_default();
+    check(plan, &file)?;
     let mut unused = BTreeSet::new();
     if file.nodes.replace(NODES).is_some_and(|nodes| nodes != NODES) {
         unused.insert("the number of nodes".to_owned());
@@ -49,8 +48,8 @@ pub fn read(options: &Options) -> Result<(ClusterFile, Option<String>)> {
         remove_risks(settings, &mut unused);
     }
     file.settings.extend(SETTINGS.map(|(key, value)| (key.to_owned(), value.to_owned())));
-    file.settings.entry("num.partitions".to_owned()).or_insert(options.partitions().to_string());
-    for name in options.topics() {
+    file.settings.entry("num.partitions".to_owned()).or_insert(plan.partitions().to_string());
+    for name in plan.topics() {
         file.add_topic(NewTopic { name: name.to_owned(), ..NewTopic::default() });
     }
     for DeclaredTopic { topic, records, .. } in &mut file.topics {
@@ -59,7 +58,7 @@ pub fn read(options: &Options) -> Result<(ClusterFile, Option<String>)> {
             unused.insert("the numbers of replicas".to_owned());
         }
         // They have no ids, and `--verify` would find results that `{records}` does not count.
-        if !records.is_empty() && options.topics().any(|name| name == topic.name) {
+        if !records.is_empty() && plan.topics().any(|name| name == topic.name) {
             records.clear();
             unused.insert(format!("the records of {}", topic.name));
         }
@@ -74,14 +73,14 @@ pub fn read(options: &Options) -> Result<(ClusterFile, Option<String>)> {
     Ok((file, warning))
 }
 
-fn check(options: &Options, file: &ClusterFile) -> Result<()> {
+fn check(plan: &Plan, file: &ClusterFile) -> Result<()> {
     let is_open = !file.security.tls && file.security.users.is_empty();
     ensure!(
-        is_open || !options.scenarios().contains(&Scenario::Failover),
+        is_open || !plan.has_standby,
         "a failover is rehearsed without TLS and logins: give --file a copy of your file without \
          'users', 'tls' and 'acls'"
     );
-    let mut words = options.command.iter().chain(&options.results).chain(&options.verify);
+    let mut words = plan.command.iter().chain(plan.shell_commands());
     ensure!(
         file.schema_registry || !words.any(|word| word.contains(REGISTRY_PLACEHOLDER)),
         "{REGISTRY_PLACEHOLDER} needs a schema registry: give --file a kafka.yaml with schemas, \

@@ -1,37 +1,57 @@
-//! Everything that a run has observed: its input, the results, the commits and the requests.
+//! The events of a run, and the indexes that follow from them. Appending is the only change.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+pub mod event;
+pub mod habits;
+pub mod requests;
+pub mod results;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use chaos::{PartitionEntry, RequestEntry};
+use chaos::RequestEntry;
 use client::admin::offsets::Offsets;
 use protocol::ids::TopicPartition;
 
-/// How long the application's requests are kept, for the stories of records.
-const REQUESTS_KEPT_MS: f64 = 600_000.0;
+use crate::ids::{Ids, Number};
+use crate::plan::{Plan, Sink};
+use event::{Change, Entry, Event, InputKind, Place};
+use habits::Habits;
+use requests::{ended_ms, entries_for, is_commit, is_delivery};
+use results::{Appearances, Results};
 
-/// The index of an input record, which its id also has.
-pub type Number = usize;
+/// How long entries and requests stay in memory. The saved file has them all.
+const KEPT_MS: f64 = 600_000.0;
 
-/// The observations of one run.
+/// Only its owner, the judge, can append. All others get a shared reference.
 #[derive(Debug, Default)]
 pub struct History {
+    pub plan: Plan,
+    pub ids: Ids,
+    pub samples: usize,
+    /// The recent entries, except those for single records and requests.
+    pub entries: Vec<Entry>,
+    /// The application's recent requests, in the order in which they have ended.
+    pub requests: Vec<RequestEntry>,
     /// By number.
     pub inputs: Vec<Input>,
-    pub sinks: Vec<Sink>,
+    /// For each sink of the plan.
+    pub results: Vec<Results>,
     /// The records that have appeared in a topic for dead letters.
     pub dead_letters: BTreeSet<Number>,
-    /// How far the application has committed in the input's partitions.
     pub commits: Offsets,
+    /// Where the application has last fetched.
+    pub positions: BTreeMap<TopicPartition, Option<i64>>,
+    /// In each partition of the input, the last record that has its results.
+    pub furthest: BTreeMap<TopicPartition, Number>,
+    /// When a group has last begun or ended a rebalance.
+    pub rebalanced_ms: f64,
     pub habits: Habits,
-    /// The application's recent requests, in the order in which they have ended.
-    pub requests: VecDeque<RequestEntry>,
     pub round: Round,
-    /// All faults so far, each with its time and a sentence.
-    pub faults: Vec<(f64, String)>,
-    /// The application has stopped at a record, and has no offsets by which it could be moved on.
+    /// No further scenario can run.
     pub is_blocked: bool,
+    /// A broken invariant stays broken, and input that was skipped or lost breaks it too.
+    pub is_invariant_void: bool,
 }
 
 /// A record that was written for the application.
@@ -40,87 +60,32 @@ pub struct Input {
     pub kind: InputKind,
     pub at: TopicPartition,
     pub key: String,
+    pub offered_ms: f64,
     /// `None` until it is stored, and after a failover that has lost it.
     pub offset: Option<i64>,
-    /// Its results are not the application's responsibility, or their absence has been reported.
+    /// Its results are not the application's responsibility, or have been judged.
     pub is_excused: bool,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum InputKind {
-    /// Made from the sample with this index.
-    Valid(usize),
-    /// Made from a sample too, but in a transaction that was aborted.
-    Aborted(usize),
-    Unparsable,
-    Tombstone,
-}
-
-/// An output topic, or the lines of `--results`.
-#[derive(Debug, Default)]
-pub struct Sink {
-    pub name: String,
-    pub results: BTreeMap<Number, Appearances>,
-    /// How many results each sample has in it. `None` if its results say nothing about records.
-    pub expected: Option<Vec<u32>>,
-}
-
-/// The results of one input record in one sink.
-#[derive(Debug, Clone, Copy)]
-pub struct Appearances {
-    pub count: u32,
-    /// The partition and offset of the first. For a command, 0 and the number of the line.
-    pub first: (i32, i64),
-}
-
-/// How the application uses Kafka.
-#[derive(Debug, Default)]
-pub struct Habits {
-    pub groups: BTreeSet<String>,
-    /// The user's commands have begun to run. Any further group belongs to one of them.
-    pub has_all_groups: bool,
-    /// The group that has last committed in the input.
-    pub input_group: Option<String>,
-    /// The one that it has used last.
-    pub transactional_id: Option<String>,
-    pub commits_in_transactions: bool,
-    pub has_producer_id: bool,
-    /// 0 or 1, if a write has not asked for all replicas.
-    pub weak_acks: Option<i16>,
-    /// From the input of the round without faults until its first commit; `None` if none came.
-    pub commit_delay_ms: Option<f64>,
-    /// Without faults, it has also committed the last of its records.
-    pub commits_everything: bool,
-}
-
-/// The current round: one scenario, and the wait for the application after it.
+/// The current round.
 #[derive(Debug, Default)]
 pub struct Round {
     pub began_ms: f64,
     pub first: Number,
-    /// The first record that was written after the fault had ended.
-    pub first_after_fault: Option<Number>,
-    pub warnings: Vec<String>,
-}
-
-/// A change in the life of one instance of the application.
-#[derive(Debug, Clone)]
-pub struct InstanceEvent {
-    pub time_ms: f64,
-    pub instance: usize,
-    pub change: Change,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Change {
-    Started,
-    /// By itself, with this status.
-    Exited(String),
-    AskedToStop,
-    Stopped,
-    Killed,
-    Frozen,
-    Woken,
+    /// When its fault ended, and the first record after that.
+    pub fault_end: Option<(f64, Number)>,
+    /// The records that had no results when `--wait` was over.
+    pub overdue: BTreeSet<Number>,
+    pub is_commit_due: bool,
+    /// A transaction that may hide results.
+    pub open_transaction: Option<String>,
+    /// Whether `--verify` has run, and its lines if it has failed.
+    pub is_verified: bool,
+    pub verify_failure: Option<Vec<String>>,
+    /// The records in each topic that the plan does not name.
+    pub sightings: BTreeMap<String, Vec<Number>>,
+    /// What the application has printed about some records.
+    pub printed: BTreeMap<Number, Vec<String>>,
 }
 
 /// Milliseconds since 1970, as in the journal.
@@ -135,53 +100,199 @@ pub fn time_of_day(time_ms: f64) -> String {
 }
 
 impl History {
-    pub fn begin_round(&mut self, began_ms: f64) {
+    /// Whether an event names only records, samples and sinks that exist. A result can have digits
+    /// that merely look like an id, and a saved file can be damaged.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the other events have no index")]
+    pub fn admits(&self, event: &Event) -> bool {
+        let exists = |record: &Number| *record < self.inputs.len();
+        match event {
+            Event::Began { samples, .. } => {
+                self.samples == 0 && (1..crate::ids::RECORDS_MAX).contains(samples)
+            }
+            Event::Offered { kind, .. } => kind.sample().unwrap_or(0) < self.samples,
+            Event::Stored { record, .. } | Event::DeadLetter(record) => exists(record),
+            Event::Results { sink, record, .. } => *sink < self.results.len() && exists(record),
+            Event::Excused(records) | Event::Reinstated(records) => records.iter().all(exists),
+            _ => true,
+        }
+    }
+
+    /// Appends an entry that it [admits](History::admits).
+    pub fn append(&mut self, entry: &Entry) {
+        let time_ms = entry.time_ms;
+        match entry.event.clone() {
+            Event::Offered { kind, at, key } => {
+                let (offered_ms, offset, is_excused) = (time_ms, None, false);
+                return self.inputs.push(Input { kind, at, key, offered_ms, offset, is_excused });
+            }
+            Event::Stored { record, offset } => return self.store(record, offset),
+            Event::Results { sink, record, count, first } => {
+                return self.set_results(sink, record, (count, first), time_ms);
+            }
+            Event::Request(request) => {
+                self.habits.learn_from(&request, &self.plan);
+                return self.requests.push(*request);
+            }
+            Event::Began { plan, ids, samples } => self.begin(*plan, ids, samples),
+            Event::CommandsBegan => self.habits.has_all_groups = true,
+            Event::Learned => self.learn(),
+            Event::RoundBegan => self.begin_round(time_ms),
+            Event::FaultEnded => self.round.fault_end = Some((time_ms, self.inputs.len())),
+            Event::WaitEnded => {
+                self.round.overdue = &self.round.overdue | &self.missing().collect()
+            }
+            Event::CommitAwaited => self.round.is_commit_due = true,
+            Event::Skipped(offsets) => self.skip(&Offsets::from_iter(offsets)),
+            Event::Moved => self.leave_cluster(),
+            Event::Excused(records) => self.set_excused(&records, true),
+            Event::Reinstated(records) => self.set_excused(&records, false),
+            Event::Positioned { at, offset } => _ = self.positions.insert(at, offset),
+            Event::Commits(offsets) => self.commits = Offsets::from_iter(offsets),
+            Event::RebalanceBegan | Event::RebalanceEnded => self.rebalanced_ms = time_ms,
+            Event::TransactionStaysOpen(id) => self.round.open_transaction = Some(id),
+            Event::DeadLetter(record) => {
+                self.dead_letters.insert(record);
+                self.advance_to(record);
+            }
+            Event::Sighted { topic, records } => _ = self.round.sightings.insert(topic, records),
+            Event::Verified { failure } => {
+                self.is_invariant_void |= failure.is_some();
+                (self.round.is_verified, self.round.verify_failure) = (true, failure);
+            }
+            Event::Printed { record, lines } => _ = self.round.printed.insert(record, lines),
+            Event::Blocked => self.is_blocked = true,
+            Event::Ready
+            | Event::MixBegan { .. }
+            | Event::ScenarioBegan(_)
+            | Event::Missed(_)
+            | Event::RoundEnded
+            | Event::ScenarioEnded
+            | Event::Warning(_)
+            | Event::Ended { .. }
+            | Event::Commanded(_)
+            | Event::Fault(_)
+            | Event::Instance { .. }
+            | Event::TransactionEnded { .. }
+            | Event::LagCost(_) => {}
+        }
+        // The test learns of some events a little after they have happened.
+        let index = self.entries.partition_point(|earlier| earlier.time_ms <= time_ms);
+        self.entries.insert(index, entry.clone());
+    }
+
+    fn begin(&mut self, plan: Plan, ids: Ids, samples: usize) {
+        let empty = |sink: &Sink| Results {
+            sink: sink.clone(),
+            by_record: BTreeMap::new(),
+            expected: None,
+        };
+        self.results = plan.sinks.iter().map(empty).collect();
+        (self.plan, self.ids, self.samples) = (plan, ids, samples);
+    }
+
+    fn begin_round(&mut self, began_ms: f64) {
         self.round = Round { began_ms, first: self.inputs.len(), ..Round::default() };
-        let is_old = |request: &RequestEntry| request.time_ms < began_ms - REQUESTS_KEPT_MS;
-        self.requests.drain(..self.requests.iter().take_while(|it| is_old(it)).count());
+        self.entries.retain(|entry| entry.time_ms >= began_ms - KEPT_MS);
+        self.requests.retain(|request| request.time_ms >= began_ms - KEPT_MS);
     }
 
-    /// Takes the current round's records out of all further judgement.
-    pub fn excuse_round(&mut self) {
-        self.inputs[self.round.first..].iter_mut().for_each(|input| input.is_excused = true);
+    fn store(&mut self, record: Number, offset: i64) {
+        self.inputs[record].offset = Some(offset);
     }
 
-    /// Adds a request of the application.
-    pub fn add_request(&mut self, request: RequestEntry) {
-        let habits = &mut self.habits;
-        if !habits.owns(request.group.as_ref()) {
-            return;
+    fn set_results(&mut self, sink: usize, record: Number, found: (u32, Place), time_ms: f64) {
+        let (by_record, (count, first)) = (&mut self.results[sink].by_record, found);
+        let seen_ms = by_record.remove(&record).map_or(time_ms, |known| known.seen_ms);
+        by_record.extend((count > 0).then_some((record, Appearances { count, first, seen_ms })));
+        self.advance_to(record);
+    }
+
+    fn advance_to(&mut self, record: Number) {
+        if self.has_results(record) {
+            let furthest = self.furthest.entry(self.inputs[record].at.clone()).or_default();
+            *furthest = record.max(*furthest);
         }
-        habits.groups.extend(request.group.clone());
-        habits.weak_acks = habits.weak_acks.or(request.acks.filter(|acks| *acks >= 0));
-        habits.has_producer_id |= request.api == "InitProducerId";
-        habits.commits_in_transactions |= request.api == "TxnOffsetCommit";
-        if request.api == "EndTxn" {
-            habits.transactional_id.clone_from(&request.transactional_id);
-        }
-        let last_input = self.inputs.last().map(|input| &input.at);
-        if is_commit(&request) && last_input.is_some_and(|at| entry_for(&request, at).is_some()) {
-            habits.input_group.clone_from(&request.group);
-        }
-        self.requests.push_back(request);
     }
 
-    /// The requests that have ended since a time, newest first.
-    pub fn requests_since(&self, time_ms: f64) -> impl Iterator<Item = &RequestEntry> {
-        self.requests.iter().rev().take_while(move |it| it.time_ms + it.duration_ms >= time_ms)
+    fn set_excused(&mut self, records: &[Number], is_excused: bool) {
+        records.iter().for_each(|record| self.inputs[*record].is_excused = is_excused);
     }
 
-    pub fn faults_of_round(&self) -> &[(f64, String)] {
-        &self.faults[self.faults.partition_point(|(time_ms, _)| *time_ms < self.round.began_ms)..]
+    fn learn(&mut self) {
+        // Results beyond the declared number are duplicates, even without faults.
+        let most = self.plan.results_per_record.iter().copied().max().unwrap_or(u32::MAX);
+        for index in 0..self.results.len() {
+            let counts = self.counts_by_sample(&self.results[index]).ok();
+            self.results[index].expected =
+                counts.map(|counts| counts.into_iter().map(|count| count.min(most)).collect());
+        }
+        let times = self.current().filter_map(|number| self.committed_ms(&self.inputs[number]));
+        let first_ms = times.reduce(f64::min);
+        let began_ms = self.round.began_ms;
+        let mut commits = self.requests.iter().filter(|request| is_commit(request));
+        let previous = commits.rfind(|commit| commit.time_ms < began_ms);
+        self.habits.commit_interval_ms =
+            first_ms.zip(previous).map(|(first_ms, previous)| first_ms - previous.time_ms);
+        self.habits.commit_delay_ms = first_ms.map(|first_ms| first_ms - began_ms);
+        // One that commits after a number of records can have ended on a commit by chance.
+        let had_committed = self.inputs[..self.round.first]
+            .iter()
+            .all(|input| self.committed_ms(input).is_some_and(|time_ms| time_ms < began_ms));
+        let commits_everything = self.current().all(|number| self.is_committed(number));
+        self.habits.commits_everything = commits_everything && had_committed;
+        self.habits.usual_topics.clone_from(&self.habits.written_topics);
+    }
+
+    fn skip(&mut self, offsets: &Offsets) {
+        let is_skipped =
+            |number: Number| self.inputs[number].is_below(offsets) && !self.is_committed(number);
+        let has_skipped_valid = self.current().any(is_skipped);
+        self.is_invariant_void |= has_skipped_valid;
+    }
+
+    fn leave_cluster(&mut self) {
+        self.inputs.iter_mut().for_each(|input| input.offset = None);
+        let topics = self.results.iter_mut().filter(|results| results.sink.topic().is_some());
+        topics.for_each(|results| results.by_record.clear());
+        (self.commits, self.positions, self.furthest, self.requests) = Default::default();
+        self.entries.retain(|entry| !matches!(entry.event, Event::Commits(_)));
+        self.is_invariant_void = true;
+    }
+
+    /// Oldest first.
+    pub fn entries_since(&self, time_ms: f64) -> &[Entry] {
+        &self.entries[self.entries.partition_point(|entry| entry.time_ms < time_ms)..]
+    }
+
+    /// The requests that have ended since a time, oldest first.
+    pub fn requests_since(&self, time_ms: f64) -> std::slice::Iter<'_, RequestEntry> {
+        self.requests[self.requests.partition_point(|request| ended_ms(request) < time_ms)..]
+            .iter()
+    }
+
+    /// What has happened to the instances since a time, each with its time and its instance.
+    pub fn changes_since(&self, time_ms: f64) -> impl Iterator<Item = (f64, usize, &Change)> {
+        self.entries_since(time_ms).iter().filter_map(|entry| {
+            let Event::Instance { instance, change } = &entry.event else { return None };
+            Some((entry.time_ms, *instance, change))
+        })
+    }
+
+    /// How often instances have exited by themselves since a time.
+    pub fn exits_since(&self, time_ms: f64) -> usize {
+        self.changes_since(time_ms).filter(|(.., change)| change.is_exit()).count()
+    }
+
+    /// When an instance has first ended since a time, in any way.
+    pub fn first_end_since(&self, time_ms: f64) -> Option<f64> {
+        self.changes_since(time_ms).find(|(.., change)| change.is_end()).map(|end| end.0)
     }
 
     /// The valid records from a number on, for which the application is responsible.
     pub fn valid_from(&self, first: Number) -> impl Iterator<Item = Number> {
         (first..self.inputs.len()).filter(|number| {
             let input = &self.inputs[*number];
-            matches!(input.kind, InputKind::Valid(_))
-                && input.offset.is_some()
-                && !input.is_excused
+            input.kind.sample().is_some() && input.offset.is_some() && !input.is_excused
         })
     }
 
@@ -190,115 +301,72 @@ impl History {
         self.valid_from(self.round.first)
     }
 
-    /// Whether any sink's results say something about single records.
-    pub fn has_ids(&self) -> bool {
-        self.sinks.iter().any(|sink| sink.expected.is_some())
+    /// Those of the current round that lack a result.
+    pub fn missing(&self) -> impl Iterator<Item = Number> {
+        self.current().filter(|number| self.lacking_sink(*number).is_some())
     }
 
-    /// Each such sink, with how many results a valid record has in it, and should have.
-    fn counts(&self, number: Number) -> impl Iterator<Item = (&Sink, u32, u32)> {
-        self.sinks.iter().filter_map(move |sink| match self.inputs[number].kind {
-            InputKind::Valid(sample) => {
-                Some((sink, sink.count(number), sink.expected.as_ref()?[sample]))
-            }
-            InputKind::Aborted(_) | InputKind::Unparsable | InputKind::Tombstone => None,
-        })
+    /// Those that were written after the current round's fault.
+    pub fn after_fault(&self) -> impl Iterator<Item = Number> {
+        self.valid_from(self.round.fault_end.map_or(self.inputs.len(), |(_, first)| first))
     }
 
-    /// How many results a sample has in all sinks together.
-    pub fn expected_total(&self, sample: usize) -> u32 {
-        self.sinks.iter().filter_map(|sink| Some(sink.expected.as_ref()?[sample])).sum()
-    }
-
-    /// The first sink that lacks a result of the record, unless that is a dead letter.
-    pub fn lacking_sink(&self, number: Number) -> Option<&Sink> {
-        let lacking = self.counts(number).find(|(_, found, expected)| found < expected);
-        lacking.map(|(sink, ..)| sink).filter(|_| !self.dead_letters.contains(&number))
-    }
-
-    /// The first sink that has too many results of the record.
-    pub fn repeating_sink(&self, number: Number) -> Option<&Sink> {
-        self.counts(number).find(|(_, found, expected)| found > expected).map(|(sink, ..)| sink)
-    }
-
-    /// Whether results show that the record was processed. A record that is filtered out has none.
-    pub fn has_results(&self, number: Number) -> bool {
-        self.counts(number).any(|(.., expected)| expected > 0)
-            && self.lacking_sink(number).is_none()
+    /// The current round's bad records and tombstones.
+    pub fn unreadable(&self) -> impl Iterator<Item = &Input> {
+        self.inputs[self.round.first..].iter().filter(|input| input.kind.is_unreadable())
     }
 
     pub fn is_committed(&self, number: Number) -> bool {
-        let Input { at, offset, .. } = &self.inputs[number];
-        offset.zip(self.commits.get(at)).is_some_and(|(offset, commit)| *commit > offset)
+        self.inputs[number].is_below(&self.commits)
     }
 
-    /// Whether the application has shown in any way that it is past the record.
-    pub fn is_passed(&self, number: Number) -> bool {
-        // Nothing would ever show it for a record that is filtered out, and left uncommitted.
-        let is_invisible = || {
-            let is_filtered = self.counts(number).all(|(.., expected)| expected == 0);
-            !self.habits.commits_everything && self.has_ids() && is_filtered
+    /// The fetches that have returned a record.
+    pub fn deliveries<'a>(&'a self, input: &'a Input) -> impl Iterator<Item = &'a RequestEntry> {
+        self.requests_since(input.offered_ms).filter(|request| input.is_in(request))
+    }
+
+    /// When the transaction of a request has ended, and whether it was committed.
+    pub fn outcome_of(&self, request: &RequestEntry) -> Option<(f64, bool)> {
+        let own = request.transactional_id.as_ref()?;
+        self.entries_since(request.time_ms).iter().find_map(|entry| {
+            let Event::TransactionEnded { id, is_committed } = &entry.event else { return None };
+            (id == own).then_some((entry.time_ms, *is_committed))
+        })
+    }
+
+    /// The commits past a record that have taken effect.
+    pub fn commits_past<'a>(&'a self, input: &'a Input) -> impl Iterator<Item = &'a RequestEntry> {
+        self.requests_since(input.offered_ms).filter(|request| {
+            let mut entries = entries_for(request, &input.at);
+            is_commit(request)
+                && entries.any(|entry| entry.stored && entry.offset > input.offset)
+                && (request.transactional_id.is_none()
+                    || self.outcome_of(request).is_some_and(|(_, is_committed)| is_committed))
+        })
+    }
+
+    /// When the first such commit was sent, or else when the test saw the group past the record.
+    pub fn committed_ms(&self, input: &Input) -> Option<f64> {
+        let is_past = |entry: &&Entry| {
+            let Event::Commits(offsets) = &entry.event else { return false };
+            offsets.iter().any(|(at, offset)| *at == input.at && Some(*offset) > input.offset)
         };
-        self.is_committed(number) || self.has_results(number) || is_invisible()
-    }
-
-    /// Whether a fetch's response with some of this round's input has been sent since a time.
-    pub fn has_delivery_since(&self, time_ms: f64) -> bool {
-        let mut fetches = self.requests_since(time_ms).filter(|it| is_delivery(it));
-        fetches.any(|fetch| self.current().any(|number| self.inputs[number].is_in(fetch)))
-    }
-}
-
-impl Habits {
-    /// Whether what names this group, or none, comes from the application.
-    pub fn owns(&self, group: Option<&String>) -> bool {
-        !self.has_all_groups || group.is_none_or(|group| self.groups.contains(group))
+        let seen = || Some(self.entries_since(input.offered_ms).iter().find(is_past)?.time_ms);
+        self.commits_past(input).next().map(|commit| commit.time_ms).or_else(seen)
     }
 }
 
 impl Input {
     /// Whether it is among the records that a fetch has returned.
     pub fn is_in(&self, fetch: &RequestEntry) -> bool {
-        let entry = entry_for(fetch, &self.at);
-        entry.zip(self.offset).is_some_and(|(entry, offset)| entry.offsets().contains(&offset))
+        let has =
+            |offset| entries_for(fetch, &self.at).any(|entry| entry.offsets().contains(&offset));
+        is_delivery(fetch) && self.offset.is_some_and(has)
     }
 
-    /// Whether a commit that was stored is past it.
-    pub fn is_before(&self, commit: &RequestEntry) -> bool {
-        entry_for(commit, &self.at).is_some_and(|entry| entry.stored && entry.offset > self.offset)
+    fn is_below(&self, offsets: &Offsets) -> bool {
+        self.offset.zip(offsets.get(&self.at)).is_some_and(|(own, other)| own < *other)
     }
-}
-
-impl Sink {
-    pub fn count(&self, number: Number) -> u32 {
-        self.results.get(&number).map_or(0, |appearances| appearances.count)
-    }
-
-    pub fn add(&mut self, number: Number, place: (i32, i64)) {
-        self.results.entry(number).or_insert(Appearances { count: 0, first: place }).count += 1;
-    }
-}
-
-impl Change {
-    pub fn is_end(&self) -> bool {
-        matches!(self, Change::Exited(_) | Change::Stopped | Change::Killed)
-    }
-}
-
-pub fn is_commit(request: &RequestEntry) -> bool {
-    matches!(&*request.api, "OffsetCommit" | "TxnOffsetCommit")
-}
-
-pub fn is_delivery(request: &RequestEntry) -> bool {
-    matches!(&*request.api, "Fetch" | "ShareFetch") && request.responded
-}
-
-pub fn entry_for<'a>(
-    request: &'a RequestEntry,
-    at: &TopicPartition,
-) -> Option<&'a PartitionEntry> {
-    let mut entries = request.partitions.iter();
-    entries.find(|it| it.topic == at.topic.as_str() && it.partition == Some(at.partition.0))
 }
 
 /// Such as `orders-0@42`.
@@ -306,20 +374,5 @@ impl fmt::Display for Input {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.at)?;
         self.offset.map_or(Ok(()), |offset| write!(f, "@{offset}"))
-    }
-}
-
-/// What follows "Instance 1".
-impl fmt::Display for Change {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Change::Started => f.write_str("was started"),
-            Change::Exited(status) => write!(f, "exited ({status})"),
-            Change::AskedToStop => f.write_str("was asked to stop"),
-            Change::Stopped => f.write_str("stopped"),
-            Change::Killed => f.write_str("was killed"),
-            Change::Frozen => f.write_str("was frozen"),
-            Change::Woken => f.write_str("woke up"),
-        }
     }
 }

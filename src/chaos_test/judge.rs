@@ -1,168 +1,162 @@
-//! Decides from a history what to expect, whether the application has caught up, and what it has
-//! done wrong.
+//! Turns the events of a run into its outcome. It reads nothing else, not even a clock.
 
-use std::collections::{BTreeMap, BTreeSet};
+pub mod baseline;
+mod case;
+pub mod causes;
+pub mod findings;
+mod libraries;
+mod order;
+pub mod outcome;
+pub mod story;
 
-use serde::Serialize;
+use std::collections::BTreeSet;
 
-use crate::history::{History, InputKind, Number, Sink};
+use client::text::plural;
 
-/// Until its number of results is known, a record's further results are progress up to this many.
-const RESULTS_MAX: u32 = 10;
+use crate::history::History;
+use crate::history::event::{Entry, Event};
+use crate::ids::Number;
+use crate::plan::FindingKind;
+use case::Case;
+use findings::Finding;
+use outcome::{Failure, Outcome, ScenarioResult};
+use story::Story;
 
-/// How far the application is with the current round's input.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Progress {
-    /// It has not reached some records yet.
-    Behind,
-    /// It has committed past records whose results are missing.
-    Missing {
-        /// Later input has had results, so the missing ones are not merely waiting in a queue.
-        is_overtaken: bool,
-    },
-    CaughtUp,
-}
+const AFTER_RESTART: &str = "Its result came only after the test had restarted the application";
 
-/// Something that is wrong with some records.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Finding {
-    pub kind: FindingKind,
-    /// Never empty, and in ascending order.
-    pub records: Vec<Number>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum FindingKind {
-    /// The group has committed past it, but its result is missing.
-    Lost,
-    /// The application has not got past it.
-    Stuck,
-    /// It has more results than without faults.
-    Duplicated,
-    /// It belongs to an aborted transaction, but has a result.
-    AbortedInput,
-    /// Its first result precedes that of an earlier record with the same key.
-    Reordered,
-    /// It is valid, but the application has given up on it.
-    DeadLetter,
-}
-
-/// Why a sink's results in the round without faults say nothing about single records.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Unlearnable {
-    /// No result has an id.
-    NoIds,
-    /// Records of one sample have had between so few and so many results.
-    Varies(u32, u32),
-}
-
-/// For each of `samples` samples, how many results it has had in a sink in the current round.
-pub fn learn(history: &History, sink: &Sink, samples: usize) -> Result<Vec<u32>, Unlearnable> {
-    let mut counts = vec![BTreeSet::new(); samples];
-    for number in history.current() {
-        if let InputKind::Valid(sample) = history.inputs[number].kind {
-            counts[sample].insert(sink.count(number));
-        }
-    }
-    if counts.iter().flatten().all(|count| *count == 0) {
-        return Err(Unlearnable::NoIds);
-    }
-    let only = |counts: &BTreeSet<u32>| {
-        let [least, most] = [counts.first(), counts.last()].map(|it| it.map_or(0, |it| *it));
-        if least == most { Ok(most) } else { Err(Unlearnable::Varies(least, most)) }
-    };
-    counts.iter().map(only).collect()
-}
-
-pub fn progress(history: &History) -> Progress {
-    if history.current().any(|number| !history.is_passed(number)) {
-        return Progress::Behind;
-    }
-    if history.current().all(|number| history.lacking_sink(number).is_none()) {
-        return Progress::CaughtUp;
-    }
-    let mut later =
-        history.round.first_after_fault.into_iter().flat_map(|it| history.valid_from(it));
-    Progress::Missing { is_overtaken: later.any(|number| history.has_results(number)) }
-}
-
-/// A number that grows whenever the application gets further in the current round. Results that
-/// it merely repeats are no progress.
-pub fn steps(history: &History) -> usize {
-    let steps = |number| {
-        let limit =
-            |sink: &Sink| sink.expected.iter().flatten().copied().max().unwrap_or(RESULTS_MAX);
-        let results: u32 =
-            history.sinks.iter().map(|sink| sink.count(number).min(limit(sink))).sum();
-        results as usize + usize::from(history.is_committed(number))
-    };
-    history.current().map(steps).sum()
-}
-
-/// Finds what is wrong at the end of each round, and reports each record only once.
+/// A history, and what follows from it so far.
 #[derive(Debug, Default)]
 pub struct Judge {
+    history: History,
+    outcome: Outcome,
+    /// The scenario that is running.
+    current: Option<ScenarioResult>,
     reported: BTreeSet<(FindingKind, Number)>,
-    /// Whether the order of any two results could be compared.
-    pub has_compared_order: bool,
 }
 
 impl Judge {
-    /// The new findings, worst first. Those of earlier rounds' records can show only now.
-    pub fn findings(&mut self, history: &History) -> Vec<Finding> {
-        let mut found = self.reordered(history);
-        for number in history.valid_from(0) {
-            if history.lacking_sink(number).is_some() && history.is_committed(number) {
-                found.insert((FindingKind::Lost, number));
-            } else if number >= history.round.first && !history.is_passed(number) {
-                found.insert((FindingKind::Stuck, number));
-            }
-            if history.repeating_sink(number).is_some() {
-                found.insert((FindingKind::Duplicated, number));
-            }
-            if history.dead_letters.contains(&number) {
-                found.insert((FindingKind::DeadLetter, number));
-            }
-        }
-        for (number, input) in history.inputs.iter().enumerate() {
-            let has_result = history.sinks.iter().any(|sink| sink.count(number) > 0);
-            if matches!(input.kind, InputKind::Aborted(_)) && has_result {
-                found.insert((FindingKind::AbortedInput, number));
-            }
-        }
-        let new = Vec::from_iter(found.into_iter().filter(|it| self.reported.insert(*it)));
-        let finding = |same: &[(FindingKind, Number)]| Finding {
-            kind: same[0].0,
-            records: same.iter().map(|(_, number)| *number).collect(),
-        };
-        new.chunk_by(|one, other| one.0 == other.0).map(finding).collect()
+    pub fn history(&self) -> &History {
+        &self.history
     }
 
-    /// Results have an order only within one partition of a sink.
-    fn reordered(&mut self, history: &History) -> BTreeSet<(FindingKind, Number)> {
-        let mut found = BTreeSet::new();
-        for sink in history.sinks.iter().filter(|sink| sink.expected.is_some()) {
-            let mut sequences: BTreeMap<_, Vec<_>> = BTreeMap::new();
-            for number in history.valid_from(0) {
-                let (input, results) = (&history.inputs[number], sink.results.get(&number));
-                let Some((partition, position)) = results.map(|it| it.first) else { continue };
-                let sequence = sequences.entry((&input.at, &input.key, partition)).or_default();
-                sequence.push((input.offset, position, number));
+    pub fn outcome(&self) -> &Outcome {
+        &self.outcome
+    }
+
+    /// Appends an entry that the history [admits](History::admits).
+    pub fn append(&mut self, entry: &Entry) {
+        self.history.append(entry);
+        match (&entry.event, &mut self.current) {
+            (Event::Learned, _) => self.outcome.baseline = baseline::judge(&self.history),
+            (Event::ScenarioBegan(name), current) => {
+                let mut planned = self.history.plan.scenarios.iter();
+                let planned = planned.find(|scenario| scenario.name == *name);
+                *current = planned.map(|planned| ScenarioResult::new(planned, entry.time_ms));
             }
-            for sequence in sequences.values_mut() {
-                sequence.sort_unstable();
-                self.has_compared_order |= sequence.len() > 1;
-                let mut latest = i64::MIN;
-                for (_, position, number) in sequence {
-                    found
-                        .extend((*position < latest).then_some((FindingKind::Reordered, *number)));
-                    latest = latest.max(*position);
+            (Event::Missed(reason), Some(result)) => result.miss = Some(reason.clone()),
+            (Event::LagCost(cost), Some(result)) => result.lag_cost = Some(cost.clone()),
+            (Event::Warning(warning), Some(result)) => result.warnings.push(warning.clone()),
+            (Event::Warning(warning), None) => self.outcome.warnings.push(warning.clone()),
+            (Event::RoundEnded, _) => self.end_round(),
+            (Event::ScenarioEnded, _) => self.end_scenario(entry.time_ms),
+            (Event::Ended { error }, current) => {
+                // A bug that was found stands, even if its scenario was cut short.
+                current.take_if(|result| result.failures.is_empty());
+                self.end_scenario(entry.time_ms);
+                self.look_again();
+                self.outcome.conclude(&self.history, error.clone());
+            }
+            _ => {}
+        }
+    }
+
+    /// What would be found if the round ended now, worst first. No record is reported twice.
+    pub fn findings(&self) -> Vec<Finding> {
+        findings::find(&self.history, &self.reported)
+    }
+
+    fn end_round(&mut self) {
+        let (findings, history) = (self.findings(), &self.history);
+        let Some(result) = &mut self.current else { return };
+        result.records += history.current().count();
+        result.warnings.extend(warnings(history, &findings, &result.scenario.name));
+        if let Some(id) = &history.round.open_transaction {
+            result.unchecked = Some(format!(
+                "the transaction {id} is still open, and may hide results: raise --stuck-after"
+            ));
+        } else if !history.has_ids() && !history.round.is_verified {
+            result.unchecked = Some("--verify cannot hold after an earlier finding".to_owned());
+        }
+        for finding in findings {
+            self.reported.extend(finding.records.iter().map(|record| (finding.kind, *record)));
+            if !finding.is_bug(&history.plan) {
+                result.tolerated.push(finding.summary());
+                continue;
+            }
+            let case = Case::of(history, &finding);
+            let cause = case.as_ref().and_then(causes::find);
+            let mut story = Story::tell(history, case.as_ref());
+            if finding.kind == FindingKind::Lost && cause.is_none() {
+                story.ending += " If it may still come, raise --wait.";
+            }
+            let is_accepted = result.scenario.accepted.contains(&finding.kind);
+            result.failures.push(Failure { finding, is_accepted, story, cause });
+        }
+    }
+
+    fn end_scenario(&mut self, ended_ms: f64) {
+        let ended = self.current.take().map(|result| ScenarioResult { ended_ms, ..result });
+        self.outcome.scenarios.extend(ended);
+    }
+
+    /// A result that has come after its round has also come after the restart that followed it.
+    fn look_again(&mut self) {
+        let history = &self.history;
+        for ScenarioResult { failures, ended_ms, .. } in &mut self.outcome.scenarios {
+            for Failure { finding, story, cause, .. } in failures {
+                if finding.kind != FindingKind::Lost || !history.has_results(finding.records[0]) {
+                    continue;
+                }
+                let mut deliveries = history.deliveries(&history.inputs[finding.records[0]]);
+                if deliveries.any(|fetch| fetch.time_ms > *ended_ms) {
+                    story.ending = format!("{AFTER_RESTART}, which then read the record again.");
+                } else {
+                    // The application had kept the record somewhere, which no cause allows for.
+                    *cause = None;
+                    story.ending = format!("{AFTER_RESTART}. If it was only late, raise --wait.");
                 }
             }
         }
-        found
     }
+}
+
+/// What deserves a look in a round, but does not fail it.
+fn warnings(history: &History, findings: &[Finding], scenario: &str) -> Vec<String> {
+    let has = |kind| findings.iter().any(|finding| finding.kind == kind);
+    let mut warnings = Vec::new();
+    let late = history.round.overdue.iter().filter(|record| history.has_results(**record));
+    if let count @ 1.. = late.count() {
+        warnings.push(format!(
+            "In {scenario}, the results of {} came later than --wait allows. Raise it, so that \
+             such records do not count as lost.",
+            plural(count, "record")
+        ));
+    }
+    if !has(FindingKind::DeadLetters)
+        && history.current().any(|record| history.is_given_up(record))
+    {
+        warnings.push(format!("In {scenario}, valid records became dead letters."));
+    }
+    if history.plan.verify.is_some() && history.is_invariant_void && !history.round.is_verified {
+        let warning = "--verify was not used again after it had failed, or after input was lost.";
+        warnings.push(warning.to_owned());
+    }
+    if has(FindingKind::Aborted) && !history.plan.is_exactly_once {
+        let warning = "The application processes aborted input. With --guarantee exactly-once, \
+                       that would fail.";
+        warnings.push(warning.to_owned());
+    }
+    warnings
 }
 
 #[cfg(test)]

@@ -1,26 +1,39 @@
 //! `heliograph chaos test`: runs a user's application against a private cluster, aims faults at
 //! it, and explains what it has lost.
 //!
-//! A [`session`] is a series of rounds, each with one [`scenario`]. The [`stage`] writes the input
-//! and records what happens in a [`history`]. The [`judge`] and the [`explanation`] are pure
-//! functions of that history.
+//! The [`options`] become a [`plan`]. A run causes its [`scenarios`] on a [`stage`], and passes
+//! everything that it does or sees to the [`recorder`], as events of the [`history`]. The
+//! [`judge`] reads nothing but those events, so a saved history gets the same verdict again.
+//!
+//! | To add     | Write                                                                    |
+//! |------------|--------------------------------------------------------------------------|
+//! | a scenario | a function, and its row in [`scenarios::ALL`]                            |
+//! | a cause    | a rule below [`judge::causes`], and its row in that file's table         |
+//! | a sink     | a variant of [`plan::Sink`], its option, and its reader below [`sinks`]  |
 
+mod command;
 mod options;
-mod scenario;
-mod session;
+mod plan;
+mod run;
+
+mod scenarios;
+mod stage;
 
 mod application;
 mod cluster_file;
 mod encoding;
+mod inputs;
+mod launcher;
+mod logs;
 mod process;
-mod samples;
-mod scenarios;
-mod stage;
+mod recorder;
+mod sinks;
 
-mod explanation;
 mod history;
+mod ids;
 mod judge;
+mod progress;
 mod report;
 
+pub use command::run;
 pub use options::Options;
-pub use session::run;

@@ -1,17 +1,15 @@
 //! The command line of `heliograph chaos test`.
 
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
 use clap::ValueEnum;
+use clap::builder::{PossibleValue, PossibleValuesParser};
 use humantime::parse_duration;
 use wording::remedy::shell_word;
 
-use crate::scenario::Scenario;
-
-const PARTITIONS_MIN: u8 = 3;
+use crate::plan::{FindingKind, InputTopic, Plan, PlannedScenario, Sink};
+use crate::scenarios::{self, Kind, failover};
 
 const HELP: &str = "\
 Examples:
@@ -32,6 +30,30 @@ Exit codes:
   2    a bug was found
   130  stopped immediately by a second Ctrl-C";
 
+/// The options that a saved run has already chosen.
+const PLAN_OPTIONS: [&str; 20] = [
+    "input",
+    "file",
+    "output",
+    "results",
+    "dead_letters",
+    "verify",
+    "guarantee",
+    "results_per_record",
+    "accept",
+    "ordered",
+    "wait",
+    "stuck_after",
+    "only",
+    "skip",
+    "duration",
+    "seed",
+    "failover",
+    "instances",
+    "port",
+    "command",
+];
+
 /// What to run, how to judge it, and which faults to cause.
 #[derive(clap::Args, Debug)]
 #[command(after_help = HELP)]
@@ -39,127 +61,158 @@ Exit codes:
 pub struct Options {
     /// A topic that the application reads. Its records are {"id":"..."}, or the lines of FILE,
     /// with {id} where the id belongs. A line can begin with a key and a tab
-    #[arg(long, value_name = "TOPIC[=FILE]", required = true)]
-    pub(crate) input: Vec<String>,
+    #[arg(long, value_name = "TOPIC[=FILE]", required_unless_present = "replay")]
+    input: Vec<String>,
     /// A kafka.yaml with topics, schemas and settings. Input records are written as JSON, and
     /// encoded with their topic's schema
     #[arg(long, value_name = "FILE")]
-    pub(crate) file: Option<PathBuf>,
+    file: Option<PathBuf>,
     /// A topic that the application writes its results to
     #[arg(long, value_name = "TOPIC", value_delimiter = ',', help_heading = "Results")]
-    pub(crate) output: Vec<String>,
+    output: Vec<String>,
     /// A shell command that prints what the application has stored, one result on each line
     #[arg(long, value_name = "COMMAND", help_heading = "Results")]
-    pub(crate) results: Option<String>,
+    results: Option<String>,
     /// A topic for the records that the application gives up on. They count as handled
     #[arg(long, value_name = "TOPIC", value_delimiter = ',', help_heading = "Results")]
-    pub(crate) dead_letters: Vec<String>,
+    dead_letters: Vec<String>,
     /// A shell command that fails if your own invariant is broken. {records} becomes the number of
     /// valid input records so far, and {input} a file with their values
     #[arg(long, value_name = "COMMAND", help_heading = "Results")]
-    pub(crate) verify: Option<String>,
+    verify: Option<String>,
     /// With exactly-once, duplicates and results of aborted input are bugs too
     #[arg(long, default_value = "at-least-once", help_heading = "Results")]
-    pub(crate) guarantee: Guarantee,
+    guarantee: Guarantee,
+    /// How many results a record has in one place. With exactly-once, several must be declared
+    #[arg(long, value_name = "N", value_delimiter = ',', help_heading = "Results")]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..))]
+    results_per_record: Vec<u32>,
+    /// Report this finding, such as bad-record:stuck, but do not fail because of it
+    #[arg(long, value_name = "SCENARIO:FINDING", value_delimiter = ',')]
+    #[arg(value_parser = parse_acceptance, help_heading = "Results")]
+    accept: Vec<(String, FindingKind)>,
     /// The results for one key must appear in the order of its input
     #[arg(long, help_heading = "Results")]
-    pub(crate) ordered: bool,
-    /// How long a result may follow the commit of its input before it counts as lost
+    ordered: bool,
+    /// How long a result may take once the application is past its input
     #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "10s")]
     #[arg(help_heading = "Results")]
-    pub(crate) wait: Duration,
+    wait: Duration,
     /// How long the application may take to start, or make no progress, before it counts as stuck
     #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "60s")]
     #[arg(help_heading = "Results")]
-    pub(crate) stuck_after: Duration,
+    stuck_after: Duration,
     /// Run only these scenarios
     #[arg(long, value_name = "SCENARIO", value_delimiter = ',', help_heading = "Faults")]
-    only: Vec<Scenario>,
+    #[arg(value_parser = scenario_names())]
+    only: Vec<String>,
     /// Leave out these scenarios
     #[arg(long, value_name = "SCENARIO", value_delimiter = ',', help_heading = "Faults")]
-    #[arg(hide_possible_values = true)]
-    skip: Vec<Scenario>,
+    #[arg(hide_possible_values = true, value_parser = scenario_names())]
+    skip: Vec<String>,
     /// Go on with a random mix of the scenarios until this much time has passed
     #[arg(long, value_name = "TIME", value_parser = parse_duration, help_heading = "Faults")]
-    pub(crate) duration: Option<Duration>,
+    duration: Option<Duration>,
     /// The seed of that mix [default: random, and printed]
     #[arg(long, value_name = "N", requires = "duration", help_heading = "Faults")]
-    pub(crate) seed: Option<u64>,
+    seed: Option<u64>,
     /// Rehearse a disaster instead: fail over to a standby that lags, and then fail back
     #[arg(long, conflicts_with_all = ["port", "duration"], help_heading = "Faults")]
     failover: bool,
     /// Run this many instances of the application. Their numbers replace {instance}
     #[arg(long, value_name = "N", default_value_t = 1)]
     #[arg(value_parser = clap::value_parser!(u8).range(1..=20))]
-    pub(crate) instances: u8,
+    instances: u8,
     /// The first of the cluster's three ports, for an application with a fixed address
     #[arg(long, value_name = "PORT")]
-    pub(crate) port: Option<u16>,
-    /// Write report.html, junit.xml and the application's output to this directory
+    port: Option<u16>,
+    /// Write report.html, junit.xml, events.jsonl and the application's output to this directory
     #[arg(long, value_name = "DIR")]
     pub(crate) report: Option<PathBuf>,
+    /// Run nothing, but judge the events.jsonl of an earlier report again
+    #[arg(long, value_name = "FILE", conflicts_with_all = PLAN_OPTIONS)]
+    pub(crate) replay: Option<PathBuf>,
     /// The application
-    #[arg(last = true, required = true, value_name = "COMMAND")]
-    pub(crate) command: Vec<String>,
+    #[arg(last = true, required_unless_present = "replay", value_name = "COMMAND")]
+    command: Vec<String>,
 }
 
 /// How often each record's result must appear.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Guarantee {
+enum Guarantee {
     AtLeastOnce,
     ExactlyOnce,
 }
 
+fn scenario_names() -> PossibleValuesParser {
+    scenarios::ALL
+        .iter()
+        .map(|scenario| PossibleValue::new(scenario.name).help(scenario.help))
+        .into()
+}
+
+fn parse_acceptance(text: &str) -> Result<(String, FindingKind), String> {
+    let (name, finding) = text.split_once(':').ok_or("write it like bad-record:stuck")?;
+    if name != failover::NAME && scenarios::ALL.iter().all(|scenario| scenario.name != name) {
+        return Err(format!("'{name}' is no scenario: --help lists them"));
+    }
+    let kind = FindingKind::from_str(finding, false).map_err(|_| {
+        let known = Vec::from_iter(FindingKind::value_variants().iter().map(ToString::to_string));
+        format!("'{finding}' is no finding: use one of {}", known.join(", "))
+    })?;
+    Ok((name.to_owned(), kind))
+}
+
 impl Options {
-    /// Refuses options with which nothing could be checked.
-    pub(crate) fn validate(&self) -> Result<()> {
-        let has_results = !self.output.is_empty() || self.results.is_some();
-        ensure!(
-            has_results || self.verify.is_some(),
-            "there is nothing to judge the application by: add --output TOPIC if it writes to \
-             Kafka, --results COMMAND if it writes elsewhere, or --verify COMMAND"
-        );
-        ensure!(has_results || !self.ordered, "--ordered needs --output or --results");
-        let mut names = BTreeSet::new();
-        for topic in self.topics() {
-            ensure!(names.insert(topic), "the topic '{topic}' is named twice");
+    /// `arguments` are those that these options were parsed from.
+    pub(crate) fn plan(&self, arguments: &[String]) -> Plan {
+        let input = |text: &String| match text.split_once('=') {
+            Some((topic, path)) => InputTopic { topic: topic.into(), samples: Some(path.into()) },
+            None => InputTopic { topic: text.clone(), samples: None },
+        };
+        let topics = self.output.iter().cloned().map(Sink::Topic);
+        Plan {
+            command: self.command.clone(),
+            instances: self.instances,
+            file: self.file.clone(),
+            port: self.port,
+            inputs: self.input.iter().map(input).collect(),
+            sinks: topics.chain(self.results.clone().map(Sink::Command)).collect(),
+            dead_letters: self.dead_letters.clone(),
+            verify: self.verify.clone(),
+            is_exactly_once: self.guarantee == Guarantee::ExactlyOnce,
+            is_ordered: self.ordered,
+            results_per_record: self.results_per_record.clone(),
+            wait: self.wait,
+            stuck_after: self.stuck_after,
+            scenarios: self.scenarios(arguments),
+            has_standby: self.failover,
+            duration: self.duration,
+            seed: self.seed,
         }
-        ensure!(!self.scenarios().is_empty(), "--skip leaves no scenario to run");
-        ensure!(!self.stuck_after.is_zero(), "--stuck-after must be longer than zero");
-        Ok(())
     }
 
-    pub(crate) fn input_topics(&self) -> impl Iterator<Item = &str> {
-        self.input.iter().map(|input| input.split_once('=').map_or(&**input, |(topic, _)| topic))
-    }
-
-    /// The topics for the input, the output and the dead letters.
-    pub(crate) fn topics(&self) -> impl Iterator<Item = &str> {
-        let written = self.output.iter().chain(&self.dead_letters).map(String::as_str);
-        self.input_topics().chain(written)
-    }
-
-    /// How many partitions a topic has at first, unless the file says otherwise.
-    pub(crate) fn partitions(&self) -> u8 {
-        self.instances.max(PARTITIONS_MIN)
-    }
-
-    /// The chosen scenarios, in the order in which they run.
-    pub(crate) fn scenarios(&self) -> Vec<Scenario> {
+    fn scenarios(&self, arguments: &[String]) -> Vec<PlannedScenario> {
         let is_default = self.only.is_empty() && !self.failover;
-        let mut chosen = Scenario::value_variants().to_vec();
-        chosen.retain(|it| (is_default || self.only.contains(it)) && !self.skip.contains(it));
-        chosen.extend(self.failover.then_some(Scenario::Failover));
-        chosen
-    }
-
-    /// Whether the user has asked for a scenario by name, so that a miss is an error.
-    pub(crate) fn demands(&self, scenario: Scenario) -> bool {
-        self.only.contains(&scenario) || scenario == Scenario::Failover
+        let planned = |name: &str, is_kill| {
+            let accepted = self.accept.iter().filter(|(scenario, _)| scenario == name);
+            PlannedScenario {
+                name: name.to_owned(),
+                is_demanded: !is_default,
+                is_kill,
+                accepted: accepted.map(|(_, kind)| *kind).collect(),
+                repeat: Options::repeat(arguments, name),
+            }
+        };
+        let all = scenarios::ALL.iter().map(|row| planned(row.name, row.kind == Kind::Kill));
+        let chosen = all.filter(|PlannedScenario { name, .. }| {
+            (is_default || self.only.contains(name)) && !self.skip.contains(name)
+        });
+        chosen.chain(self.failover.then(|| planned(failover::NAME, false))).collect()
     }
 
     /// The command that repeats one scenario, given this process's `arguments`.
-    pub(crate) fn repeat(arguments: &[String], scenario: Scenario) -> String {
+    fn repeat(arguments: &[String], scenario: &str) -> String {
         const REPLACED: [&str; 5] = ["--only", "--skip", "--duration", "--seed", "--report"];
         let end = arguments.iter().position(|word| word == "--").unwrap_or(arguments.len());
         let (mut options, mut words) = (arguments[..end].iter(), vec!["heliograph".to_owned()]);
@@ -170,7 +223,7 @@ impl Options {
                 _ => words.push(shell_word(word)),
             }
         }
-        words.push(match scenario == Scenario::Failover {
+        words.push(match scenario == failover::NAME {
             true => "--failover".to_owned(),
             false => format!("--only {scenario}"),
         });
@@ -188,7 +241,7 @@ mod tests {
         let given = "chaos|test|--skip=stop|--results|cat 'a b'|--duration|5m|--|app|--only|x";
         let given = Vec::from_iter(given.split('|').map(str::to_owned));
         assert_eq!(
-            Options::repeat(&given, Scenario::Freeze),
+            Options::repeat(&given, "freeze"),
             r"heliograph chaos test --results 'cat '\''a b'\''' --only freeze -- app --only x"
         );
     }

@@ -126,8 +126,11 @@ pub fn last_lines(output: &[u8]) -> Vec<String> {
     // The frames of a Java or JavaScript stack trace would hide its message.
     let is_shown = |line: &&str| !line.trim().is_empty() && !line.trim_start().starts_with("at ");
     let lines = text.lines().rev().filter(is_shown).take(LAST_LINES);
-    let quote = |line: &str| format!("| {}", String::from_iter(line.chars().take(LINE_CHARS_MAX)));
-    let mut lines = Vec::from_iter(lines.map(quote));
+    let mut lines = Vec::from_iter(lines.map(quoted));
     lines.reverse();
     lines
+}
+
+pub fn quoted(line: &str) -> String {
+    format!("| {}", String::from_iter(line.chars().take(LINE_CHARS_MAX)))
 }

@@ -1,345 +1,185 @@
-//! Prints each round as it ends, and then the failures and the verdict.
+//! Words an outcome: each scenario as it ends, and then the failures and the verdict.
 
 mod html;
 mod junit;
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
-use std::process::ExitCode;
+use std::path::Path;
 
 use anyhow::{Context, Result};
-use client::text::plural;
-use serde::Serialize;
-use serde_json::json;
+use serde_json::{Value, json};
 use tools::layout::paragraph;
-use tools::{say, terminal_width};
+use tools::terminal_width;
 use wording::text::printable;
 
-use crate::explanation::Explanation;
-use crate::history::{InstanceEvent, now_ms};
-use crate::options::Options;
-use crate::scenario::Scenario;
-use crate::stage::Subject;
+use crate::history::event::Event;
+use crate::judge::outcome::{Failure, Outcome, ScenarioResult, Status};
+use crate::plan::{FindingKind, Plan};
 
 /// The width of the text where no terminal gives one.
 const COLUMNS: usize = 80;
 
-const EXIT_BUG: u8 = 2;
-
-/// What the round without faults has shown.
-#[derive(Debug)]
-pub struct Baseline {
-    pub summary: String,
-    pub warnings: Vec<String>,
+#[derive(Debug, Clone, Copy)]
+pub enum Format {
+    Text,
+    /// One value on each line.
+    Json,
 }
 
-/// The result of one scenario.
-#[derive(Debug)]
-pub struct RoundResult {
-    pub scenario: Scenario,
-    pub began_ms: f64,
-    pub ended_ms: f64,
-    /// How many valid records were written.
-    pub records: usize,
-    /// Why the scenario was not exercised.
-    pub miss: Option<String>,
-    /// False if there was nothing left to judge it by.
-    pub is_checked: bool,
-    pub failures: Vec<Explanation>,
-    /// Findings that the options allow, such as duplicates.
-    pub tolerated: Vec<String>,
-    pub warnings: Vec<String>,
-    /// For a failover, what is not the application's fault.
-    pub lag_cost: Option<String>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "kebab-case")]
-enum Status {
-    Passed,
-    Failed,
-    NotExercised,
-    NotChecked,
-}
-
-/// What the page's timeline shows.
-#[derive(Debug, Default)]
-struct Timeline {
-    faults: Vec<(f64, String)>,
-    instances: Vec<InstanceEvent>,
-    lag: Vec<(f64, usize, bool)>,
-}
-
-/// The results so far.
-#[derive(Debug)]
-pub struct Report<'a> {
-    options: &'a Options,
-    is_json: bool,
-    began_ms: f64,
-    rounds: Vec<RoundResult>,
-    pub warnings: Vec<String>,
-    timeline: Timeline,
-    /// Has the application's output, once that has been started.
-    pub directory: Option<PathBuf>,
-    /// `--ordered` was given, but no two results could be compared.
-    pub is_order_unchecked: bool,
-}
-
-impl RoundResult {
-    pub fn new(scenario: Scenario, began_ms: f64) -> RoundResult {
-        let (records, miss, is_checked, failures, tolerated, warnings, lag_cost) =
-            Default::default();
-        RoundResult {
-            scenario,
-            began_ms,
-            ended_ms: began_ms,
-            records,
-            miss,
-            is_checked,
-            failures,
-            tolerated,
-            warnings,
-            lag_cost,
-        }
-    }
-
-    fn status(&self) -> Status {
-        match (self.failures.is_empty(), &self.miss, self.is_checked) {
-            (false, ..) => Status::Failed,
-            (true, Some(_), _) => Status::NotExercised,
-            (true, None, false) => Status::NotChecked,
-            (true, None, true) => Status::Passed,
-        }
-    }
-
-    /// What follows its status.
-    fn summary(&self) -> String {
-        match self.status() {
-            Status::Failed => self.failures[0].summary.clone(),
-            Status::NotExercised => self.miss.clone().unwrap_or_default(),
-            Status::NotChecked => "--verify has failed before".to_owned(),
-            Status::Passed if self.tolerated.is_empty() => plural(self.records, "record"),
-            Status::Passed => self.tolerated.join(", "),
-        }
-    }
-
-    fn seconds(&self) -> f64 {
-        (self.ended_ms - self.began_ms).round() / 1000.0
-    }
-
-    /// The command that runs only this scenario.
-    fn repeat(&self) -> String {
-        let arguments =
-            std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
-        Options::repeat(&Vec::from_iter(arguments), self.scenario)
-    }
-
-    /// The lines that explain one of its failures.
-    fn details(&self, failure: &Explanation) -> Vec<String> {
-        let (cause, cure) = failure.cause.texts();
-        let story = failure.story.iter().map(|line| format!("  {line}"));
-        let mut lines = vec![format!("In {}, {}:", self.scenario, failure.summary)];
-        lines.extend(story.chain([format!("Usual cause: {cause}"), format!("Cure: {cure}")]));
-        lines
-    }
-}
-
-impl Status {
-    fn label(self) -> &'static str {
-        match self {
-            Status::Passed => "ok",
-            Status::Failed => "FAILED",
-            Status::NotExercised => "not exercised",
-            Status::NotChecked => "not checked",
-        }
-    }
-}
-
-impl<'a> Report<'a> {
-    pub fn new(options: &'a Options, is_json: bool) -> Report<'a> {
-        let (rounds, warnings, timeline, directory, is_order_unchecked) = Default::default();
-        let began_ms = now_ms();
-        Report {
-            options,
-            is_json,
-            began_ms,
-            rounds,
-            warnings,
-            timeline,
-            directory,
-            is_order_unchecked,
-        }
-    }
-
-    fn print(&self, value: &serde_json::Value, text: &str) {
-        say(&if self.is_json { format!("{value}\n") } else { wrapped(text) });
-    }
-
-    pub fn add_baseline(&mut self, Baseline { summary, warnings }: Baseline) {
-        let value = json!({"scenario": "no-faults", "status": Status::Passed, "summary": summary});
-        self.print(&value, &format!("{:19} {:13} {summary}", "no faults", Status::Passed.label()));
-        self.warnings.extend(warnings);
-    }
-
-    pub fn add_seed(&self, seed: u64) {
-        self.print(&json!({"seed": seed}), &format!("A random mix follows, with --seed {seed}."));
-    }
-
-    pub fn add(&mut self, round: RoundResult) {
-        let failure = |it: &Explanation| {
-            let (cause, cure) = it.cause.texts();
-            json!({
-                "summary": it.summary, "story": it.story, "cause": it.cause, "usual_cause": cause,
-                "cure": cure, "repeat": round.repeat()
-            })
+impl Format {
+    /// What to print after an event.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "few events are shown")]
+    pub fn progress(self, event: &Event, outcome: &Outcome) -> Option<String> {
+        let row = |name: &str, (status, summary): (Status, String)| {
+            format!("{name:19} {:13} {summary}", status.label())
         };
-        let (scenario, status, summary) = (round.scenario, round.status(), round.summary());
+        let (value, text) = match event {
+            Event::Ready => {
+                let (status, summary) = (Status::Passed, outcome.baseline.summary.clone());
+                let value = json!({"scenario": "no-faults", "status": status, "summary": summary});
+                (value, row("no faults", (status, summary)))
+            }
+            Event::MixBegan { seed } => {
+                (json!({"seed": seed}), format!("A random mix follows, with --seed {seed}."))
+            }
+            Event::ScenarioEnded => {
+                let result = outcome.scenarios.last()?;
+                (scenario_value(result), row(&result.scenario.name, result.summary()))
+            }
+            _ => return None,
+        };
+        Some(match self {
+            Format::Text => wrapped(&text),
+            Format::Json => format!("{value}\n"),
+        })
+    }
+
+    /// What to print at the end. `files` says what is in which directory.
+    pub fn ending(self, outcome: &Outcome, files: Option<(&str, &Path)>) -> String {
+        if let Format::Text = self {
+            return ending_text(outcome, files);
+        }
+        let (status, verdict) = outcome.verdict();
+        // A result that came late can have changed a failure since its scenario was printed.
+        let failures = Vec::from_iter(
+            failures(outcome).map(|(result, failure)| failure_value(result, failure)),
+        );
         let value = json!({
-            "scenario": scenario.to_string(), "status": status, "summary": summary,
-            "records": round.records, "seconds": round.seconds(), "lag_cost": round.lag_cost,
-            "failures": Vec::from_iter(round.failures.iter().map(failure)),
-            "tolerated": round.tolerated, "warnings": round.warnings,
+            "verdict": status, "summary": verdict, "error": outcome.gap, "failures": failures,
+            "warnings": outcome.all_warnings(), "learned": outcome.baseline.learned,
+            "never_broken": outcome.never_broken, "passed": outcome.count(Status::Passed),
+            "failed": outcome.count(Status::Failed), "accepted": outcome.count(Status::Accepted),
+            "not_exercised": outcome.count(Status::NotExercised),
+            "directory": files.map(|(_, path)| path.to_string_lossy()),
         });
-        self.print(&value, &format!("{scenario:19} {:13} {summary}", status.label()));
-        for warning in &round.warnings {
-            if !self.warnings.contains(warning) {
-                self.warnings.push(warning.clone());
-            }
-        }
-        self.rounds.push(round);
+        format!("{value}\n")
     }
+}
 
-    pub fn has_hit(&self, scenario: Scenario) -> bool {
-        self.rounds.iter().any(|round| round.scenario == scenario && round.miss.is_none())
-    }
+fn scenario_value(result: &ScenarioResult) -> Value {
+    let (status, summary) = result.summary();
+    let failures =
+        Vec::from_iter(result.failures.iter().map(|failure| failure_value(result, failure)));
+    json!({
+        "scenario": result.scenario.name, "status": status, "summary": summary,
+        "records": result.records, "seconds": result.seconds(), "lag_cost": result.lag_cost,
+        "failures": failures, "tolerated": result.tolerated, "warnings": result.warnings,
+    })
+}
 
-    pub fn keep_timeline(&mut self, subject: &Subject<'_>) {
-        let faults = subject.history.borrow().faults.clone();
-        let instances = subject.application.borrow().events.clone();
-        self.timeline = Timeline { faults, instances, lag: subject.lag.take() };
-    }
+fn failure_value(result: &ScenarioResult, failure: &Failure) -> Value {
+    let cause = failure.cause.as_ref();
+    json!({
+        "scenario": result.scenario.name, "finding": failure.finding.kind,
+        "summary": failure.finding.summary(), "accepted": failure.is_accepted,
+        "story": failure.story.lines(), "cause": cause.map(|cause| cause.name),
+        "evidence": cause.map(|cause| &cause.evidence), "cure": cause.map(|cause| &cause.cure),
+        "repeat": result.scenario.repeat,
+    })
+}
 
-    fn count(&self, status: Status) -> usize {
-        self.rounds.iter().filter(|round| round.status() == status).count()
-    }
+fn failures(outcome: &Outcome) -> impl Iterator<Item = (&ScenarioResult, &Failure)> {
+    outcome
+        .scenarios
+        .iter()
+        .flat_map(|result| result.failures.iter().map(move |failure| (result, failure)))
+}
 
-    /// Why a run without failures must still not pass.
-    fn gap(&self) -> Option<String> {
-        let chosen = self.options.scenarios();
-        let missed = chosen.iter().find(|it| self.options.demands(**it) && !self.has_hit(**it));
-        let mut kills = chosen.iter().filter(|scenario| scenario.is_kill()).peekable();
-        if let Some(scenario) = missed {
-            Some(format!("the scenario {scenario} was not exercised"))
-        } else if kills.peek().is_some() && !kills.any(|kill| self.has_hit(*kill)) {
-            Some("no kill has hit the application at its moment".to_owned())
-        } else if self.count(Status::Passed) == 0 || self.count(Status::NotChecked) > 0 {
-            Some("the scenarios were not exercised or not checked".to_owned())
-        } else if self.is_order_unchecked {
-            Some(
-                "no two results of one key were in one partition, so they have no order"
-                    .to_owned(),
-            )
-        } else {
-            None
+/// Explains each cause once. The verdict comes last, where a reader looks first.
+fn ending_text(outcome: &Outcome, files: Option<(&str, &Path)>) -> String {
+    let (mut parts, mut explained) = (vec![wrapped(&notes(outcome).join("\n"))], BTreeSet::new());
+    let key = |result: &ScenarioResult, failure: &Failure| {
+        let name = failure.cause.as_ref().map_or(&*result.scenario.name, |cause| cause.name);
+        (name.to_owned(), failure.finding.kind, failure.is_accepted)
+    };
+    for (result, failure) in failures(outcome) {
+        let own = key(result, failure);
+        if !explained.insert(own.clone()) {
+            continue;
         }
+        let same = failures(outcome).filter(|(result, failure)| key(result, failure) == own);
+        let mut others = BTreeSet::from_iter(same.map(|(result, _)| &*result.scenario.name));
+        others.remove(&*result.scenario.name);
+        let mut lines = details(result, failure);
+        if !others.is_empty() {
+            lines.push(format!("Also found by: {}", Vec::from_iter(others).join(", ")));
+        }
+        // A command that is wrapped cannot be copied.
+        let repeat = printable(&result.scenario.repeat);
+        parts.push(format!("{}Repeat: {repeat}\n", wrapped(&lines.join("\n"))));
     }
+    let place = files.map(|(what, path)| format!("The {what} is in {}\n", path.display()));
+    let verdict = [limits(outcome), vec![outcome.verdict().1]].concat();
+    parts.push(place.unwrap_or_default() + &wrapped(&verdict.join("\n")));
+    parts.retain(|part| !part.is_empty());
+    format!("{}{}", if outcome.scenarios.is_empty() { "" } else { "\n" }, parts.join("\n"))
+}
 
-    /// The verdict, and its line. A bug that was found stands, even if the run ended early.
-    fn verdict(&self, gap: Option<&str>) -> (Status, String) {
-        let (failed, all) = (self.count(Status::Failed), plural(self.rounds.len(), "scenario"));
-        let left_out =
-            [(Status::NotExercised, "not exercised"), (Status::NotChecked, "not checked")];
-        let left_out = left_out.map(|(status, words)| match self.count(status) {
-            0 => String::new(),
-            count => format!(", {count} {words}"),
-        });
-        let (passed, left_out) = (self.count(Status::Passed), left_out.concat());
-        match gap {
-            _ if failed > 0 => {
-                (Status::Failed, format!("FAILED: {failed} of {all} found a bug{left_out}."))
-            }
-            Some(gap) => (Status::NotChecked, format!("NOT CHECKED: {gap}")),
-            None => (Status::Passed, format!("PASSED: {passed} of {all}{left_out}.")),
-        }
+/// The lines that explain a failure.
+fn details(result: &ScenarioResult, failure: &Failure) -> Vec<String> {
+    let (name, Failure { finding, story, cause, is_accepted }) = (&result.scenario.name, failure);
+    let accepted = if *is_accepted { " (accepted)" } else { "" };
+    let mut lines = vec![format!("In {name}, {}{accepted}:", finding.summary())];
+    lines.extend(story.lines().iter().map(|line| format!("  {line}")));
+    if let Some(cause) = cause {
+        lines.extend([format!("Cause: {}", cause.evidence), format!("Cure: {}", cause.cure)]);
     }
+    if finding.kind == FindingKind::Stuck && !is_accepted {
+        lines.push(format!("If it stops on purpose, add --accept {name}:{}.", finding.kind));
+    }
+    lines
+}
 
-    /// Prints the failures and the verdict, writes the files, and returns the exit code.
-    pub fn finish(self, error: Option<anyhow::Error>) -> ExitCode {
-        let error = error.map(|error| format!("{error:#}"));
-        let gap = error.clone().or_else(|| self.gap().filter(|_| self.count(Status::Failed) == 0));
-        let (status, verdict) = self.verdict(gap.as_deref());
-        let written = self.write_files(&verdict, gap.as_deref());
-        if self.is_json {
-            let value = json!({
-                "verdict": status, "summary": verdict, "error": gap, "warnings": self.warnings,
-                "passed": self.count(Status::Passed), "failed": self.count(Status::Failed),
-                "not_exercised": self.count(Status::NotExercised), "directory": self.directory,
-            });
-            say(&format!("{value}\n"));
-        } else {
-            self.print_ending(&verdict, error.filter(|_| status == Status::Failed));
-        }
-        if let Err(error) = &written {
-            eprintln!("heliograph chaos: {error:#}");
-        }
-        match status {
-            Status::Failed => ExitCode::from(EXIT_BUG),
-            Status::Passed if written.is_ok() => ExitCode::SUCCESS,
-            Status::Passed | Status::NotChecked | Status::NotExercised => ExitCode::FAILURE,
-        }
-    }
+fn notes(outcome: &Outcome) -> Vec<String> {
+    let warnings = outcome.all_warnings().into_iter().map(|warning| format!("Warning: {warning}"));
+    let costs = outcome.scenarios.iter().filter_map(|result| result.lag_cost.clone());
+    let error = outcome.gap.as_ref().filter(|_| outcome.count(Status::Failed) > 0);
+    warnings
+        .chain(costs)
+        .chain(error.map(|error| format!("The run ended early: {error}")))
+        .collect()
+}
 
-    /// Explains each cause once. The verdict comes last, where a reader looks first.
-    fn print_ending(&self, verdict: &str, error: Option<String>) {
-        let mut notes = Vec::from_iter(self.warnings.iter().map(|it| format!("Warning: {it}")));
-        notes.extend(self.rounds.iter().filter_map(|round| round.lag_cost.clone()));
-        notes.extend(error.map(|error| format!("The run ended early: {error}")));
-        if !notes.is_empty() {
-            say(&format!("\n{}", wrapped(&notes.join("\n"))));
-        }
-        let mut explained = BTreeSet::new();
-        for round in &self.rounds {
-            for failure in round.failures.iter().filter(|it| explained.insert(it.cause)) {
-                let has_cause =
-                    |it: &&RoundResult| it.failures.iter().any(|it| it.cause == failure.cause);
-                let others =
-                    self.rounds.iter().filter(has_cause).map(|it| it.scenario.to_string());
-                let mut others = BTreeSet::from_iter(others);
-                others.remove(&round.scenario.to_string());
-                let mut lines = round.details(failure);
-                if !others.is_empty() {
-                    lines.push(format!("Also found by: {}", Vec::from_iter(others).join(", ")));
-                }
-                let details = wrapped(&lines.join("\n"));
-                // A command that is wrapped cannot be copied.
-                say(&format!("\n{details}Repeat: {}\n", printable(&round.repeat())));
-            }
-        }
-        let place = self.directory.as_ref().map(|directory| {
-            let what =
-                if self.options.report.is_some() { "report" } else { "application's output" };
-            format!("The {what} is in {}\n", directory.display())
-        });
-        let gap = if self.directory.is_some() { "\n" } else { "" };
-        say(&format!("{gap}{}{}", place.unwrap_or_default(), wrapped(verdict)));
-    }
+/// What the verdict takes for granted, and what it does not cover.
+fn limits(outcome: &Outcome) -> Vec<String> {
+    let learned = &outcome.baseline.learned;
+    let learned = (!learned.is_empty()).then(|| format!("Learned: {}.", learned.join("; ")));
+    learned
+        .into_iter()
+        .chain(outcome.never_broken.map(|what| format!("Never broken: {what}.")))
+        .collect()
+}
 
-    fn write_files(&self, verdict: &str, gap: Option<&str>) -> Result<()> {
-        let Some(directory) = &self.options.report else { return Ok(()) };
-        for (name, text) in [
-            (
-                "report.html",
-                html::page(self, verdict, gap.filter(|_| self.count(Status::Failed) > 0)),
-            ),
-            ("junit.xml", junit::suite(self, gap)),
-        ] {
-            let path = directory.join(name);
-            let written =
-                std::fs::create_dir_all(directory).and_then(|()| std::fs::write(&path, text));
-            written.with_context(|| format!("cannot write {}", path.display()))?;
-        }
-        Ok(())
+pub fn write_files(directory: &Path, plan: &Plan, outcome: &Outcome) -> Result<()> {
+    let logs = (1..).map(crate::logs::file_name).take_while(|name| directory.join(name).exists());
+    let page = html::page(plan, outcome, &Vec::from_iter(logs));
+    for (name, text) in [("report.html", page), ("junit.xml", junit::suite(outcome))] {
+        let path = directory.join(name);
+        let written =
+            std::fs::create_dir_all(directory).and_then(|()| std::fs::write(&path, text));
+        written.with_context(|| format!("cannot write {}", path.display()))?;
     }
+    Ok(())
 }
 
 /// Wraps the lines that are too wide, except those that quote a program's output.

@@ -1,27 +1,70 @@
-//! Causes the scenarios. Each waits for its moment, causes its fault, and proves that it has hit.
+//! Causes the scenarios. Each waits for its moment, causes its fault, and proves its effect.
 
 mod brokers;
 pub mod failover;
 mod groups;
-pub mod input;
+mod input;
 mod kills;
+mod needs;
+mod table;
 mod writes;
 
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use chaos::Effect;
+use chaos::{Effect, RequestEntry};
+use futures_util::future::LocalBoxFuture;
 
+use crate::history::event::Event;
 use crate::history::{History, now_ms};
-use crate::scenario::Scenario;
-use crate::stage::{Pace, Stage};
+use crate::inputs::topic::Pace;
+use crate::stage::Stage;
+use needs::Need;
+pub use table::ALL;
 
 /// How often a scenario tries again after a fault that has come at the wrong moment.
 const ATTEMPTS: usize = 3;
 
-/// How often an application is killed at a commit if nothing shows whether it is in the middle of
-/// storing results.
-const BLIND_KILLS: usize = 3;
+/// How long a request that a rule has hit may take to end.
+const PROOF_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// One way in which Kafka surprises an application.
+pub struct Scenario {
+    pub name: &'static str,
+    pub help: &'static str,
+    pub kind: Kind,
+    needs: &'static [Need],
+    aim: Aim,
+    fault: Fault,
+}
+
+/// Causes a fault once, and fails with a [`Miss`] unless that has had its effect. With
+/// [`Aim::EachOutput`], it gets the topic whose writes it is to hit, if there is any.
+type Fault = for<'a> fn(&'a Stage<'a>, &'a [String]) -> LocalBoxFuture<'a, Result<()>>;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    /// A run does not pass if all its kills have missed.
+    Kill,
+    Transient,
+    /// It cannot be undone, so a random mix leaves it out.
+    Lasting,
+}
+
+/// What input a fault hits, and how often.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Aim {
+    /// A steady stream, once.
+    Stream,
+    /// Once for each output topic: an application can be careful with one, and careless with the
+    /// next.
+    EachOutput,
+    /// Only writes to Kafka can be seen. An application with other results is kept busy instead,
+    /// and hit this often.
+    Busy { blind_times: usize },
+    /// The fault writes its own.
+    OwnInput,
+}
 
 /// Why a scenario was not exercised. It is an error only for the scenario itself.
 #[derive(Debug, thiserror::Error)]
@@ -34,38 +77,69 @@ pub enum Miss {
     WrongMoment(&'static str),
 }
 
-/// Causes a scenario and undoes its faults. Returns the reason if it has not hit.
-pub async fn cause(stage: &Stage<'_>, scenario: Scenario) -> Result<Option<Miss>> {
-    let options = stage.subject.options;
-    if scenario.is_about_input() {
-        return aim(stage, scenario, &[]).await;
+impl Scenario {
+    pub fn is_repeatable(&self) -> bool {
+        self.kind != Kind::Lasting
     }
-    // Only writes to Kafka can be held back. Otherwise a kill needs an application that is busy.
-    let is_blind = matches!(scenario, Scenario::KillAtCommit | Scenario::Stop)
-        && (options.results.is_some() || options.output.is_empty());
-    let all = async {
-        if scenario == Scenario::KillAtCommit && is_blind {
-            let mut miss = aim(stage, scenario, &[]).await?;
-            for _ in 1..BLIND_KILLS {
-                miss = aim(stage, scenario, &[]).await?.filter(|_| miss.is_some());
+
+    /// Why it cannot be exercised with this application.
+    pub fn unmet_need(&self, stage: &Stage<'_>) -> Option<&'static str> {
+        stage.history(|history| {
+            self.needs.iter().find_map(|need| need.lack(stage.subject, history))
+        })
+    }
+
+    /// Causes it and undoes its faults. Returns the reason if it has not hit.
+    pub async fn cause(&self, stage: &Stage<'_>) -> Result<Option<Miss>> {
+        match self.aim {
+            Aim::OwnInput => self.hit(stage, &[]).await,
+            Aim::EachOutput => stage.feeding(Pace::Steady, self.hit_each_output(stage)).await,
+            Aim::Busy { blind_times } if stage.plan.has_results_outside_kafka() => {
+                stage.feeding(Pace::Saturating, self.hit_often(stage, blind_times)).await
             }
-            return Ok(miss);
+            Aim::Stream | Aim::Busy { .. } => {
+                stage.feeding(Pace::Steady, self.hit(stage, &[])).await
+            }
         }
-        // An application can be careful with one topic, and careless with the next.
-        let is_by_topic = matches!(
-            scenario,
-            Scenario::KillBeforeOutput | Scenario::WriteFails | Scenario::LostAck
-        );
-        let (first, others) =
-            options.output.split_at(if is_by_topic { options.output.len().min(1) } else { 0 });
-        let mut miss = aim(stage, scenario, first).await?;
-        for topic in others.chunks(1).filter(|_| is_by_topic) {
+    }
+
+    /// It has missed if it has missed any topic.
+    async fn hit_each_output(&self, stage: &Stage<'_>) -> Result<Option<Miss>> {
+        let outputs = stage.plan.output_topics();
+        let mut topics = outputs.chunks(1);
+        let mut miss = self.hit(stage, topics.next().unwrap_or_default()).await?;
+        for topic in topics {
             await_commit(stage).await;
-            miss = miss.or(aim(stage, scenario, topic).await?);
+            miss = miss.or(self.hit(stage, topic).await?);
         }
         Ok(miss)
-    };
-    stage.feeding(if is_blind { Pace::Saturating } else { Pace::Steady }, all).await
+    }
+
+    /// It has missed only if it has missed every time.
+    async fn hit_often(&self, stage: &Stage<'_>, times: usize) -> Result<Option<Miss>> {
+        let mut miss = self.hit(stage, &[]).await?;
+        for _ in 1..times {
+            miss = miss.and(self.hit(stage, &[]).await?);
+        }
+        Ok(miss)
+    }
+
+    async fn hit(&self, stage: &Stage<'_>, topics: &[String]) -> Result<Option<Miss>> {
+        let mut miss = None;
+        for _ in 0..ATTEMPTS {
+            let attempt = async {
+                if self.aim != Aim::OwnInput {
+                    await_delivery(stage, now_ms()).await?;
+                }
+                (self.fault)(stage, topics).await
+            };
+            miss = attempt.await.err().map(anyhow::Error::downcast).transpose()?;
+            stage.undo_all().await?;
+            let Some(Miss::WrongMoment(reason)) = miss else { break };
+            stage.note_fault(format!("It turned out that this had missed its moment: {reason}."));
+        }
+        Ok(miss)
+    }
 }
 
 /// Waits until the input so far is committed. Until then, a restart would repair what is missing.
@@ -73,66 +147,41 @@ async fn await_commit(stage: &Stage<'_>) {
     let end = stage.history(|history| history.inputs.len());
     let is_committed =
         |history: &History| history.current().all(|it| it >= end || history.is_committed(it));
-    if commit_delay(stage).is_some() {
+    if stage.history(History::commit_delay).is_some() {
         stage.until(request_timeout(stage), || stage.history(is_committed)).await;
     }
 }
 
-async fn aim(stage: &Stage<'_>, scenario: Scenario, topics: &[String]) -> Result<Option<Miss>> {
-    let mut miss = None;
-    for _ in 0..ATTEMPTS {
-        let outcome = Box::pin(attempt(stage, scenario, topics)).await;
-        miss = outcome.err().map(anyhow::Error::downcast).transpose()?;
-        stage.undo_all().await?;
-        let Some(Miss::WrongMoment(reason)) = miss else { break };
-        stage.note_fault(format!("It turned out that this had missed its moment: {reason}."));
-    }
-    Ok(miss)
-}
-
-/// `topics` has the output whose writes are hit, for the scenarios that take them one by one.
-async fn attempt(stage: &Stage<'_>, scenario: Scenario, topics: &[String]) -> Result<()> {
-    if !scenario.is_about_input() {
-        await_delivery(stage, now_ms()).await?;
-    }
-    match scenario {
-        Scenario::KillAtCommit => Box::pin(kills::at_commit(stage)).await,
-        Scenario::KillBeforeOutput => Box::pin(kills::before_output(stage, topics)).await,
-        Scenario::KillBeforeCommit => Box::pin(kills::before_commit(stage)).await,
-        Scenario::Stop => Box::pin(kills::stop(stage)).await,
-        Scenario::Rebalance => Box::pin(groups::rebalance(stage)).await,
-        Scenario::Freeze => Box::pin(groups::freeze(stage)).await,
-        Scenario::CommitFails => Box::pin(groups::fail_commit(stage)).await,
-        Scenario::WriteFails => Box::pin(writes::fail(stage, topics)).await,
-        Scenario::LostAck => Box::pin(writes::lose_acknowledgement(stage, topics)).await,
-        Scenario::LeaderCrash => Box::pin(brokers::crash_leader(stage)).await,
-        Scenario::CoordinatorCrash => Box::pin(brokers::crash_coordinator(stage)).await,
-        Scenario::TransactionCrash => {
-            Box::pin(brokers::crash_transaction_coordinator(stage)).await
-        }
-        Scenario::Outage => Box::pin(brokers::outage(stage)).await,
-        Scenario::AbortedInput => Box::pin(input::abort_transaction(stage)).await,
-        Scenario::Tombstone => Box::pin(input::tombstone(stage)).await,
-        Scenario::BadRecord => Box::pin(input::bad_record(stage)).await,
-        Scenario::NewPartition => Box::pin(input::add_partition(stage)).await,
-        Scenario::Failover => unreachable!("a failover needs two stages"),
-    }
-}
-
-/// How long the application usually takes to commit.
-fn commit_delay(stage: &Stage<'_>) -> Option<Duration> {
-    let delay_ms = stage.history(|history| history.habits.commit_delay_ms)?;
-    Duration::try_from_secs_f64(delay_ms / 1000.0).ok()
+/// Waits for a request on which one of some rules has had its effect. Stories get the sentence
+/// with the time of that request, because the application may have reacted before we have noticed.
+async fn prove(
+    stage: &Stage<'_>,
+    rules: &[String],
+    has_effect: fn(&RequestEntry) -> bool,
+    sentence: String,
+) -> Result<()> {
+    let proof_ms = |history: &History| {
+        let requests = history.requests_since(history.round.began_ms);
+        let mut hit = requests
+            .filter(|request| request.rule.as_ref().is_some_and(|rule| rules.contains(rule)));
+        hit.find(|request| has_effect(request)).map(|request| request.time_ms)
+    };
+    stage.until_history(PROOF_TIMEOUT, |history| proof_ms(history).is_some()).await;
+    let time_ms = stage.history(proof_ms).ok_or(Miss::WrongMoment("the fault had no effect"))?;
+    stage.subject.recorder.record_at(time_ms, Event::Fault(sentence));
+    Ok(())
 }
 
 /// How long a scenario waits for a request that the application sends regularly.
 fn request_timeout(stage: &Stage<'_>) -> Duration {
-    Duration::from_secs(20) + 2 * commit_delay(stage).unwrap_or_default()
+    Duration::from_secs(20) + 2 * stage.history(History::commit_delay).unwrap_or_default()
 }
 
 /// The API whose request makes a commit count, and that of the one that carries the offsets.
 fn commit_apis(stage: &Stage<'_>) -> Result<(&'static str, &'static str), Miss> {
-    commit_delay(stage).ok_or(Miss::NoMoment("it commits no offsets"))?;
+    if let Some(reason) = stage.history(|history| Need::Commits.lack(stage.subject, history)) {
+        return Err(Miss::NoMoment(reason));
+    }
     Ok(match stage.history(|history| history.habits.commits_in_transactions) {
         true => ("EndTxn", "TxnOffsetCommit"),
         false => ("OffsetCommit", "OffsetCommit"),
@@ -141,7 +190,7 @@ fn commit_apis(stage: &Stage<'_>) -> Result<(&'static str, &'static str), Miss> 
 
 async fn await_delivery(stage: &Stage<'_>, since_ms: f64) -> Result<()> {
     let has_delivery = || stage.history(|history| history.has_delivery_since(since_ms));
-    let is_delivered = stage.until(stage.subject.options.stuck_after, has_delivery).await;
+    let is_delivered = stage.until(stage.plan.stuck_after, has_delivery).await;
     ensure!(is_delivered, Miss::NoMoment("it has received no input"));
     Ok(())
 }
@@ -162,7 +211,6 @@ async fn catch_in_batch(stage: &Stage<'_>) -> Result<Vec<String>> {
 
 /// Applies an effect to the writes of results, and waits until it has hit. Returns its rules.
 async fn hit_output(stage: &Stage<'_>, topics: &[String], effect: Effect) -> Result<Vec<String>> {
-    ensure!(!topics.is_empty(), Miss::NoMoment("it has no --output topic"));
     let rules = stage.inject_into(topics, effect).await?;
     let is_hit = stage.await_hit(&rules, request_timeout(stage)).await;
     ensure!(is_hit, Miss::NoMoment("it has written nothing to an --output topic"));

@@ -1,91 +1,125 @@
 //! One cluster with the application on it: the commands and the waits that scenarios are made of.
 
-mod observation;
-mod writer;
+mod freshness;
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::process::Command as ShellCommand;
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use chaos::{Command, Effect, ErrorKind, EventFilter, PartitionEntry, Report, RequestEntry, Rule};
+use chaos::{Command, Effect, ErrorKind, PartitionEntry, Report, RequestEntry, Rule};
 use client::admin::Admin;
 use client::settings::ClientSettings;
 use client::wait::Wait;
 use embedded::cluster::Cluster;
 use futures_util::future::select_ok;
 
-use crate::application::{Addresses, Application};
+use crate::application::Application;
+use crate::history::event::Event;
 use crate::history::{History, now_ms};
-use crate::judge::{self, Progress};
-use crate::options::Options;
-use crate::samples::{Ids, Sample};
-
-use observation::Observation;
-pub use writer::{Order, Pace, Writer};
+use crate::ids::Ids;
+use crate::inputs::samples::Sample;
+use crate::launcher::Addresses;
+use crate::plan::Plan;
+use crate::recorder::Recorder;
+use freshness::Freshness;
 
 /// Tells our own requests from the application's. The cluster's commands use it too.
 pub const CLIENT_ID: &str = "heliograph-test";
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
-
-/// An application that usually commits later than this is not waited for.
-const PROMPT_COMMIT_MS: f64 = 2000.0;
+pub const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// How long the application must be silent after its first kill.
 const SILENCE: Duration = Duration::from_secs(1);
 
 /// How long a cluster without faults may fail our own requests.
-const RECOVERY_TIMEOUT: Duration = Duration::from_secs(150);
+pub const RECOVERY_TIMEOUT: Duration = Duration::from_secs(150);
 
 /// What outlives a cluster. All of it is used by one task, and never borrowed across an await.
-#[derive(Debug)]
-pub struct Subject<'a> {
-    pub options: &'a Options,
+pub struct Subject {
+    pub plan: Plan,
     pub samples: Vec<Sample>,
     /// The output topics for whose values the file declares a schema.
     pub encoded_output: Vec<String>,
     pub ids: Ids,
+    /// For the files of the run.
+    pub directory: PathBuf,
     pub application: RefCell<Application>,
-    pub history: RefCell<History>,
-    /// The times at which the commits were read, each with how many records of its round were not
-    /// committed, and whether the commits had changed.
-    pub lag: RefCell<Vec<(f64, usize, bool)>>,
+    pub recorder: Rc<Recorder>,
+    /// How many members of groups one instance has; 0 until that is known.
+    pub members_per_instance: Cell<usize>,
 }
 
 /// The application on one cluster.
 pub struct Stage<'a> {
-    pub subject: &'a Subject<'a>,
+    pub subject: &'a Subject,
+    pub plan: &'a Plan,
     pub cluster: &'a Cluster,
     pub admin: Admin,
-    pub observation: Observation,
+    pub freshness: Freshness,
+    /// The members of all the application's groups, and whether each group is stable.
+    pub members: Cell<(usize, bool)>,
     /// The application's groups may have members whose process has ended.
     pub has_dead_members: Cell<bool>,
+    /// The last round may have left the application broken.
+    pub needs_restart: Cell<bool>,
     /// A kill has been seen to end the application's requests.
     has_proven_kill: Cell<bool>,
 }
 
+/// The test's own client.
+pub fn admin(cluster: &Cluster) -> Admin {
+    let security = cluster.security.of_own_client();
+    let settings = ClientSettings { client_id: CLIENT_ID.to_owned(), security };
+    Admin::new(settings.client(cluster.bootstrap()), CALL_TIMEOUT)
+}
+
+impl Subject {
+    /// Executes a command. It also runs to its end if the caller stops waiting.
+    pub async fn execute(
+        &self,
+        cluster: &Cluster,
+        command: Command,
+    ) -> Result<Report, chaos::Error> {
+        self.recorder.record(Event::Commanded(Box::new(command.clone())));
+        let chaos = cluster.nodes.chaos();
+        let outcome = tokio::spawn(async move { chaos.execute(command).await }).await;
+        outcome.map_err(|error| ErrorKind::Failed.because(error.to_string()))?
+    }
+}
+
 impl<'a> Stage<'a> {
-    pub fn new(subject: &'a Subject<'a>, cluster: &'a Cluster) -> Stage<'a> {
-        subject.application.borrow_mut().addresses = Addresses::of(cluster);
-        let security = cluster.security.of_own_client();
-        let settings = ClientSettings { client_id: CLIENT_ID.to_owned(), security };
-        let client = settings.client(cluster.bootstrap());
-        let (admin, observation) = (Admin::new(client, CALL_TIMEOUT), Observation::default());
+    pub fn new(subject: &'a Subject, cluster: &'a Cluster) -> Stage<'a> {
+        subject.application.borrow_mut().launcher.addresses = Addresses::of(cluster);
         Stage {
             subject,
+            plan: &subject.plan,
             cluster,
-            admin,
-            observation,
+            admin: admin(cluster),
+            freshness: Freshness::default(),
+            members: Cell::default(),
             has_dead_members: Cell::new(false),
+            needs_restart: Cell::new(false),
             has_proven_kill: Cell::new(false),
         }
     }
 
     /// Looks at the history.
     pub fn history<T>(&self, look: impl FnOnce(&History) -> T) -> T {
-        look(&self.subject.history.borrow())
+        look(self.subject.recorder.judge().history())
+    }
+
+    pub fn record(&self, event: Event) {
+        self.subject.recorder.record(event);
+    }
+
+    pub fn begin_round(&self) {
+        self.application(|application| application.logs.begin_round());
+        self.record(Event::RoundBegan);
     }
 
     pub fn application<T>(&self, act: impl FnOnce(&mut Application) -> T) -> T {
@@ -94,11 +128,11 @@ impl<'a> Stage<'a> {
 
     /// Records a fault that has just happened, as a sentence for the stories of records.
     pub fn note_fault(&self, sentence: impl Into<String>) {
-        self.subject.history.borrow_mut().faults.push((now_ms(), sentence.into()));
+        self.record(Event::Fault(sentence.into()));
     }
 
     pub fn warn(&self, sentence: impl Into<String>) {
-        self.subject.history.borrow_mut().round.warnings.push(sentence.into());
+        self.record(Event::Warning(sentence.into()));
     }
 
     /// Waits for a condition, and returns whether it has come true in time.
@@ -107,22 +141,17 @@ impl<'a> Stage<'a> {
         wait.until(|| std::future::ready(is_true()), |is_true| *is_true).await
     }
 
-    pub async fn execute(&self, command: Command) -> Result<Report, chaos::Error> {
-        execute(self.cluster, command).await
+    /// The same for a condition of the history.
+    pub async fn until_history(
+        &self,
+        timeout: Duration,
+        is_true: impl Fn(&History) -> bool,
+    ) -> bool {
+        self.until(timeout, || self.history(&is_true)).await
     }
 
-    /// Records that a rule has hit, with the time at which it did. The application may have
-    /// reacted before we have noticed.
-    pub fn note_hit(&self, rules: &[String], sentence: impl Into<String>) -> Result<()> {
-        let filter =
-            EventFilter { kind: Some("fault".to_owned()), last: Some(100), ..Default::default() };
-        let events = self.cluster.events(&filter)?.entries;
-        let is_hit =
-            |text: &str| rules.iter().any(|rule| text.starts_with(&format!("{rule} hit ")));
-        let time_ms =
-            events.iter().find(|event| is_hit(&event.text)).map_or_else(now_ms, |it| it.time_ms);
-        self.subject.history.borrow_mut().faults.push((time_ms, sentence.into()));
-        Ok(())
+    pub async fn execute(&self, command: Command) -> Result<Report, chaos::Error> {
+        self.subject.execute(self.cluster, command).await
     }
 
     /// Adds a rule for an API of the application's commits, and returns its name.
@@ -189,17 +218,30 @@ impl<'a> Stage<'a> {
         }
     }
 
-    /// Aborts all open transactions, as their timeouts would. Returns whether there were any.
-    pub async fn expire_transactions(&self) -> bool {
-        let expired = self.execute(Command::ExpireTransactions { transactional_id: None }).await;
-        expired.is_ok_and(|report| !report.hit.is_empty())
+    /// The open transactions, each with its id and the time at which it began.
+    pub async fn open_transactions(&self) -> Result<BTreeSet<(String, i64)>> {
+        let admin = self.admin.with_timeout(RECOVERY_TIMEOUT);
+        let open = Box::pin(admin.transactions_in("Ongoing")).await?.into_iter();
+        Ok(open.map(|state| (state.transactional_id, state.transaction_start_time_ms)).collect())
     }
 
-    /// Spares the next instances the timeouts of those that have all ended.
+    /// Aborts one open transaction or all, as their timeouts would. Their instances must have
+    /// ended. Even then it is safe only if their input comes again, because they have its offsets:
+    /// an application with checkpoints of its own commits its transaction after a restart.
+    pub async fn abort_orphaned(&self, transactional_id: Option<String>) {
+        if self.history(|history| history.habits.commits_in_transactions) {
+            let aborted = self.execute(Command::ExpireTransactions { transactional_id }).await;
+            if aborted.is_ok_and(|report| !report.hit.is_empty()) {
+                self.note_fault("The test aborted the transaction of an instance that had ended.");
+            }
+        }
+    }
+
+    /// Spares the next instances the timeouts of those that have ended.
     pub async fn clean_up_after_exit(&self) {
         self.expire_members().await;
-        if self.history(|history| history.habits.has_producer_id) {
-            self.expire_transactions().await;
+        if self.application(|application| application.has_ended()) {
+            self.abort_orphaned(None).await;
         }
     }
 
@@ -214,10 +256,9 @@ impl<'a> Stage<'a> {
         }
         // The requests that it had sent before have been read by then.
         tokio::time::sleep(SILENCE / 3).await;
-        let (since_ms, options) = (now_ms(), self.subject.options);
+        let since_ms = now_ms();
         let is_alive = |request: &RequestEntry| {
-            let is_input =
-                |it: &PartitionEntry| options.input_topics().any(|name| name == it.topic);
+            let is_input = |entry: &PartitionEntry| self.plan.is_input(&entry.topic);
             let works = request.group.is_some() || request.api == "Produce";
             request.time_ms > since_ms
                 && (works || request.api == "Fetch" && request.partitions.iter().any(is_input))
@@ -234,9 +275,9 @@ impl<'a> Stage<'a> {
 
     /// Waits until the history has everything that had happened before this call.
     pub async fn refresh(&self) -> Result<()> {
-        let asked_ms = self.observation.ask();
-        let is_fresh = self.until(RECOVERY_TIMEOUT, || self.observation.is_as_new_as(asked_ms));
-        ensure!(is_fresh.await, "the results cannot be read: {}", self.observation.last_error());
+        let asked_ms = self.freshness.ask();
+        let is_fresh = self.until(RECOVERY_TIMEOUT, || self.freshness.is_as_new_as(asked_ms));
+        ensure!(is_fresh.await, "the results cannot be read: {}", self.freshness.last_error());
         Ok(())
     }
 
@@ -244,7 +285,7 @@ impl<'a> Stage<'a> {
     pub async fn watch_progress(&self, mut is_done: impl FnMut(&History, Duration) -> bool) {
         let (mut steps, mut since) = (0, Instant::now());
         loop {
-            let now = self.history(judge::steps);
+            let now = self.history(History::steps);
             if now > steps {
                 (steps, since) = (now, Instant::now());
             }
@@ -255,64 +296,6 @@ impl<'a> Stage<'a> {
         }
     }
 
-    /// Waits until the application has caught up, or until more waiting would change nothing.
-    pub async fn settle(&self) -> Result<()> {
-        let is_caught_up = || self.history(judge::progress) == Progress::CaughtUp;
-        self.await_results().await;
-        let was_caught_up = is_caught_up();
-        if was_caught_up {
-            self.await_commits().await;
-        }
-        self.refresh().await?;
-        // A single output of `--results` can be incomplete.
-        if was_caught_up && !is_caught_up() {
-            self.await_results().await;
-            self.refresh().await?;
-        }
-        Ok(())
-    }
-
-    /// Results are enough from an application that usually commits late.
-    async fn await_commits(&self) {
-        let is_prompt = self.history(|History { habits, .. }| {
-            habits.commits_everything
-                && habits.commit_delay_ms.is_some_and(|it| it < PROMPT_COMMIT_MS)
-        });
-        let is_committed =
-            || self.history(|it| it.current().all(|number| it.is_committed(number)));
-        if is_prompt && !self.until(self.subject.options.wait, is_committed).await {
-            self.warn("After a fault, the application has stored results without committing.");
-        }
-    }
-
-    async fn await_results(&self) {
-        let Options { wait, stuck_after, .. } = *self.subject.options;
-        let has_stalled = |history: &History, quiet| {
-            judge::progress(history) == Progress::CaughtUp || quiet >= wait.min(stuck_after)
-        };
-        let began_ms = self.history(|history| history.round.began_ms);
-        self.watch_progress(has_stalled).await;
-        let mut waited = wait.min(stuck_after);
-        // The open transaction of an instance that has gone hides all later results.
-        if self.history(judge::progress) != Progress::CaughtUp
-            && self.application(|it| it.has_ended_since(began_ms))
-            && self.expire_transactions().await
-        {
-            waited = Duration::ZERO;
-        }
-        let steps = self.history(judge::steps);
-        self.watch_progress(|history, quiet| {
-            let quiet = if judge::steps(history) == steps { quiet + waited } else { quiet };
-            match judge::progress(history) {
-                Progress::CaughtUp => true,
-                Progress::Missing { is_overtaken: true } => quiet >= wait,
-                Progress::Missing { is_overtaken: false } => quiet >= wait.max(stuck_after),
-                Progress::Behind => quiet >= stuck_after,
-            }
-        })
-        .await;
-    }
-
     /// A command of the user's, with the cluster's addresses.
     pub fn shell(&self, text: &str) -> ShellCommand {
         let (mut command, addresses) = (ShellCommand::new("/bin/sh"), Addresses::of(self.cluster));
@@ -320,11 +303,4 @@ impl<'a> Stage<'a> {
         addresses.export(&mut command);
         command
     }
-}
-
-/// Executes a command. It also runs to its end if the caller stops waiting.
-pub async fn execute(cluster: &Cluster, command: Command) -> Result<Report, chaos::Error> {
-    let chaos = cluster.nodes.chaos();
-    let outcome = tokio::spawn(async move { chaos.execute(command).await }).await;
-    outcome.map_err(|error| ErrorKind::Failed.because(error.to_string()))?
 }

@@ -1,130 +1,177 @@
-//! Runs the golden scripts of the judge and its explanations. The input is the partition
-//! `orders-0`, in which each record's offset is its number. Each command takes 100 ms.
+//! Runs the golden scripts of the judge. A script writes events as a run saves them, or loads
+//! those of a real run, and every verdict comes from replaying that text.
+//!
+//! The input is the partition `orders-0`, in which each record's offset is its number, and two
+//! keys alternate. Each command takes 100 ms, and `;` separates the commands of one line.
 
 use chaos::{PartitionEntry, RequestEntry};
-use clap::ValueEnum;
+use clap::Parser;
 use golden::Golden;
 use protocol::ids::TopicPartition;
+use serde_json::{Value, json};
 
 use super::*;
-use crate::explanation::Evidence;
-use crate::history::{Change, Input, InstanceEvent, Sink};
-use crate::scenario::Scenario;
+use crate::Options;
+use crate::history::event::InputKind;
+use crate::ids::Ids;
+use crate::recorder::Recorder;
 
 const GOLDEN: Golden = Golden::of(env!("CARGO_MANIFEST_DIR"));
 
+#[derive(Parser)]
+struct CommandLine {
+    #[command(flatten)]
+    options: Options,
+}
+
 #[derive(Default)]
 struct Script {
-    history: History,
+    saved: String,
     judge: Judge,
-    instances: Vec<InstanceEvent>,
     time_ms: f64,
-    samples: usize,
     results: i64,
+}
+
+/// JSON, in which a string needs no quotes.
+fn value(text: &str) -> Value {
+    serde_json::from_str(text).unwrap_or_else(|_| text.into())
 }
 
 impl Script {
     fn run(&mut self, line: &str) -> String {
+        line.split("; ").map(|command| self.run_command(command)).collect()
+    }
+
+    fn run_command(&mut self, line: &str) -> String {
         self.time_ms += 100.0;
         let (command, rest) = line.split_once(' ').unwrap_or((line, ""));
-        let numbers =
-            Vec::from_iter(rest.split(' ').filter_map(|word| word.parse::<usize>().ok()));
-        let offset = numbers.first().map(|number| i64::try_from(*number).unwrap());
+        let mut numbers = Vec::from_iter(rest.split(' ').filter_map(|word| word.parse().ok()));
+        let at = TopicPartition::new("orders", 0);
         match command {
+            "test" => self.begin(rest, 1),
+            "test-two-samples" => self.begin(rest, 2),
+            "baseline" => return self.run("write 0; results 0; commit 1; learned"),
+            "scenario" => return self.run(&format!("scenario-began {rest}; round-began")),
+            "end" => return self.run("round-ended; scenario-ended"),
             "write" => numbers.iter().for_each(|sample| self.write(InputKind::Valid(*sample))),
-            "write-aborted" => self.write(InputKind::Aborted(0)),
+            "write-unusual" => self.write(serde_json::from_value(value(rest)).unwrap()),
             "results" => numbers.iter().for_each(|number| self.add_result(*number)),
-            "dead-letters" => self.history.dead_letters.extend(numbers),
+            "results-by-id" => {
+                numbers.sort_by_key(|number| Ids::default().of(*number));
+                numbers.iter().for_each(|number| self.add_result(*number));
+            }
             "fetch" => {
-                let count = (self.history.inputs.len() - numbers[0]).try_into().ok();
-                self.request("Fetch", offset, |it| it.partitions[0].count = count);
+                let count = self.judge.history.inputs.len() - numbers[0];
+                self.request(&format!("Fetch count={count} offset={rest}"));
             }
-            "commit" => {
-                self.history.commits.insert(TopicPartition::new("orders", 0), offset.unwrap());
-                self.request("OffsetCommit", offset, |it| it.partitions[0].stored = true);
+            "commit" => return self.run(&format!("send OffsetCommit offset={rest}; at {rest}")),
+            "at" => self.add_json(json!({"commits": [[at, numbers[0]]]})),
+            "produce" => self.request(&format!("Produce topic=invoices count=1 acks=-1 {rest}")),
+            "send" => self.request(rest),
+            "committed" | "aborted" => {
+                let is_committed = command == "committed";
+                self.add(Event::TransactionEnded { id: rest.to_owned(), is_committed });
             }
-            "failed-commit" => {
-                self.request("OffsetCommit", offset, |it| it.error = Some("X".into()))
+            "instance" => {
+                self.add_json(json!({"instance": {"instance": 1, "change": value(rest)}}))
             }
-            "acks-1" => self.request("Produce", None, |it| it.acks = Some(1)),
-            "transaction" => {
-                self.request("EndTxn", None, |it| it.transactional_id = Some("t".into()))
-            }
-            "kill" => self.end_instance(Change::Killed),
-            "exit" => self.end_instance(Change::Exited("exit status: 1".to_owned())),
-            "fault" => self.history.faults.push((self.time_ms, rest.to_owned())),
             "sleep" => self.time_ms += numbers[0] as f64,
-            "commit-delay" => self.history.habits.commit_delay_ms = Some(numbers[0] as f64),
-            "commits-everything" => self.history.habits.commits_everything = true,
-            "round" => {
-                self.history.begin_round(self.time_ms);
-                self.instances.clear();
+            "progress" => return format!("{:?}\n", self.judge.history.progress()),
+            "verdict" => {
+                self.add(Event::Ended { error: None });
+                return verdict(&self.saved);
             }
-            "fault-ends" => self.history.round.first_after_fault = Some(self.history.inputs.len()),
-            "learn" => {
-                let learned = learn(&self.history, &self.history.sinks[0], self.samples);
-                self.history.sinks[0].expected = learned.clone().ok();
-                return format!("{learned:?}\n");
+            "replay" => {
+                return verdict(&std::fs::read_to_string(GOLDEN.directory().join(rest)).unwrap());
             }
-            "progress" => return format!("{:?}\n", progress(&self.history)),
-            "judge" => return self.findings(Scenario::from_str(rest, false).unwrap()),
-            other => panic!("unknown command {other}"),
+            event if rest.is_empty() => self.add_json(event.into()),
+            event => self.add_json(json!({event: value(rest)})),
         }
         String::new()
     }
 
+    fn begin(&mut self, options: &str, samples: usize) {
+        let sink = if options.contains("--results ") { "" } else { "--output invoices" };
+        let line = format!("test --input orders {sink} --only {options} -- bill");
+        let plan = Box::new(CommandLine::parse_from(line.split_whitespace()).options.plan(&[]));
+        *self = Script::default();
+        self.add(Event::Began { plan, ids: Ids::default(), samples });
+    }
+
+    fn add(&mut self, event: Event) {
+        let entry = Entry { time_ms: self.time_ms, event };
+        self.saved += &format!("{}\n", json!(entry));
+        self.judge.append(&entry);
+    }
+
+    fn add_json(&mut self, event: Value) {
+        self.add(serde_json::from_value(event).unwrap());
+    }
+
     fn write(&mut self, kind: InputKind) {
-        if let InputKind::Valid(sample) = kind {
-            self.samples = self.samples.max(sample + 1);
-        }
-        let (at, number) = (TopicPartition::new("orders", 0), self.history.inputs.len());
-        let (key, offset) = (format!("key-{}", number % 2), number.try_into().ok());
-        self.history.inputs.push(Input { kind, at, key, offset, is_excused: false });
+        let (at, record) = (TopicPartition::new("orders", 0), self.judge.history.inputs.len());
+        self.add(Event::Offered { kind, at, key: format!("key-{}", record % 2) });
+        self.add(Event::Stored { record, offset: record.try_into().unwrap() });
     }
 
-    fn add_result(&mut self, number: Number) {
+    fn add_result(&mut self, record: Number) {
         self.results += 1;
-        self.history.sinks[0].add(number, (0, self.results));
+        let known = self.judge.history.results[0].by_record.get(&record);
+        let (count, first) =
+            known.map_or((1, (0, self.results)), |known| (known.count + 1, known.first));
+        self.add(Event::Results { sink: 0, record, count, first });
     }
 
-    fn request(
-        &mut self,
-        api: &'static str,
-        offset: Option<i64>,
-        edit: impl Fn(&mut RequestEntry),
-    ) {
-        let mut request = RequestEntry::new(self.time_ms, 1, "app".to_owned(), api, 0);
-        let (topic, partition) = ("orders".to_owned(), Some(0));
-        request.partitions.push(PartitionEntry { topic, partition, offset, ..Default::default() });
+    /// An API, and then fields of the request or of its one partition, as `name=value`.
+    fn request(&mut self, words: &str) {
+        let mut request = RequestEntry::new(self.time_ms, 1, "app".to_owned(), "", 0);
+        let (topic, partition, stored) = ("orders".to_owned(), Some(0), !words.contains("error="));
+        request.partitions.push(PartitionEntry { topic, partition, stored, ..Default::default() });
         (request.group, request.responded) = (Some("billing".to_owned()), true);
-        edit(&mut request);
-        self.history.add_request(request);
+        let mut request = json!(request);
+        for word in words.split_whitespace() {
+            let (name, text) = word.split_once('=').unwrap_or(("api", word));
+            let parent = if request.get(name).is_some() { "" } else { "/partitions/0" };
+            *request.pointer_mut(&format!("{parent}/{name}")).unwrap() = value(text);
+        }
+        self.add_json(json!({"request": request}));
     }
+}
 
-    fn end_instance(&mut self, change: Change) {
-        self.instances.push(InstanceEvent { time_ms: self.time_ms, instance: 1, change });
+fn verdict(saved: &str) -> String {
+    let recorder = Recorder::new(Box::new(|_, _| {}));
+    if let Err(error) = recorder.replay(saved.as_bytes()) {
+        return error.to_string();
     }
-
-    fn findings(&mut self, scenario: Scenario) -> String {
-        let evidence = Evidence { history: &self.history, scenario, instances: &self.instances };
-        let describe = |finding: Finding| {
-            if finding.kind == FindingKind::DeadLetter {
-                return format!("{} {:?}\n", finding.summary(), finding.records);
-            }
-            let it = evidence.explain(&finding);
-            let story = it.story.join("\n  ");
-            format!("{} {:?}: {:?}\n  {story}\n", it.summary, finding.records, it.cause)
-        };
-        let text = String::from_iter(self.judge.findings(&self.history).into_iter().map(describe));
-        if text.is_empty() { "nothing\n".to_owned() } else { text }
+    let Judge { outcome, history, .. } = &*recorder.judge();
+    let mut lines = Vec::from_iter(outcome.all_warnings().into_iter().cloned());
+    for result in &outcome.scenarios {
+        for Failure { finding, story, cause, .. } in &result.failures {
+            lines.push(format!("{}: {}", result.scenario.name, finding.summary()));
+            lines.extend(story.lines().iter().map(|line| format!("  {line}")));
+            let cure = cause.as_ref().map(|cause| format!("  {}: {}", cause.name, cause.cure));
+            lines.push(cure.unwrap_or("  no cause".to_owned()));
+        }
     }
+    lines.extend(outcome.baseline.learned.iter().filter(|_| history.samples > 1).cloned());
+    lines.push(outcome.verdict().1 + "\n");
+    lines.join("\n")
 }
 
 #[test]
 fn scripts_have_their_golden_output() {
     for name in GOLDEN.scripts() {
         let mut script = Script::default();
-        script.history.sinks.push(Sink { name: "invoices".to_owned(), ..Sink::default() });
         GOLDEN.run(&name, |line| script.run(line));
     }
+}
+
+#[test]
+fn damaged_file_gets_no_verdict() {
+    let mut script = Script::default();
+    script.run("test stop; baseline");
+    assert_eq!(verdict(&script.saved), "the file ends before its run does");
+    let unknown = script.saved.replace(r#""record":0"#, r#""record":7"#);
+    assert_eq!(verdict(&unknown), "line 3 does not fit the earlier ones");
+    assert_eq!(verdict("{}"), "line 1 is no event of `chaos test`");
 }

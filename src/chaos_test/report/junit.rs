@@ -1,35 +1,49 @@
 //! The results as JUnit XML, which CI systems show as tests.
 
-use super::{Report, RoundResult, Status, escaped};
+use super::{details, escaped, limits, notes};
+use crate::judge::outcome::{Outcome, ScenarioResult, Status};
 
-/// One test case for each round, and one with an error if the run could not check everything.
-pub(super) fn suite(report: &Report<'_>, gap: Option<&str>) -> String {
-    let failures = report.count(Status::Failed);
-    let skipped = report.count(Status::NotExercised) + report.count(Status::NotChecked);
-    let gap =
-        gap.map(|gap| case("verdict", 0.0, &format!("<error message=\"{}\"/>", escaped(gap))));
-    let errors = usize::from(gap.is_some());
-    let tests = report.rounds.len() + errors;
-    let cases = String::from_iter(report.rounds.iter().map(round).chain(gap));
+/// One test case for each scenario, and one with an error if the run could not check everything.
+pub(super) fn suite(outcome: &Outcome) -> String {
+    let failures = outcome.count(Status::Failed);
+    let skipped = outcome.count(Status::NotExercised) + outcome.count(Status::NotChecked);
+    let error = |gap| case("verdict", 0.0, &format!("<error message=\"{}\"/>", escaped(gap)));
+    let errors = usize::from(outcome.gap.is_some());
+    let tests = outcome.scenarios.len() + errors;
+    let cases = outcome.scenarios.iter().map(scenario).chain(outcome.gap.as_deref().map(error));
     format!(
         "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuite name=\"heliograph chaos test\" \
          tests=\"{tests}\" failures=\"{failures}\" errors=\"{errors}\" skipped=\"{skipped}\">\n\
-         {cases}</testsuite>\n"
+         {}  {}\n</testsuite>\n",
+        String::from_iter(cases),
+        output(&[notes(outcome), limits(outcome)].concat()),
     )
 }
 
-fn round(round: &RoundResult) -> String {
-    let message = escaped(&round.summary());
-    let content = match round.status() {
-        Status::Passed => String::new(),
-        Status::NotExercised | Status::NotChecked => format!("<skipped message=\"{message}\"/>"),
+fn scenario(result: &ScenarioResult) -> String {
+    let (status, summary) = result.summary();
+    let mut lines =
+        Vec::from_iter(result.failures.iter().flat_map(|failure| details(result, failure)));
+    let content = match status {
+        Status::Passed | Status::Accepted => String::new(),
+        Status::NotExercised | Status::NotChecked => {
+            format!("<skipped message=\"{}\"/>", escaped(&summary))
+        }
         Status::Failed => {
-            let mut lines = Vec::from_iter(round.failures.iter().flat_map(|it| round.details(it)));
-            lines.push(format!("Repeat: {}", round.repeat()));
-            format!("<failure message=\"{message}\">{}</failure>", escaped(&lines.join("\n")))
+            lines.push(format!("Repeat: {}", result.scenario.repeat));
+            let text = escaped(&std::mem::take(&mut lines).join("\n"));
+            format!("<failure message=\"{}\">{text}</failure>", escaped(&summary))
         }
     };
-    case(&round.scenario.to_string(), round.seconds(), &content)
+    lines.extend(result.warnings.iter().map(|warning| format!("Warning: {warning}")));
+    case(&escaped(&result.scenario.name), result.seconds(), &(content + &output(&lines)))
+}
+
+fn output(lines: &[String]) -> String {
+    match lines {
+        [] => String::new(),
+        _ => format!("<system-out>{}</system-out>", escaped(&lines.join("\n"))),
+    }
 }
 
 fn case(name: &str, seconds: f64, content: &str) -> String {

@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use chaos::{Command, Effect, Endpoint, NodeRef, Rule};
+use chaos::{Command, Effect, Endpoint, NodeRef, RequestEntry, Rule};
 use client::wait::Wait;
 
 use super::{Miss, catch_in_batch, group, hit_output, request_timeout};
-use crate::history::now_ms;
+use crate::history::requests::{is_acknowledged, is_overwritten_by, is_write_to};
+use crate::history::{History, now_ms};
 use crate::stage::Stage;
 
 const NODES: [i32; 3] = [1, 2, 3];
@@ -40,8 +41,7 @@ async fn crash(stage: &Stage<'_>, role: NodeRef, holds: &[String], what: &str) -
 }
 
 pub async fn crash_leader(stage: &Stage<'_>) -> Result<()> {
-    let outputs = &stage.subject.options.output;
-    let topic = outputs.first().ok_or(Miss::NoMoment("it has no --output topic"))?;
+    let outputs = &stage.plan.output_topics();
     let victim = gather_output(stage).await?;
     let holds = hit_output(stage, outputs, Effect::Hold).await?;
     for follower in NODES.into_iter().filter(|node| *node != victim) {
@@ -51,18 +51,39 @@ pub async fn crash_leader(stage: &Stage<'_>) -> Result<()> {
     tokio::time::sleep(FOLLOWER_WAIT).await;
     let released_ms = now_ms();
     stage.release(&holds).await?;
-    let is_acknowledged = || {
-        stage.history(|history| {
-            let mut writes = history.requests_since(released_ms).filter(|it| it.api == "Produce");
-            writes.any(|it| it.node == victim && it.error.is_none())
-        })
-    };
-    stage.until(ACKNOWLEDGEMENT_WAIT, is_acknowledged).await;
-    let role = NodeRef::Leader { topic: topic.clone(), partition: 0 };
-    crash(stage, role, &[], "with results that its followers did not have yet").await?;
     // A write that was refused, for example by a former leader, has not been put at risk.
-    ensure!(is_acknowledged(), Miss::WrongMoment("no write had reached the leader"));
+    let at_risk = |history: &History| {
+        let requests = history
+            .requests_since(released_ms)
+            .filter(|request| request.node == victim && request.error.is_none());
+        Vec::from_iter(
+            requests
+                .filter(|request| outputs.iter().any(|topic| is_write_to(request, topic)))
+                .cloned(),
+        )
+    };
+    stage.until_history(ACKNOWLEDGEMENT_WAIT, |history| !at_risk(history).is_empty()).await;
+    let role = NodeRef::Leader { topic: outputs[0].clone(), partition: 0 };
+    crash(stage, role, &[], "the leader of the output, while its followers were cut off").await?;
+    let writes = stage.history(at_risk);
+    ensure!(!writes.is_empty(), Miss::WrongMoment("no write had reached the leader"));
+    let is_proven =
+        stage.until_history(request_timeout(stage), |history| has_lost_write(history, &writes));
+    ensure!(is_proven.await, Miss::WrongMoment("the crash was not seen to lose a write"));
     Ok(())
+}
+
+/// Whether a leader's crash has cost one of its last writes, as far as their producer allows that.
+fn has_lost_write(history: &History, writes: &[RequestEntry]) -> bool {
+    let is_gone = |write: &RequestEntry| {
+        history.requests_since(write.time_ms).any(|later| is_overwritten_by(write, later))
+    };
+    match writes.iter().filter_map(|write| write.acks).filter(|acks| *acks >= 0).max() {
+        None => !writes.iter().all(is_acknowledged),
+        // The journal has no offsets for such writes, so only a gap in the results shows a loss.
+        Some(0) => history.missing().any(|record| history.is_overtaken(record)),
+        Some(_) => writes.iter().any(is_gone),
+    }
 }
 
 /// Makes one node the leader of all the output, and if possible of nothing else that the
@@ -76,11 +97,11 @@ async fn gather_output(stage: &Stage<'_>) -> Result<i32> {
     }
     let need = |node: &i32| spared.iter().position(|it| it == node).unwrap_or(usize::MAX);
     let victim = NODES.into_iter().max_by_key(need).expect("there are nodes");
-    let options = stage.subject.options;
-    let names = options.output.iter().cloned().chain(options.input_topics().map(str::to_owned));
+    let (plan, outputs) = (stage.plan, stage.plan.output_topics());
+    let names = outputs.iter().cloned().chain(plan.input_topics().map(str::to_owned));
     let mut moved_ms = 0.0;
     for topic in Box::pin(stage.admin.topics(&Vec::from_iter(names))).await? {
-        let is_output = options.output.contains(&topic.name);
+        let is_output = outputs.contains(&topic.name);
         for partition in
             topic.partitions.iter().filter(|it| is_output != (it.leader == Some(victim)))
         {
@@ -96,7 +117,7 @@ async fn gather_output(stage: &Stage<'_>) -> Result<i32> {
             writes.any(|it| it.node == victim && it.error.is_none() && it.time_ms >= moved_ms)
         })
     };
-    let has_followed = stage.until(stage.subject.options.stuck_after, has_followed).await;
+    let has_followed = stage.until(stage.plan.stuck_after, has_followed).await;
     ensure!(has_followed, Miss::NoMoment("it has not followed a change of leaders"));
     Ok(victim)
 }
@@ -109,7 +130,7 @@ pub async fn crash_coordinator(stage: &Stage<'_>) -> Result<()> {
 
 pub async fn crash_transaction_coordinator(stage: &Stage<'_>) -> Result<()> {
     let id = stage.history(|history| history.habits.transactional_id.clone());
-    let id = id.ok_or(Miss::NoMoment("it uses no transactions"))?;
+    let id = id.expect("the scenario needs transactions");
     let rule = Rule { transactional_id: Some(id.clone()), ..Rule::new("EndTxn", Effect::Hold) };
     let holds = stage.execute(Command::Inject(rule)).await?.hit;
     let is_hit = stage.await_hit(&holds, request_timeout(stage)).await;

@@ -8,7 +8,6 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use chaos::{Command, Endpoint, NodeRef};
 use client::admin::Admin;
-use client::admin::offsets::Offsets;
 use client::settings::ClientSettings;
 use client::text::plural;
 use client::wait::Wait;
@@ -16,10 +15,16 @@ use embedded::cluster::Cluster;
 
 use super::{Miss, catch_in_batch, group, kills};
 use crate::application::Application;
-use crate::encoding::Decoder;
-use crate::history::{History, Input, Number, now_ms};
+use crate::history::event::Event;
+use crate::history::{History, Input};
+use crate::ids::Number;
+use crate::inputs::topic::Pace;
 use crate::process::Process;
-use crate::stage::{CLIENT_ID, Pace, Stage, execute};
+use crate::sinks;
+use crate::stage::{CLIENT_ID, Stage, Subject};
+
+/// It needs two clusters, so it has no row in the table of scenarios.
+pub const NAME: &str = "failover";
 
 /// The name that `standby create` gives to a cluster's first mirror.
 const MIRROR: &str = "main";
@@ -32,6 +37,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A standby, and the directory for the files of its commands.
 pub struct Rehearsal<'a> {
+    pub subject: &'a Subject,
     pub standby: &'a Cluster,
     pub directory: &'a Path,
 }
@@ -79,14 +85,14 @@ impl Rehearsal<'_> {
             ensure!(is_copied, Miss::NoMoment("no commit has reached the standby"));
             let (from, to) = (Endpoint::Mirror(MIRROR.to_owned()), Endpoint::Source);
             let cut = Command::Cut { from, to, one_way: false, reset: true, dial: false };
-            execute(self.standby, cut).await?;
+            self.subject.execute(self.standby, cut).await?;
             stage.note_fault("The standby began to fall behind.");
             let first = stage.history(|history| history.inputs.len());
             let passed = |history: &History| {
                 history.valid_from(first).filter(|it| history.is_passed(*it)).count()
             };
             let lags = || stage.history(passed) >= LAG_RECORDS;
-            let lags = stage.until(stage.subject.options.stuck_after, lags).await;
+            let lags = stage.until(stage.plan.stuck_after, lags).await;
             ensure!(lags, Miss::NoMoment("it has done no work that the standby could lack"));
             let holds = catch_in_batch(stage).await?;
             stage.note_fault("The cluster was lost, and the application was killed with it.");
@@ -98,7 +104,7 @@ impl Rehearsal<'_> {
 
     /// Crashes the first cluster, makes the standby writable, and starts its schema registry.
     pub async fn fail_over(&self, source: &Cluster) -> Result<()> {
-        execute(source, Command::Crash { node: NodeRef::All }).await?;
+        self.subject.execute(source, Command::Crash { node: NodeRef::All }).await?;
         self.run(&["failover"]).await?;
         if source.registry().is_some() {
             let registry = self.standby.security.registry_options(&Default::default(), 0)?;
@@ -115,7 +121,7 @@ impl Rehearsal<'_> {
 
     pub async fn fail_back(&self, source: &Cluster) -> Result<()> {
         for cluster in [source, self.standby] {
-            execute(cluster, Command::UndoAll { timeout_ms: None }).await?;
+            self.subject.execute(cluster, Command::UndoAll { timeout_ms: None }).await?;
         }
         self.run(&["failback", "--offsets", "standby", "--quiet-period", "1s"]).await
     }
@@ -125,39 +131,22 @@ impl Crossing {
     /// Moves the history to a stage on another cluster, before that is observed. What the
     /// application had finished is no longer its responsibility.
     pub async fn to(stage: &Stage<'_>) -> Result<Crossing> {
-        let (options, cell) = (stage.subject.options, &stage.subject.history);
         let mut waiting = stage.history(|history| Vec::from_iter(history.valid_from(0)));
         let mut processed = waiting.clone();
-        {
-            let history = &mut *cell.borrow_mut();
-            processed.retain(|number| history.lacking_sink(*number).is_none());
-            processed.iter().for_each(|number| history.inputs[*number].is_excused = true);
-            history.inputs.iter_mut().for_each(|input| input.offset = None);
-            history.sinks[..options.output.len()].iter_mut().for_each(|sink| sink.results.clear());
-            history.commits.clear();
-            history.requests.clear();
+        stage
+            .history(|history| processed.retain(|number| history.lacking_sink(*number).is_none()));
+        stage.record(Event::Excused(processed.clone()));
+        stage.record(Event::Moved);
+        for topic in stage.plan.input_topics() {
+            let store = |record, (_, offset)| stage.record(Event::Stored { record, offset });
+            sinks::topic::read_all(stage, topic, MIRROR_TIMEOUT, store).await?;
         }
-        let topics = Vec::from_iter(options.input_topics().map(str::to_owned));
-        let place = |_: &_, record: &protocol::record::Record, number: Number| {
-            if let Some(input) = cell.borrow_mut().inputs.get_mut(number) {
-                input.offset = Some(record.offset.0);
-            }
-        };
-        let (wait, mut positions) = (Wait::new(MIRROR_TIMEOUT, POLL_INTERVAL), Offsets::new());
-        let mut decoder = Decoder::default();
-        loop {
-            let before = positions.clone();
-            match Box::pin(stage.read_ids(&topics, &mut positions, &mut decoder, &place)).await {
-                Ok(()) if positions == before => break,
-                Ok(()) => {}
-                Err(error) => ensure!(wait.pause().await, error),
-            }
-        }
+        stage.history(|History { inputs, .. }| {
+            waiting.retain(|number| inputs[*number].offset.is_none());
+            processed.retain(|number| inputs[*number].offset.is_some());
+        });
         // A failback can bring them back, but behind the group's offsets.
-        let inputs = &mut cell.borrow_mut().inputs;
-        waiting.retain(|number| inputs[*number].offset.is_none());
-        waiting.iter().for_each(|number| inputs[*number].is_excused = true);
-        processed.retain(|number| inputs[*number].offset.is_some());
+        stage.record(Event::Excused(waiting.clone()));
         Ok(Crossing { processed, lost_inputs: waiting.len() })
     }
 
@@ -165,15 +154,14 @@ impl Crossing {
     /// both reached this cluster, because the lag has not touched those.
     pub async fn start_application(&mut self, stage: &Stage<'_>, sentence: &str) -> Result<()> {
         stage.refresh().await?;
-        let history = &mut *stage.subject.history.borrow_mut();
         let is_whole = |number: &mut Number| {
-            history.is_committed(*number)
-                && history.lacking_sink(*number).or(history.repeating_sink(*number)).is_none()
+            stage.history(|history| {
+                history.is_committed(*number)
+                    && history.lacking_sink(*number).or(history.repeating_sink(*number)).is_none()
+            })
         };
-        for number in Vec::from_iter(self.processed.extract_if(.., is_whole)) {
-            history.inputs[number].is_excused = false;
-        }
-        history.faults.push((now_ms(), sentence.to_owned()));
+        stage.record(Event::Reinstated(self.processed.extract_if(.., is_whole).collect()));
+        stage.note_fault(sentence);
         stage.application(Application::resume);
         Ok(())
     }

@@ -6,25 +6,20 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use chaos::{Command, Effect};
 
-use super::{Miss, catch_in_batch, commit_apis, group, hit_commit, request_timeout};
+use super::{Miss, catch_in_batch, commit_apis, group, hit_commit, prove};
 use crate::application::Application;
-use crate::explanation::EXITS_MAX;
-use crate::history::{Number, now_ms};
+use crate::history::{History, now_ms};
+use crate::ids::Number;
+use crate::progress::EXITS_MAX;
 use crate::stage::Stage;
 
 /// Longer than the default interval of heartbeats, with which a member learns that it is out.
 const REACTION_TIMEOUT: Duration = Duration::from_secs(5);
 
-fn require_members(stage: &Stage<'_>) -> Result<String, Miss> {
-    let has_members = stage.observation.members_per_instance.get() > 0;
-    let no_members = Miss::NoMoment("it assigns its partitions itself");
-    group(stage).and_then(|group| has_members.then_some(group).ok_or(no_members))
-}
-
 pub async fn rebalance(stage: &Stage<'_>) -> Result<()> {
-    let group = require_members(stage)?;
+    let group = group(stage)?;
     let (holds, began_ms) = (catch_in_batch(stage).await?, now_ms());
-    let has_begun = || stage.observation.rebalanced_ms.get() >= began_ms;
+    let has_begun = || stage.history(|history| history.rebalanced_ms) >= began_ms;
     let release = async {
         if stage.until(REACTION_TIMEOUT, has_begun).await {
             stage.note_fault("A rebalance began to take the application's partitions away.");
@@ -32,22 +27,23 @@ pub async fn rebalance(stage: &Stage<'_>) -> Result<()> {
         stage.release(&holds).await
     };
     // If the application does not come back, it is found to be stuck.
-    let rebalance = stage.execute(Command::Rebalance { group, timeout_ms: None });
-    tokio::join!(rebalance, release).1?;
-    ensure!(has_begun(), Miss::NoMoment("its group cannot be made to rebalance"));
+    let timeout_ms = stage.plan.stuck_after.as_millis().try_into().ok();
+    let (rebalanced, released) =
+        tokio::join!(stage.execute(Command::Rebalance { group, timeout_ms }), release);
+    released?;
+    ensure!(rebalanced.is_ok(), Miss::NoMoment("its partitions could not be taken away"));
     Ok(())
 }
 
 pub async fn fail_commit(stage: &Stage<'_>) -> Result<()> {
-    require_members(stage)?;
     let (_, api) = commit_apis(stage)?;
     let rules = hit_commit(stage, api, Effect::Error("UNKNOWN_MEMBER_ID".to_owned())).await?;
-    stage.note_hit(&rules, "A commit failed, because its consumer was removed from the group.")
+    let sentence = "A commit failed, because its consumer was removed from the group.";
+    prove(stage, &rules, |commit| commit.error.is_some(), sentence.to_owned()).await
 }
 
 /// As after a long pause for garbage collection, the old instance does not know that it is out.
 pub async fn freeze(stage: &Stage<'_>) -> Result<()> {
-    require_members(stage)?;
     let holds = catch_in_batch(stage).await?;
     stage.application(Application::freeze);
     stage.note_fault("Instance 1 was frozen, and another was started.");
@@ -57,12 +53,22 @@ pub async fn freeze(stage: &Stage<'_>) -> Result<()> {
     let outcome = Box::pin(replace_and_wake(stage)).await;
     stage.application(Application::remove_instance);
     stage.has_dead_members.set(true);
-    outcome
+    for id in outcome? {
+        stage.abort_orphaned(Some(id)).await;
+    }
+    Ok(())
 }
 
-async fn replace_and_wake(stage: &Stage<'_>) -> Result<()> {
+/// The transactional ids that the application has used.
+fn transactional_ids(history: &History) -> BTreeSet<String> {
+    history.requests.iter().filter_map(|request| request.transactional_id.clone()).collect()
+}
+
+/// Returns the transactional ids that only the replacement can have used.
+async fn replace_and_wake(stage: &Stage<'_>) -> Result<BTreeSet<String>> {
+    let known_ids = stage.history(transactional_ids);
     stage.refresh().await?;
-    let (began_ms, timeout) = (now_ms(), stage.subject.options.stuck_after);
+    let (began_ms, timeout) = (now_ms(), stage.plan.stuck_after);
     let first = stage.history(|history| history.inputs.len());
     // Other instances get on in their own partitions in any case.
     let has_taken_over = || {
@@ -73,25 +79,36 @@ async fn replace_and_wake(stage: &Stage<'_>) -> Result<()> {
                 == history.current().map(partition).collect()
         })
     };
-    let is_alone = stage.subject.options.instances == 1;
+    let is_alone = stage.plan.instances == 1;
     let keeps_exiting =
-        || is_alone && stage.application(|it| it.exits_since(began_ms)) >= EXITS_MAX;
+        || is_alone && stage.history(|history| history.exits_since(began_ms)) >= EXITS_MAX;
     let is_decided = || has_taken_over() || keeps_exiting();
     // The frozen instance's transaction can block its successor until it times out.
-    if !stage.until(request_timeout(stage).min(timeout) / 2, is_decided).await {
-        stage.expire_transactions().await;
-        stage.until(timeout, is_decided).await;
+    let blocking = stage.open_transactions().await?;
+    let timeout = if blocking.is_empty() { timeout } else { timeout.saturating_mul(2) };
+    if !stage.until(timeout, is_decided).await {
+        let reason = "its open transaction blocks a second instance: raise --stuck-after";
+        ensure!(blocking.is_disjoint(&stage.open_transactions().await?), Miss::NoMoment(reason));
     }
     let reason = "a second instance does not run: give each its own port and files by {instance}";
     ensure!(has_taken_over(), Miss::NoMoment(reason));
+    let new_ids = &stage.history(transactional_ids) - &known_ids;
     let woken_ms = now_ms();
     stage.application(Application::resume);
     stage.note_fault("Instance 1 woke up.");
     let has_reacted = || {
-        stage.observation.rebalanced_ms.get() >= woken_ms
-            || stage.application(|it| it.exits_since(woken_ms)) > 0
+        stage.history(|history| history.rebalanced_ms) >= woken_ms
+            || stage.history(|history| history.exits_since(woken_ms)) > 0
     };
     stage.until(REACTION_TIMEOUT, has_reacted).await;
     stage.note_fault("Its replacement was killed.");
-    Ok(())
+    // Another instance can have taken any of those ids over.
+    let is_shared = stage.history(|history| {
+        let mut starts =
+            history.requests_since(woken_ms).filter(|request| request.api == "InitProducerId");
+        starts.any(|request| {
+            request.transactional_id.as_ref().is_some_and(|id| new_ids.contains(id))
+        })
+    });
+    Ok(if is_alone && !is_shared { new_ids } else { BTreeSet::new() })
 }

@@ -6,9 +6,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use chaos::{Command, Effect};
 
-use super::{
-    Miss, catch_in_batch, commit_apis, commit_delay, hit_commit, hit_output, request_timeout,
-};
+use super::{Miss, catch_in_batch, commit_apis, hit_commit, hit_output, prove, request_timeout};
 use crate::application::Application;
 use crate::history::History;
 use crate::stage::Stage;
@@ -46,17 +44,24 @@ pub async fn at_commit(stage: &Stage<'_>) -> Result<()> {
 /// A correct application does not commit while its results are held, however long that takes.
 pub async fn before_output(stage: &Stage<'_>, topics: &[String]) -> Result<()> {
     let holds = hit_output(stage, topics, Effect::Hold).await?;
-    stage.note_hit(&holds, format!("Kafka began to hold back the writes to {}.", topics[0]))?;
-    let limit = OUTPUT_HELD_MIN.max(commit_delay(stage).unwrap_or_default().mul_f32(1.3));
+    let limit =
+        OUTPUT_HELD_MIN.max(stage.history(History::commit_delay).unwrap_or_default().mul_f32(1.3));
     let is_too_far = |history: &History| {
-        let is_held = |number| history.lacking_sink(number).is_some_and(|it| it.name == topics[0]);
+        let is_held = |number| {
+            history
+                .lacking_sink(number)
+                .is_some_and(|results| results.sink.topic() == Some(&topics[0]))
+        };
         history.current().any(|number| history.is_committed(number) && is_held(number))
     };
     // The results from before the hold may not have been read yet.
     stage.refresh().await?;
     stage.until(limit, || stage.history(is_too_far)).await;
     stage.note_fault("The application was killed, and those writes never arrived.");
-    stage.kill(&holds).await
+    stage.kill(&holds).await?;
+    let sentence = format!("Kafka began to hold back the writes to {}.", topics[0]);
+    prove(stage, &holds, |write| write.partitions.iter().any(|entry| !entry.stored), sentence)
+        .await
 }
 
 /// Results are stored, and their input will be delivered again.
@@ -98,9 +103,10 @@ pub async fn before_commit(stage: &Stage<'_>) -> Result<()> {
 
 /// An application that ends without waiting for its writes loses them.
 pub async fn stop(stage: &Stage<'_>) -> Result<()> {
-    let has_output = !stage.subject.options.output.is_empty();
+    let outputs = stage.plan.output_topics();
+    let has_output = !outputs.is_empty();
     let holds = match has_output {
-        true => hit_output(stage, &stage.subject.options.output, Effect::Hold).await?,
+        true => hit_output(stage, &outputs, Effect::Hold).await?,
         false => catch_in_batch(stage).await?,
     };
     stage.note_fault("The application was asked to stop, in the middle of its work.");

@@ -38,6 +38,7 @@ OTHER_BUGS = {
     "skips_the_rest_of_a_batch": ([], "bad-record", "skipped-batch"),
     "ignores_errors_in_a_second_topic": (
         ["--output", "audit"], "write-fails", "ignored-write-error"),
+    "stops_at_a_bad_record": ([], "bad-record", "stops-at-unreadable-record"),
     "starts_at_the_end": ([], "new-partition", "starts-at-end"),
     "reads_uncommitted": (EXACTLY_ONCE, "aborted-input", "reads-uncommitted"),
     "reverses_its_batches": (["--ordered"], "rebalance", "unordered"),
@@ -74,7 +75,9 @@ def test_loss_is_explained_by_the_story_of_one_record(run, tmp_path):
     [case] = ElementTree.parse(tmp_path / "junit.xml").iter("testcase")
     assert "Cure: " in case.find("failure").text
     html = (tmp_path / "report.html").read_text()
-    assert "Instance 1 was killed" in html and not re.search("src=|href=", html)
+    assert re.search(r'FAILED.*<table.*<svg.*was killed.*href="instance-1.log"', html, re.S)
+    assert not re.search('src=|href="http', html)
+    chaos_test.assert_same_replay(found, tmp_path)
     assert "was killed" in (tmp_path / "instance-1.log").read_text()
 
 
@@ -84,6 +87,7 @@ def test_correct_service_passes_with_a_filter_a_fan_out_and_dead_letters(run, tm
                  "--dead-letters", "rejected", "--only", "kill-before-commit,lost-ack,bad-record")
     assert passed.code == 0 and set(statuses(passed).values()) == {"passed"}, str(passed)
     assert "0 to 2 results" in passed.rounds[0]["summary"]
+    assert "sample 1 never has a result in invoices" in passed.verdict["learned"]
     assert "duplicated" in passed.rounds[1]["summary"]
 
 
@@ -154,6 +158,7 @@ def test_one_scenario_finds_a_bug_every_time(run, variant):
         assert (found.code, found.causes) == (2, {cause}), str(found)
 
 
+# The first and the last of these are also the variants above with their cures applied.
 @pytest.mark.long
 @pytest.mark.parametrize("busy_loops", [0, 0, 2])
 @pytest.mark.parametrize("variant, options", [
@@ -178,7 +183,7 @@ def test_service_without_ids_is_judged_by_its_invariant(run):
 def test_broken_invariant_is_reported_once(run):
     found = run("counts_twice", "--input", "orders", "--verify", COUNT, "--wait", "2s",
                 "--only", "kill-before-commit,tombstone")
-    assert (found.code, found.causes) == (2, {"broken-invariant"}), str(found)
+    assert (found.code, found.findings) == (2, ["kill-before-commit:verify"]), str(found)
     assert statuses(found) == {"kill-before-commit": "failed", "tombstone": "not-checked"}
 
 
@@ -203,9 +208,13 @@ def test_service_that_survives_its_kill_is_not_checked(tmp_path):
 
 
 @pytest.mark.long
-def test_stop_at_a_bad_record_is_a_warning(run):
-    passed = run("stops_at_a_bad_record", *TOPICS, "--only", "tombstone,bad-record")
-    assert passed.code == 0 and len(passed.verdict["warnings"]) == 2, str(passed)
+def test_stop_at_a_bad_record_passes_once_it_is_accepted(run, tmp_path):
+    accepted = ["tombstone:stuck", "bad-record:stuck"]
+    passed = run("stops_at_a_bad_record", *TOPICS, "--only", "tombstone,bad-record,new-partition",
+                 "--accept", ",".join(accepted))
+    assert (passed.code, passed.findings) == (0, accepted), str(passed)
+    junit = "".join(ElementTree.parse(tmp_path / "junit.xml").getroot().itertext())
+    assert "| an order cannot be read" in junit and "Warning: " in junit
 
 
 @pytest.mark.long

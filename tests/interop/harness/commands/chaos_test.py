@@ -21,7 +21,13 @@ class Run:
 
     @property
     def causes(self):
-        return {failure["cause"] for it in self.rounds for failure in it.get("failures", ())}
+        """Those that it has named. A failure without evidence has none."""
+        return {failure["cause"] for failure in self.verdict["failures"]} - {None}
+
+    @property
+    def findings(self):
+        """As `--accept` takes them."""
+        return ["{scenario}:{finding}".format(**failure) for failure in self.verdict["failures"]]
 
     def __str__(self):
         """All that it has printed, as the message of an assertion."""
@@ -38,6 +44,13 @@ def run(*options, command, timeout=600, cwd=None):
     assert values and "verdict" in values[-1], done.stdout + done.stderr
     assert "panicked at" not in done.stderr, done.stderr
     return Run(done.returncode, [it for it in values if "scenario" in it], values[-1])
+
+
+def assert_same_replay(done, directory):
+    """The events that a run has saved in `directory` get the same verdict again."""
+    again = run("--replay", directory / "events.jsonl", command=[])
+    assert (again.code, again.findings, again.causes) == (done.code, done.findings, done.causes)
+    assert again.verdict["summary"] == done.verdict["summary"]
 
 
 @contextlib.contextmanager

@@ -1,23 +1,17 @@
-//! The records that the input is made from, and the ids that they carry.
-
-use std::collections::BTreeSet;
-use std::hash::{BuildHasher, RandomState};
+//! The records that the input is made from.
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
+use client::admin::topics::TopicDescription;
 use client::producer::partitioner::partition_of_key;
 use embedded::cluster::Cluster;
 use embedded::file::DeclaredTopic;
 
 use crate::encoding::Encoder;
-use crate::history::Number;
-use crate::options::Options;
+use crate::ids::Number;
+use crate::plan::{InputTopic, Plan};
 
 const PLACEHOLDER: &str = "{id}";
 const DEFAULT_VALUE: &str = r#"{"id":"{id}"}"#;
-const NUMBER_DIGITS: usize = 7;
-
-/// How many records one run can write.
-pub const RECORDS_MAX: usize = 10_000_000;
 
 /// The pattern for some of the input records.
 #[derive(Debug, Default)]
@@ -35,19 +29,19 @@ pub struct Sample {
 
 impl Sample {
     /// Reads the samples of all input topics.
-    pub fn read_all(options: &Options) -> Result<Vec<Sample>> {
+    pub fn read_all(plan: &Plan) -> Result<Vec<Sample>> {
         let mut samples = Vec::new();
-        for input in &options.input {
-            let Some((topic, path)) = input.split_once('=') else {
-                let origin = format!("without --input {input}=FILE, the sample {DEFAULT_VALUE}");
-                samples.push(Sample::parse(input, DEFAULT_VALUE, origin));
+        for InputTopic { topic, samples: path } in &plan.inputs {
+            let Some(path) = path else {
+                let origin = format!("without --input {topic}=FILE, the sample {DEFAULT_VALUE}");
+                samples.push(Sample::parse(topic, DEFAULT_VALUE, origin));
                 continue;
             };
-            let text =
-                std::fs::read_to_string(path).with_context(|| format!("--input {input}"))?;
+            let text = std::fs::read_to_string(path)
+                .with_context(|| format!("--input {topic}={path}"))?;
             ensure!(!text.trim().is_empty(), "{path} has no records: write one on each line");
             for (line, number) in text.lines().zip(1..).filter(|(it, _)| !it.trim().is_empty()) {
-                if !line.contains(PLACEHOLDER) && options.verify.is_none() {
+                if !line.contains(PLACEHOLDER) && plan.verify.is_none() {
                     bail!(
                         "line {number} of {path} has no {PLACEHOLDER}: each line is one record, \
                          and needs {PLACEHOLDER} in a field that reaches the result"
@@ -66,9 +60,14 @@ impl Sample {
     }
 
     /// Takes its topic's partitions and schemas from the cluster, and checks that it fits them.
-    pub fn bind(&mut self, cluster: &Cluster, declared: &[DeclaredTopic], id: &str) -> Result<()> {
-        let mut images = cluster.nodes.brokers().values().map(|broker| broker.host.image());
-        let count = images.find_map(|it| Some(it.topics.by_name(&self.topic)?.partition_count()));
+    pub fn bind(
+        &mut self,
+        cluster: &Cluster,
+        (created, declared): (&[TopicDescription], &[DeclaredTopic]),
+        id: &str,
+    ) -> Result<()> {
+        let topic = created.iter().find(|topic| topic.name == self.topic);
+        let count = topic.and_then(|topic| topic.partitions.len().try_into().ok());
         self.partitions = count.with_context(|| format!("{} was not created", self.topic))?;
         if let Some(topic) = declared.iter().find(|it| it.topic.name == self.topic) {
             let encoder = |schema| Encoder::new(cluster, schema);
@@ -136,44 +135,4 @@ impl Sample {
 /// One of the keys for the samples that have none.
 pub fn generated_key(index: usize) -> String {
     format!("key-{index}")
-}
-
-/// The ids of one run: nine random digits, and then the record's number. They are valid both as
-/// text and as numbers, also in JavaScript, and do not look like timestamps.
-#[derive(Debug)]
-pub struct Ids {
-    prefix: String,
-}
-
-impl Ids {
-    pub fn random() -> Ids {
-        Ids { prefix: (200_000_000 + RandomState::new().hash_one(0) % 700_000_000).to_string() }
-    }
-
-    pub fn of(&self, number: Number) -> String {
-        format!("{}{number:0NUMBER_DIGITS$}", self.prefix)
-    }
-
-    /// The numbers of all ids in some parts of a result.
-    pub fn find<'a>(&self, parts: impl IntoIterator<Item = &'a [u8]>) -> BTreeSet<Number> {
-        let windows =
-            parts.into_iter().flat_map(|it| it.windows(self.prefix.len() + NUMBER_DIGITS));
-        let numbers = windows.filter_map(|window| window.strip_prefix(self.prefix.as_bytes()));
-        let numbers = numbers.filter(|digits| digits.iter().all(u8::is_ascii_digit));
-        numbers.filter_map(|digits| str::from_utf8(digits).ok()?.parse().ok()).collect()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn id_counts_once_for_a_record_and_not_for_another_run() {
-        let (ids, other) =
-            (Ids { prefix: "234567890".into() }, Ids { prefix: "834567890".into() });
-        let value = format!("{} {}{} 234567890+000003", other.of(1), ids.of(2), ids.of(40));
-        let found = ids.find([ids.of(2).as_bytes(), value.as_bytes(), b"\xff"]);
-        assert_eq!(found, BTreeSet::from([2, 40]));
-    }
 }

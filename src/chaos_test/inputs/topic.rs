@@ -1,4 +1,4 @@
-//! Writes the application's input, and records each record in the history.
+//! Writes the application's input to its topics.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -17,9 +17,10 @@ use protocol::messages::{
     InitProducerIdRequest, InitProducerIdResponse, ProduceRequest, ProduceResponse,
 };
 
-use super::{CLIENT_ID, RECOVERY_TIMEOUT, Stage};
-use crate::history::{Input, InputKind, Number};
-use crate::samples::{RECORDS_MAX, Sample, generated_key};
+use super::samples::{Sample, generated_key};
+use crate::history::event::{Event, InputKind};
+use crate::ids::{Number, RECORDS_MAX};
+use crate::stage::{CLIENT_ID, RECOVERY_TIMEOUT, Stage};
 
 /// Between the writes of a stream, and between attempts.
 const INTERVAL: Duration = Duration::from_millis(50);
@@ -74,10 +75,8 @@ impl Stage<'_> {
     }
 
     /// Writes valid records of all samples, and at least one to each partition of this round.
-    pub async fn write_after_fault(&self) -> Result<()> {
+    pub async fn write_probes(&self) -> Result<()> {
         let mut writer = Writer::new(self).await?;
-        let first = self.history(|history| history.inputs.len());
-        self.subject.history.borrow_mut().round.first_after_fault = Some(first);
         let mut orders = writer.valid(self.subject.samples.len().clamp(6, 60));
         let mut partitions = self.history(|history| {
             Vec::from_iter(history.inputs[history.round.first..].iter().map(|it| it.at.clone()))
@@ -168,9 +167,8 @@ impl<'a> Writer<'a> {
             let wait = Wait::new(RECOVERY_TIMEOUT, INTERVAL);
             let written = wait.until(|| Box::pin(attempt()), Result::is_ok).await;
             let base_offset = written.with_context(|| format!("cannot write to {at}"))?;
-            let history = &mut *stage.subject.history.borrow_mut();
-            for (number, offset) in numbers.into_iter().zip(base_offset..) {
-                history.inputs[number].offset = Some(offset);
+            for (record, offset) in numbers.into_iter().zip(base_offset..) {
+                stage.record(Event::Stored { record, offset });
             }
             anyhow::Ok(())
         };
@@ -213,8 +211,8 @@ impl<'a> Writer<'a> {
                 )?;
                 client::check(&at, result.error_code, None).map(|()| result.base_offset)
             };
-            for (number, offset) in numbers.into_iter().zip(admin.retry(write).await?..) {
-                self.stage.subject.history.borrow_mut().inputs[number].offset = Some(offset);
+            for (record, offset) in numbers.into_iter().zip(admin.retry(write).await?..) {
+                self.stage.record(Event::Stored { record, offset });
             }
         }
         let abort = || async {
@@ -234,10 +232,9 @@ impl<'a> Writer<'a> {
         adapt: fn(BatchBuilder) -> BatchBuilder,
     ) -> Result<BTreeMap<TopicPartition, (Bytes, Vec<Number>)>> {
         let (subject, mut batches) = (self.stage.subject, BTreeMap::new());
-        let inputs = &mut subject.history.borrow_mut().inputs;
-        ensure!(inputs.len() + orders.len() < RECORDS_MAX, "all ids of this run are used up");
-        for order in orders {
-            let number = inputs.len();
+        let first = self.stage.history(|history| history.inputs.len());
+        ensure!(first + orders.len() < RECORDS_MAX, "all ids of this run are used up");
+        for (order, number) in orders.iter().zip(first..) {
             let (sample, at, key) = self.place(order, number);
             let value = match order.kind {
                 InputKind::Valid(_) | InputKind::Aborted(_) => {
@@ -253,7 +250,7 @@ impl<'a> Writer<'a> {
             batch.append(tools::now(), Some(&sample.encode_key(&key)?), value.as_deref(), &[]);
             numbers.push(number);
             *sequence = sequence.plus(1);
-            inputs.push(Input { kind: order.kind, at, key, offset: None, is_excused: false });
+            self.stage.record(Event::Offered { kind: order.kind, at, key });
         }
         Ok(batches
             .into_iter()

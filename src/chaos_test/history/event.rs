@@ -1,0 +1,194 @@
+//! Everything that a run can do or see. `events.jsonl` has one entry on each line.
+
+use std::fmt;
+
+use chaos::{Command, RequestEntry};
+use protocol::ids::TopicPartition;
+use serde::{Deserialize, Serialize};
+
+use crate::ids::{Ids, Number};
+use crate::plan::Plan;
+
+/// An event, with its time in milliseconds since 1970.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Entry {
+    pub time_ms: f64,
+    pub event: Event,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Event {
+    // The course of the run.
+    Began {
+        plan: Box<Plan>,
+        ids: Ids,
+        samples: usize,
+    },
+    /// The user's commands begin to run. Any further group belongs to one of them.
+    CommandsBegan,
+    /// The current round had no faults, and shows what to expect.
+    Learned,
+    /// The application can be judged, and the scenarios follow.
+    Ready,
+    /// The scenarios that follow are a random mix.
+    MixBegan {
+        seed: u64,
+    },
+    ScenarioBegan(String),
+    /// A round is some input, and the wait for its results. Most scenarios have one.
+    RoundBegan,
+    /// The scenario has not had its effect, for this reason.
+    Missed(String),
+    /// From now on, the application has no reason to fail.
+    FaultEnded,
+    /// `--wait` is over, so the results that are missing now are at best late.
+    WaitEnded,
+    /// The application has had enough time and input to commit.
+    CommitAwaited,
+    /// The round is judged.
+    RoundEnded,
+    ScenarioEnded,
+    Warning(String),
+    Ended {
+        error: Option<String>,
+    },
+
+    // What the test has done.
+    /// The record with the next number is on its way to the application.
+    Offered {
+        kind: InputKind,
+        at: TopicPartition,
+        key: String,
+    },
+    /// The receipt for a record, from which on the application is responsible for it.
+    Stored {
+        record: Number,
+        offset: i64,
+    },
+    /// A command was sent to the cluster.
+    Commanded(Box<Command>),
+    /// A sentence for the stories of records. No decision depends on it.
+    Fault(String),
+    Instance {
+        instance: usize,
+        change: Change,
+    },
+    /// The application's groups were moved past records at which it had stopped.
+    Skipped(Vec<(TopicPartition, i64)>),
+    /// The application goes to another cluster, which has its own offsets and output.
+    Moved,
+    /// The application is no longer responsible for these records.
+    Excused(Vec<Number>),
+    /// It is responsible for them again.
+    Reinstated(Vec<Number>),
+
+    // What the test has seen.
+    Request(Box<RequestEntry>),
+    /// The application has chosen a position in a partition. A share consumer has no offset.
+    Positioned {
+        at: TopicPartition,
+        offset: Option<i64>,
+    },
+    /// The offsets of the application's groups. Those of a share group follow its
+    /// acknowledgements.
+    Commits(Vec<(TopicPartition, i64)>),
+    RebalanceBegan,
+    RebalanceEnded,
+    TransactionEnded {
+        id: String,
+        is_committed: bool,
+    },
+    /// A transaction has outlasted the test's wait, and may hide results.
+    TransactionStaysOpen(String),
+    /// A sink now has this many results of a record, the first of them at this place.
+    Results {
+        sink: usize,
+        record: Number,
+        count: u32,
+        first: Place,
+    },
+    DeadLetter(Number),
+    /// A topic that the plan does not name has these records' ids.
+    Sighted {
+        topic: String,
+        records: Vec<Number>,
+    },
+    /// `--verify` has run. If it has failed, these lines say how.
+    Verified {
+        failure: Option<Vec<String>>,
+    },
+    /// What the application has printed about a record.
+    Printed {
+        record: Number,
+        lines: Vec<String>,
+    },
+    /// Neither a restart nor skipping input has got the application going.
+    Blocked,
+    /// What a standby's lag has cost, which is not the application's fault.
+    LagCost(String),
+}
+
+/// The partition and offset of a result. For a command, 0 and the number of the line.
+pub type Place = (i32, i64);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum InputKind {
+    /// Made from the sample with this index.
+    Valid(usize),
+    /// Made from a sample too, but in a transaction that was aborted.
+    Aborted(usize),
+    Unparsable,
+    Tombstone,
+}
+
+/// A change in the life of one instance of the application.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Change {
+    Started,
+    /// By itself, with this status.
+    Exited(String),
+    AskedToStop,
+    Stopped,
+    Killed,
+    Frozen,
+    Woken,
+}
+
+impl InputKind {
+    /// The sample of a valid record.
+    pub fn sample(self) -> Option<usize> {
+        if let InputKind::Valid(sample) = self { Some(sample) } else { None }
+    }
+
+    pub fn is_unreadable(self) -> bool {
+        matches!(self, InputKind::Unparsable | InputKind::Tombstone)
+    }
+}
+
+impl Change {
+    pub fn is_exit(&self) -> bool {
+        matches!(self, Change::Exited(_))
+    }
+
+    pub fn is_end(&self) -> bool {
+        matches!(self, Change::Exited(_) | Change::Stopped | Change::Killed)
+    }
+}
+
+/// What follows "Instance 1".
+impl fmt::Display for Change {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Change::Started => f.write_str("was started"),
+            Change::Exited(status) => write!(f, "exited ({status})"),
+            Change::AskedToStop => f.write_str("was asked to stop"),
+            Change::Stopped => f.write_str("stopped"),
+            Change::Killed => f.write_str("was killed"),
+            Change::Frozen => f.write_str("was frozen"),
+            Change::Woken => f.write_str("woke up"),
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! How the application uses Kafka, as its requests have shown.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use chaos::RequestEntry;
+
+use super::requests::{is_commit, is_write};
+use crate::plan::Plan;
+
+#[derive(Debug, Default)]
+pub struct Habits {
+    pub groups: BTreeSet<String>,
+    /// Any further group belongs to one of the user's other commands.
+    pub has_all_groups: bool,
+    /// The group that has last sent a commit for the input. A share group sends none.
+    pub input_group: Option<String>,
+    /// The one that it has used last.
+    pub transactional_id: Option<String>,
+    pub commits_in_transactions: bool,
+    pub has_producer_id: bool,
+    /// 0 or 1, if a write of results has not asked for all replicas.
+    pub weak_acks: Option<i16>,
+    /// The names of its client libraries, by client id.
+    pub software: BTreeMap<String, String>,
+    /// The topics that it has written to, and those that it has created, besides the plan's.
+    pub written_topics: BTreeSet<String>,
+    pub created_topics: BTreeSet<String>,
+    /// Those of `written_topics` that it also writes to without faults.
+    pub usual_topics: BTreeSet<String>,
+    /// From the input of the round without faults until its first commit; `None` if none came.
+    pub commit_delay_ms: Option<f64>,
+    /// From the commit before that one until it.
+    pub commit_interval_ms: Option<f64>,
+    /// Without faults, it has also committed the last of its records.
+    pub commits_everything: bool,
+}
+
+impl Habits {
+    /// Whether what names this group, or none, comes from the application.
+    pub fn owns(&self, group: Option<&String>) -> bool {
+        !self.has_all_groups || group.is_none_or(|group| self.groups.contains(group))
+    }
+
+    pub(super) fn learn_from(&mut self, request: &RequestEntry, plan: &Plan) {
+        let topics = || request.partitions.iter().map(|entry| &entry.topic);
+        let unplanned = || topics().filter(|topic| plan.topics().all(|name| name != *topic));
+        self.groups.extend(request.group.clone());
+        if let Some(name) = &request.software {
+            self.software.entry(request.client_id.clone()).or_insert_with(|| name.clone());
+        }
+        if is_commit(request) && topics().any(|topic| plan.is_input(topic)) {
+            self.input_group.clone_from(&request.group);
+        }
+        if is_write(request) && unplanned().count() < topics().count() {
+            self.weak_acks = self.weak_acks.or(request.acks.filter(|acks| *acks >= 0));
+        }
+        match &*request.api {
+            "Produce" => self.written_topics.extend(unplanned().cloned()),
+            "CreateTopics" => self.created_topics.extend(unplanned().cloned()),
+            "InitProducerId" => self.has_producer_id = true,
+            "TxnOffsetCommit" => self.commits_in_transactions = true,
+            "EndTxn" => self.transactional_id.clone_from(&request.transactional_id),
+            _ => {}
+        }
+    }
+}

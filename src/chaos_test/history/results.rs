@@ -1,0 +1,107 @@
+//! The results in each sink, and how many each record should have.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::History;
+use super::event::Place;
+use crate::ids::Number;
+use crate::plan::Sink;
+
+/// What one sink has.
+#[derive(Debug)]
+pub struct Results {
+    pub sink: Sink,
+    pub by_record: BTreeMap<Number, Appearances>,
+    /// How many results each sample has in it. `None` if its results say nothing about records.
+    pub expected: Option<Vec<u32>>,
+}
+
+/// The results of one input record in one sink.
+#[derive(Debug, Clone, Copy)]
+pub struct Appearances {
+    pub count: u32,
+    pub first: Place,
+    /// When the test saw the first.
+    pub seen_ms: f64,
+}
+
+/// Why a sink's results in the round without faults say nothing about single records.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Unlearnable {
+    /// No result has an id.
+    NoIds,
+    /// Records of one sample have had between so few and so many results.
+    Varies(u32, u32),
+}
+
+impl Results {
+    pub fn count(&self, number: Number) -> u32 {
+        self.by_record.get(&number).map_or(0, |appearances| appearances.count)
+    }
+}
+
+impl History {
+    /// For each sample, how many results it has had in a sink in the current round.
+    pub fn counts_by_sample(&self, results: &Results) -> Result<Vec<u32>, Unlearnable> {
+        let mut counts = vec![BTreeSet::new(); self.samples];
+        for number in self.current() {
+            if let Some(sample) = self.inputs[number].kind.sample() {
+                counts[sample].insert(results.count(number));
+            }
+        }
+        if counts.iter().flatten().all(|count| *count == 0) {
+            return Err(Unlearnable::NoIds);
+        }
+        let only = |counts: &BTreeSet<u32>| {
+            let [least, most] = [counts.first(), counts.last()].map(|end| *end.unwrap_or(&0));
+            if least == most { Ok(most) } else { Err(Unlearnable::Varies(least, most)) }
+        };
+        counts.iter().map(only).collect()
+    }
+
+    /// Whether any sink's results say something about single records.
+    pub fn has_ids(&self) -> bool {
+        self.results.iter().any(|results| results.expected.is_some())
+    }
+
+    /// Each such sink, with how many results a valid record has in it, and should have.
+    fn counts(&self, number: Number) -> impl Iterator<Item = (&Results, u32, u32)> {
+        let sample = self.inputs[number].kind.sample();
+        self.results.iter().filter_map(move |results| {
+            Some((results, results.count(number), results.expected.as_ref()?[sample?]))
+        })
+    }
+
+    /// How many results a sample has in all sinks together.
+    pub fn expected_total(&self, sample: usize) -> u32 {
+        self.results.iter().filter_map(|results| Some(results.expected.as_ref()?[sample])).sum()
+    }
+
+    /// The first sink that lacks a result of the record, unless that is a dead letter.
+    pub fn lacking_sink(&self, number: Number) -> Option<&Results> {
+        let lacking = self.counts(number).find(|(_, found, expected)| found < expected);
+        lacking.map(|(results, ..)| results).filter(|_| !self.dead_letters.contains(&number))
+    }
+
+    /// The first sink that has too many results of the record.
+    pub fn repeating_sink(&self, number: Number) -> Option<&Results> {
+        let repeating = self.counts(number).find(|(_, found, expected)| found > expected);
+        repeating.map(|(results, ..)| results)
+    }
+
+    /// Whether the record has become a dead letter instead of getting its results.
+    pub fn is_given_up(&self, number: Number) -> bool {
+        self.dead_letters.contains(&number)
+            && self.counts(number).any(|(_, found, expected)| found < expected)
+    }
+
+    /// False for a record that the application filters out.
+    pub fn needs_results(&self, number: Number) -> bool {
+        self.counts(number).any(|(.., expected)| expected > 0)
+    }
+
+    /// Whether results or a dead letter show that the record was processed.
+    pub fn has_results(&self, number: Number) -> bool {
+        self.needs_results(number) && self.lacking_sink(number).is_none()
+    }
+}

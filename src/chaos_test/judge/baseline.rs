@@ -1,0 +1,154 @@
+//! Judges the round without faults: what it has taught, and whether that is enough to go on.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use client::text::plural;
+
+use super::order;
+use crate::history::History;
+use crate::history::results::{Results, Unlearnable};
+use crate::plan::Sink;
+
+/// Of more samples with the same number of results, the rest are only counted.
+const SAMPLES_NAMED: usize = 5;
+
+#[derive(Debug, Default)]
+pub struct Baseline {
+    pub summary: String,
+    /// What the verdict takes for normal, such as "sample 3 never has a result in invoices".
+    pub learned: Vec<String>,
+    pub warnings: Vec<String>,
+    /// Why the application cannot be judged as the plan asks.
+    pub obstacle: Option<String>,
+}
+
+pub(super) fn judge(history: &History) -> Baseline {
+    let (mut warnings, mut obstacles) = (wire_warnings(history), Vec::new());
+    for results in &history.results {
+        match history.counts_by_sample(results) {
+            Ok(_) => obstacles.extend(undeclared(history, results)),
+            Err(why) if history.plan.verify.is_none() => {
+                obstacles.push(advice(history, &why, &results.sink));
+            }
+            Err(why) => warnings.push(format!(
+                "Only --verify judges {}, because {}.",
+                results.sink,
+                reason(&why, "it")
+            )),
+        }
+    }
+    let obstacle = obstacles.into_iter().next().or_else(|| unfit_plan(history));
+    let learned = history.results.iter().flat_map(learned).collect();
+    Baseline { summary: summary(history), learned, warnings, obstacle }
+}
+
+/// A fan-out looks just like an application that writes every result twice.
+fn undeclared(history: &History, results: &Results) -> Option<String> {
+    let (plan, mut counts) = (&history.plan, results.expected.iter().flatten());
+    let count = counts.find(|count| **count > 1 && !plan.results_per_record.contains(count))?;
+    plan.is_exactly_once.then(|| {
+        format!(
+            "even without faults, a record has {count} results in {}. If those are no duplicates, \
+             declare them with --results-per-record {count}",
+            results.sink
+        )
+    })
+}
+
+fn unfit_plan(history: &History) -> Option<String> {
+    let counts = || history.results.iter().flat_map(|results| results.expected.iter().flatten());
+    let mut declared = history.plan.results_per_record.iter();
+    if let Some(count) = declared.find(|declared| counts().all(|count| count != *declared)) {
+        let results = plural(count, "result");
+        Some(format!("--results-per-record declares {results}, but no record has that number"))
+    } else if history.has_ids() {
+        order::hidden(history)
+    } else if history.plan.is_ordered {
+        Some("--ordered cannot be checked, because no results have ids".to_owned())
+    } else {
+        let unknown = "the application has not committed all its input, so nothing shows when \
+                       --verify should hold";
+        (!history.habits.commits_everything).then(|| unknown.to_owned())
+    }
+}
+
+fn summary(history: &History) -> String {
+    let totals = (0..history.samples).map(|sample| history.expected_total(sample));
+    let totals = BTreeSet::from_iter(totals);
+    match (totals.first(), totals.last()) {
+        (Some(least), Some(most)) if least != most => {
+            format!("each record has {least} to {most} results, by its sample")
+        }
+        (Some(count @ 1..), _) => format!("each record has {}", plural(count, "result")),
+        _ => "judging only by --verify".to_owned(),
+    }
+}
+
+fn learned(results: &Results) -> Vec<String> {
+    let mut by_count: BTreeMap<u32, Vec<String>> = BTreeMap::new();
+    for (index, count) in results.expected.iter().flatten().enumerate() {
+        by_count.entry(*count).or_default().push((index + 1).to_string());
+    }
+    let clause = |(count, samples): (&u32, &Vec<String>)| {
+        let (named, others) = samples.split_at(samples.len().min(SAMPLES_NAMED));
+        let (subject, has) = match (named.join(", "), others.len()) {
+            _ if by_count.len() == 1 => ("each record".to_owned(), "has"),
+            (name, _) if named.len() == 1 => (format!("sample {name}"), "has"),
+            (names, 0) => (format!("the samples {names}"), "have"),
+            (names, more) => (format!("the samples {names} and {more} more"), "have"),
+        };
+        match count {
+            0 => format!("{subject} never {has} a result in {}", results.sink),
+            _ => format!("{subject} {has} {} in {}", plural(count, "result"), results.sink),
+        }
+    };
+    by_count.iter().map(clause).collect()
+}
+
+fn reason(why: &Unlearnable, sink: &str) -> String {
+    match why {
+        Unlearnable::NoIds => format!("no result in {sink} has the id of its input"),
+        Unlearnable::Varies(least, most) => {
+            format!("equal input records had {least} to {most} results in {sink}")
+        }
+    }
+}
+
+fn advice(history: &History, why: &Unlearnable, sink: &Sink) -> String {
+    let advice = match why {
+        _ if !history.dead_letters.is_empty() => {
+            "The input became dead letters: give records that it accepts with --input TOPIC=FILE"
+        }
+        Unlearnable::NoIds => {
+            "If its name is right, put {id} into a field that reaches the result, with --input \
+             TOPIC=FILE. If the results come late, raise --wait. If the application aggregates, \
+             add --verify COMMAND"
+        }
+        Unlearnable::Varies(..) => {
+            "If the application aggregates, add --verify COMMAND. If some results come late, \
+             raise --wait. Otherwise it loses or repeats records even without faults"
+        }
+    };
+    format!("there is nothing to judge by, because {}. {advice}.", reason(why, &sink.to_string()))
+}
+
+/// What is risky in the application's requests, whether or not a fault will show it.
+fn wire_warnings(history: &History) -> Vec<String> {
+    let History { habits, plan, .. } = history;
+    let needs_idempotence =
+        !plan.output_topics().is_empty() && (plan.is_exactly_once || plan.is_ordered);
+    let acks = habits.weak_acks.map(|acks| {
+        format!(
+            "The application writes with acks={acks}, so a broker's crash can lose its results."
+        )
+    });
+    let others = [
+        (needs_idempotence && !habits.has_producer_id).then_some(
+            "Its producer is not idempotent, so a retry can repeat or reorder results.",
+        ),
+        habits.commit_delay_ms.is_none().then_some(
+            "The application has committed no offsets, so it is judged by its results alone.",
+        ),
+    ];
+    acks.into_iter().chain(others.into_iter().flatten().map(str::to_owned)).collect()
+}

@@ -1,0 +1,131 @@
+//! The causes of results that are repeated, unwanted or out of order.
+
+use chaos::RequestEntry;
+
+use super::{Advice, advise, require};
+use crate::history::event::Change;
+use crate::history::requests::{ended_ms, offset_in};
+use crate::judge::case::Case;
+use crate::judge::libraries::spelling;
+use crate::judge::order;
+
+pub fn not_fenced(case: &Case<'_>) -> Advice {
+    let Case { history, input, .. } = case;
+    let woken_ms = case.first_change_since(history.round.began_ms, &Change::Woken)?;
+    let outcome_ms =
+        |commit: &RequestEntry| history.outcome_of(commit).map(|(time_ms, _)| time_ms);
+    let successor =
+        history.commits_past(input).filter(|commit| outcome_ms(commit) < Some(woken_ms)).last()?;
+    let stale = history.commits_past(input).find(|commit| {
+        outcome_ms(commit) > Some(woken_ms)
+            && commit.transactional_id != successor.transactional_id
+            && offset_in(commit, &input.at) <= offset_in(successor, &input.at)
+    })?;
+    let (old, new) = (stale.transactional_id.as_ref()?, successor.transactional_id.as_ref()?);
+    advise(
+        format!(
+            "The producer {new} had committed the record. The frozen instance was not fenced, and \
+             committed it again as {old}."
+        ),
+        "Add the offsets to the transaction with the group metadata from the time of the poll. If \
+         your library takes only the group's name, give a replacement the transactional id of the \
+         instance that it replaces.",
+    )
+}
+
+/// Whether its sink is written in transactions.
+fn has_transactions(case: &Case<'_>) -> bool {
+    case.writes_since(case.input.offered_ms).any(|write| write.transactional_id.is_some())
+}
+
+pub fn offsets_outside_transaction(case: &Case<'_>) -> Advice {
+    let (history, at) = (case.history, &case.input.at);
+    require(has_transactions(case) && !history.habits.commits_in_transactions)?;
+    // An application with checkpoints of its own does not resume from its group's offsets.
+    let (first_ms, last_ms) = (case.first_delivery_ms()?, case.last_delivery_ms()?);
+    history.requests_since(first_ms).find(|request| {
+        let offset = offset_in(request, at);
+        request.api == "OffsetFetch"
+            && request.time_ms < last_ms
+            && offset.is_some()
+            && offset <= case.input.offset
+    })?;
+    advise(
+        "The results are written in transactions, but the application resumed from offsets that \
+         it commits outside them.",
+        "Add the offsets to the transaction of their results, and turn other commits off.",
+    )
+}
+
+/// Whether the record has more results than its deliveries explain.
+fn exceeds_deliveries(case: &Case<'_>) -> Option<bool> {
+    let results = case.results?;
+    let expected = results.expected.as_ref()?[case.input.kind.sample()?];
+    Some(results.count(case.number) as usize > expected as usize * case.deliveries.len())
+}
+
+pub fn not_idempotent(case: &Case<'_>) -> Advice {
+    require(!exceeds_deliveries(case)? && !has_transactions(case))?;
+    let cure = match case.results?.sink.topic() {
+        Some(_) => "Write the results and the offsets in one transaction.",
+        None => "Store each result under a unique key from its record, as an upsert does.",
+    };
+    advise("Kafka delivered the record again, as it may, and that added a result.", cure)
+}
+
+pub fn retried_write(case: &Case<'_>) -> Advice {
+    require(exceeds_deliveries(case)? && !case.history.habits.has_producer_id)?;
+    let mut writes = case.writes_since(case.first_delivery_ms()?);
+    let write = writes
+        .find(|write| !write.responded && write.partitions.iter().any(|entry| entry.stored))?;
+    require(case.input.offered_ms >= case.history.round.began_ms)?;
+    let setting = spelling(case.history, write, |library| library.idempotence);
+    advise(
+        "A write was stored but not acknowledged, and the producer is not idempotent.",
+        format!("Make the producer idempotent{setting}, and leave the retries to it."),
+    )
+}
+
+pub fn reads_uncommitted(case: &Case<'_>) -> Advice {
+    let fetch = case.deliveries.iter().find(|fetch| fetch.read_committed == Some(false))?;
+    let setting = spelling(case.history, fetch, |library| library.read_committed);
+    advise(
+        "The consumer's fetches also ask for the records of aborted transactions.",
+        format!("Let it read only committed records{setting}."),
+    )
+}
+
+pub fn detour(case: &Case<'_>) -> Advice {
+    let earlier = *order::reordered(case.history).get(&case.number)?;
+    let is_detour = |topic: &&String| {
+        case.reads(topic) && case.other_topics(case.number).all(|own| own != *topic)
+    };
+    let topic = case.other_topics(earlier).find(is_detour)?;
+    advise(
+        format!(
+            "The earlier record, {}, went through the topic {topic}.",
+            case.history.inputs[earlier]
+        ),
+        "Retry a record in its place, or hold back the later records with its key.",
+    )
+}
+
+pub fn unordered(case: &Case<'_>) -> Advice {
+    let history = case.history;
+    let number = *order::reordered(history).get(&case.number)?;
+    let earlier = &history.inputs[number];
+    let delivered_ms = ended_ms(history.deliveries(earlier).next()?);
+    let stored_ms = case.results?.by_record.get(&number)?.seen_ms;
+    require(stored_ms < history.round.began_ms || case.is_undisturbed_since(delivered_ms))?;
+    require(
+        case.other_topics(number).next().is_none() && delivered_ms <= case.first_delivery_ms()?,
+    )?;
+    let cure = "Store the results of each key one after the other, in the order of their input.";
+    advise(
+        format!("The application received {earlier} first, and no fault came between the two."),
+        match case.results?.sink.topic() {
+            Some(_) => cure.to_owned(),
+            None => format!("{cure} If you do, let --results print them in the stored order."),
+        },
+    )
+}

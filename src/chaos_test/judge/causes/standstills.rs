@@ -1,0 +1,68 @@
+//! The causes of an application that no longer works, or no longer commits.
+
+use chaos::RequestEntry;
+
+use super::{Advice, advise, require};
+use crate::history::event::Change;
+use crate::history::requests::{ended_ms, is_acknowledged, is_commit, is_write};
+use crate::judge::case::Case;
+
+/// Requests that were already on their way can follow an error for this long.
+const IN_FLIGHT_MS: f64 = 1000.0;
+
+pub fn unreadable_record(case: &Case<'_>) -> Advice {
+    let Case { history, input, .. } = case;
+    let unreadable =
+        history.unreadable().find(|other| other.at == input.at && other.offset < input.offset)?;
+    history.deliveries(unreadable).next()?;
+    require(
+        history
+            .furthest
+            .get(&input.at)
+            .is_none_or(|last| history.inputs[*last].offset < unreadable.offset),
+    )?;
+    advise(
+        format!("The application received {unreadable}, and finished nothing behind it."),
+        "Skip such records, or send them to a topic for dead letters.",
+    )
+}
+
+/// Whether the process has lived on after an error, without writing or committing anything.
+fn is_silent_after(case: &Case<'_>, failed: &RequestEntry) -> bool {
+    let mut later = case.history.requests_since(ended_ms(failed) + IN_FLIGHT_MS);
+    case.history.exits_since(failed.time_ms) == 0
+        && case.first_change_since(failed.time_ms, &Change::Started).is_none()
+        && !later
+            .any(|request| (is_write(request) || is_commit(request)) && is_acknowledged(request))
+}
+
+pub fn ignored_fencing(case: &Case<'_>) -> Advice {
+    let mut requests = case.history.requests_since(case.history.round.began_ms);
+    let fenced =
+        requests.rfind(|request| request.error.as_deref() == Some("FENCED_INSTANCE_ID"))?;
+    require(case.history.exits_since(fenced.time_ms) == 0)?;
+    advise(
+        "Kafka told an instance that another had taken its place (FENCED_INSTANCE_ID), but it \
+         kept running.",
+        "Exit on a fatal error of the consumer, so that you are restarted.",
+    )
+}
+
+pub fn failed_write(case: &Case<'_>) -> Advice {
+    require(is_silent_after(case, case.refusal_since(case.history.round.began_ms)?))?;
+    advise(
+        "After Kafka had refused a write, the process lived on, but stored nothing more.",
+        "When a write fails, exit without a commit, so that you are restarted.",
+    )
+}
+
+pub fn failed_commit(case: &Case<'_>) -> Advice {
+    let mut requests = case.history.requests_since(case.history.round.began_ms);
+    let commit = requests.rfind(|request| is_commit(request))?;
+    let error = commit.error.as_ref()?;
+    require(is_silent_after(case, commit))?;
+    advise(
+        format!("After a failed commit ({error}), the process lived on, but did nothing more."),
+        "Catch the error and keep polling, or exit, so that you are restarted.",
+    )
+}

@@ -1,0 +1,85 @@
+//! Finds what is wrong at the end of a round.
+
+use std::collections::BTreeSet;
+
+use client::text::plural;
+
+use super::order;
+use crate::history::History;
+use crate::history::event::InputKind;
+use crate::ids::Number;
+use crate::plan::{FindingKind, Plan};
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Finding {
+    pub kind: FindingKind,
+    /// In ascending order. Only a failure of `--verify` has none.
+    pub records: Vec<Number>,
+}
+
+impl Finding {
+    pub fn is_bug(&self, plan: &Plan) -> bool {
+        plan.is_exactly_once
+            || !matches!(self.kind, FindingKind::Duplicated | FindingKind::Aborted)
+    }
+
+    /// Such as "81 records were lost".
+    pub fn summary(&self) -> String {
+        let (records, is_one) = (plural(self.records.len(), "record"), self.records.len() == 1);
+        let were = if is_one { "was" } else { "were" };
+        match self.kind {
+            FindingKind::Lost => format!("{records} {were} lost"),
+            FindingKind::Stuck => format!("it got stuck with {records} left"),
+            FindingKind::DeadLetters => "valid records kept becoming dead letters".to_owned(),
+            FindingKind::Uncommitted => "it stopped committing".to_owned(),
+            FindingKind::Duplicated => format!("{records} {were} duplicated"),
+            FindingKind::Aborted => format!("{records} of aborted input {were} processed"),
+            FindingKind::Reordered => format!("{records} {were} reordered"),
+            FindingKind::Verify => "--verify failed".to_owned(),
+        }
+    }
+}
+
+/// The findings that are not `reported` yet. Those of earlier rounds' records can show only now.
+pub(super) fn find(history: &History, reported: &BTreeSet<(FindingKind, Number)>) -> Vec<Finding> {
+    let (round, mut findings) = (&history.round, Vec::new());
+    let mut add = |kind, records: &mut dyn Iterator<Item = Number>| {
+        let records =
+            Vec::from_iter(records.filter(|record| !reported.contains(&(kind, *record))));
+        findings.extend((!records.is_empty()).then_some(Finding { kind, records }));
+    };
+    if round.open_transaction.is_none() {
+        let is_lost = |record: &Number| {
+            history.lacking_sink(*record).is_some() && history.is_passed(*record)
+        };
+        add(FindingKind::Lost, &mut history.valid_from(0).filter(is_lost));
+        add(
+            FindingKind::Stuck,
+            &mut history.current().filter(|record| !history.is_passed(*record)),
+        );
+    }
+    if let Some((ended_ms, _)) = round.fault_end {
+        let due_ms = ended_ms + history.plan.wait.as_secs_f64() * 1000.0;
+        let is_refused = |record: &Number| {
+            history.inputs[*record].offered_ms >= due_ms && history.is_given_up(*record)
+        };
+        add(FindingKind::DeadLetters, &mut history.after_fault().filter(is_refused));
+    }
+    if round.is_commit_due && history.is_caught_up() && !history.has_committed_after_fault() {
+        add(FindingKind::Uncommitted, &mut history.after_fault());
+    }
+    let is_repeated = |record: &Number| history.repeating_sink(*record).is_some();
+    add(FindingKind::Duplicated, &mut history.valid_from(0).filter(is_repeated));
+    let is_processed = |record: &Number| {
+        matches!(history.inputs[*record].kind, InputKind::Aborted(_))
+            && history.results.iter().any(|results| results.count(*record) > 0)
+    };
+    add(FindingKind::Aborted, &mut (0..history.inputs.len()).filter(is_processed));
+    add(FindingKind::Reordered, &mut order::reordered(history).into_keys());
+    // Any other bug explains a broken invariant better.
+    let has_bug = findings.iter().any(|finding| finding.is_bug(&history.plan));
+    if round.verify_failure.is_some() && !has_bug {
+        findings.push(Finding { kind: FindingKind::Verify, records: Vec::new() });
+    }
+    findings
+}

@@ -1,0 +1,79 @@
+//! How client libraries spell the settings that cures need.
+
+use chaos::RequestEntry;
+
+use crate::history::History;
+
+/// A spelling is empty if the library has no such setting, or if it is the default.
+pub struct Library {
+    /// How its name begins in `ApiVersions`, or else its default client id.
+    names: &'static [&'static str],
+    pub all_acks: &'static str,
+    pub idempotence: &'static str,
+    pub manual_commits: &'static str,
+    pub from_start: &'static str,
+    pub read_committed: &'static str,
+}
+
+const LIBRARIES: [Library; 5] = [
+    Library {
+        // The wrappers of librdkafka for .NET and JavaScript have other spellings.
+        names: &[
+            "apache-kafka-java",
+            "librdkafka",
+            "confluent-kafka-python",
+            "confluent-kafka-go",
+        ],
+        all_acks: "acks=all",
+        idempotence: "enable.idempotence=true",
+        manual_commits: "enable.auto.commit=false",
+        from_start: "auto.offset.reset=earliest",
+        read_committed: "isolation.level=read_committed",
+    },
+    Library {
+        names: &["kafka-python", "aiokafka"],
+        all_acks: "acks=\"all\"",
+        idempotence: "enable_idempotence=True",
+        manual_commits: "enable_auto_commit=False",
+        from_start: "auto_offset_reset=\"earliest\"",
+        read_committed: "isolation_level=\"read_committed\"",
+    },
+    Library {
+        names: &["kafkajs", "nestjs-consumer"],
+        all_acks: "acks: -1",
+        idempotence: "idempotent: true",
+        manual_commits: "autoCommit: false",
+        from_start: "fromBeginning: true",
+        read_committed: "readUncommitted: false",
+    },
+    Library {
+        names: &["kgo"],
+        all_acks: "kgo.RequiredAcks(kgo.AllISRAcks())",
+        idempotence: "",
+        manual_commits: "kgo.DisableAutoCommit()",
+        from_start: "kgo.ConsumeResetOffset(kgo.NewOffset().AtStart())",
+        read_committed: "kgo.FetchIsolationLevel(kgo.ReadCommitted())",
+    },
+    Library {
+        names: &["sarama"],
+        all_acks: "Producer.RequiredAcks = sarama.WaitForAll",
+        idempotence: "Producer.Idempotent = true",
+        manual_commits: "Consumer.Offsets.AutoCommit.Enable = false",
+        from_start: "Consumer.Offsets.Initial = sarama.OffsetOldest",
+        read_committed: "Consumer.IsolationLevel = sarama.ReadCommitted",
+    },
+];
+
+/// A setting of the library that has sent a request, such as " (acks=all)". Empty if unknown.
+pub fn spelling(
+    history: &History,
+    request: &RequestEntry,
+    setting: fn(&Library) -> &'static str,
+) -> String {
+    let name = history.habits.software.get(&request.client_id).unwrap_or(&request.client_id);
+    let is_sender = |library: &&Library| library.names.iter().any(|start| name.starts_with(start));
+    match LIBRARIES.iter().find(is_sender).map(setting) {
+        None | Some("") => String::new(),
+        Some(text) => format!(" ({text})"),
+    }
+}

@@ -1,0 +1,74 @@
+//! Compares the order of results with that of their input, if `--ordered` asks for that.
+
+use std::collections::BTreeMap;
+
+use crate::history::History;
+use crate::history::results::Results;
+use crate::ids::Number;
+
+/// Fewer pairs of results can be in the order of their ids by chance.
+const PAIRS_MIN: usize = 11;
+
+/// The records of each key, each with the position of its first result. Results have an order only
+/// within one partition of a sink.
+type Sequences = Vec<Vec<(Number, i64)>>;
+
+fn sequences(history: &History) -> impl Iterator<Item = (&Results, Sequences)> {
+    let is_judged = |results: &&Results| history.plan.is_ordered && results.expected.is_some();
+    history.results.iter().filter(is_judged).map(|results| {
+        let mut sequences: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (number, appearances) in &results.by_record {
+            let (input, (partition, position)) = (&history.inputs[*number], appearances.first);
+            let sequence = sequences.entry((&input.at, &input.key, partition)).or_default();
+            sequence.extend(input.kind.sample().map(|_| (*number, position)));
+        }
+        (results, sequences.into_values().collect())
+    })
+}
+
+/// Whether a query has sorted the results, as one does that reads an index.
+fn is_sorted_by_id(history: &History, results: &Results, sequences: &Sequences) -> bool {
+    let pairs = sequences.iter().flat_map(|sequence| sequence.windows(2));
+    let ascents = Vec::from_iter(pairs.map(|pair| {
+        (history.ids.of(pair[0].0) < history.ids.of(pair[1].0)) == (pair[0].1 < pair[1].1)
+    }));
+    results.sink.topic().is_none()
+        && ascents.len() >= PAIRS_MIN
+        && ascents.iter().all(|ascends| *ascends == ascents[0])
+}
+
+/// Each record that has overtaken an earlier one, with that record.
+pub fn reordered(history: &History) -> BTreeMap<Number, Number> {
+    let mut found = BTreeMap::new();
+    let stored =
+        sequences(history).filter(|(results, all)| !is_sorted_by_id(history, results, all));
+    for mut sequence in stored.flat_map(|(_, sequences)| sequences) {
+        sequence.retain(|(number, _)| !history.inputs[*number].is_excused);
+        let mut latest = (0, i64::MIN);
+        for (number, position) in sequence {
+            match position < latest.1 {
+                true => _ = found.insert(number, latest.0),
+                false => latest = (number, position),
+            }
+        }
+    }
+    found
+}
+
+/// Says so if a sink hides the order of its results.
+pub fn hidden(history: &History) -> Option<String> {
+    let (results, _) =
+        sequences(history).find(|(results, all)| is_sorted_by_id(history, results, all))?;
+    Some(format!(
+        "{} is sorted by id, so the order cannot be checked: print the results in the order in \
+         which they were stored, for example by a serial column",
+        results.sink
+    ))
+}
+
+/// Why the order was asked for, but not checked.
+pub fn gap(history: &History) -> Option<String> {
+    let has_pair = sequences(history).flat_map(|(_, all)| all).any(|sequence| sequence.len() > 1);
+    let reason = "no two results of one key were in one partition, so they have no order";
+    hidden(history).or_else(|| (history.plan.is_ordered && !has_pair).then(|| reason.to_owned()))
+}

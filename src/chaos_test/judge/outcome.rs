@@ -1,0 +1,173 @@
+//! The results of the scenarios, and the verdict that follows from them.
+
+use client::text::plural;
+use serde::Serialize;
+
+use super::baseline::Baseline;
+use super::causes::Cause;
+use super::findings::Finding;
+use super::order;
+use super::story::Story;
+use crate::history::History;
+use crate::plan::PlannedScenario;
+
+#[derive(Debug, Default)]
+pub struct Outcome {
+    pub baseline: Baseline,
+    pub scenarios: Vec<ScenarioResult>,
+    /// Those outside any round.
+    pub warnings: Vec<String>,
+    /// Why the run has ended early, or else why it must not pass although it has no failures.
+    pub gap: Option<String>,
+    /// What no scenario has touched.
+    pub never_broken: Option<&'static str>,
+}
+
+#[derive(Debug, Default)]
+pub struct ScenarioResult {
+    pub scenario: PlannedScenario,
+    pub began_ms: f64,
+    pub ended_ms: f64,
+    /// How many valid records were written.
+    pub records: usize,
+    /// Why the scenario was not exercised.
+    pub miss: Option<String>,
+    /// Why it could not be judged.
+    pub unchecked: Option<String>,
+    pub failures: Vec<Failure>,
+    /// Findings that the guarantee allows, such as duplicates.
+    pub tolerated: Vec<String>,
+    pub warnings: Vec<String>,
+    /// For a failover, what is not the application's fault.
+    pub lag_cost: Option<String>,
+}
+
+/// A finding that breaks the guarantee.
+#[derive(Debug)]
+pub struct Failure {
+    pub finding: Finding,
+    pub is_accepted: bool,
+    pub story: Story,
+    pub cause: Option<Cause>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Status {
+    Passed,
+    Failed,
+    Accepted,
+    NotExercised,
+    NotChecked,
+}
+
+impl Status {
+    pub fn label(self) -> &'static str {
+        match self {
+            Status::Passed => "ok",
+            Status::Failed => "FAILED",
+            Status::Accepted => "accepted",
+            Status::NotExercised => "not exercised",
+            Status::NotChecked => "not checked",
+        }
+    }
+}
+
+impl ScenarioResult {
+    pub(super) fn new(scenario: &PlannedScenario, began_ms: f64) -> ScenarioResult {
+        ScenarioResult { scenario: scenario.clone(), began_ms, ..ScenarioResult::default() }
+    }
+
+    /// Its status, and the words that follow that.
+    pub fn summary(&self) -> (Status, String) {
+        let worst = self.failures.iter().min_by_key(|failure| failure.is_accepted);
+        match (worst, &self.unchecked, &self.miss) {
+            (Some(bug), ..) if !bug.is_accepted => (Status::Failed, bug.finding.summary()),
+            (_, Some(reason), _) => (Status::NotChecked, reason.clone()),
+            (Some(accepted), ..) => (Status::Accepted, accepted.finding.summary()),
+            (.., Some(reason)) => (Status::NotExercised, reason.clone()),
+            _ if self.tolerated.is_empty() => (Status::Passed, plural(self.records, "record")),
+            _ => (Status::Passed, self.tolerated.join(", ")),
+        }
+    }
+
+    pub fn seconds(&self) -> f64 {
+        (self.ended_ms - self.began_ms).round() / 1000.0
+    }
+}
+
+impl Outcome {
+    pub fn count(&self, status: Status) -> usize {
+        self.scenarios.iter().filter(|result| result.summary().0 == status).count()
+    }
+
+    pub fn has_hit(&self, name: &str) -> bool {
+        let mut results = self.scenarios.iter().filter(|result| result.scenario.name == name);
+        results.any(|result| result.summary().0 != Status::NotExercised)
+    }
+
+    /// Each warning once.
+    pub fn all_warnings(&self) -> Vec<&String> {
+        let later = self.scenarios.iter().flat_map(|result| &result.warnings);
+        let mut all = Vec::new();
+        for warning in self.warnings.iter().chain(&self.baseline.warnings).chain(later) {
+            if !all.contains(&warning) {
+                all.push(warning);
+            }
+        }
+        all
+    }
+
+    pub(super) fn conclude(&mut self, history: &History, error: Option<String>) {
+        self.gap =
+            error.or_else(|| self.find_gap(history).filter(|_| self.count(Status::Failed) == 0));
+        let untouched = match history.plan.has_results_outside_kafka() {
+            true => "the database or other store of the results, and other services",
+            false => "any database or other service that the application calls",
+        };
+        self.never_broken = (!self.scenarios.is_empty()).then_some(untouched);
+    }
+
+    fn find_gap(&self, history: &History) -> Option<String> {
+        let planned = || history.plan.scenarios.iter();
+        let missed =
+            planned().find(|scenario| scenario.is_demanded && !self.has_hit(&scenario.name));
+        let mut kills = planned().filter(|scenario| scenario.is_kill).peekable();
+        let unchecked = self.scenarios.iter().find_map(|result| {
+            Some(format!("in {}, {}", result.scenario.name, result.unchecked.as_ref()?))
+        });
+        if let Some(reason) = self.baseline.obstacle.clone().or(unchecked) {
+            Some(reason)
+        } else if let Some(scenario) = missed {
+            Some(format!("the scenario {} was not exercised", scenario.name))
+        } else if kills.peek().is_some() && !kills.any(|kill| self.has_hit(&kill.name)) {
+            Some("no kill has hit the application at its moment".to_owned())
+        } else if self.count(Status::NotExercised) == self.scenarios.len() {
+            Some("no scenario was exercised".to_owned())
+        } else if history.is_blocked {
+            let reason = "the application has not got past an accepted finding, so the later \
+                          scenarios could not run: use --skip for its scenario instead";
+            Some(reason.to_owned())
+        } else {
+            order::gap(history)
+        }
+    }
+
+    /// The verdict, and its line. A bug that was found stands, even if the run ended early.
+    pub fn verdict(&self) -> (Status, String) {
+        let (failed, all) = (self.count(Status::Failed), plural(self.scenarios.len(), "scenario"));
+        let others = [Status::Accepted, Status::NotExercised, Status::NotChecked];
+        let others = others.map(|status| match self.count(status) {
+            0 => String::new(),
+            count => format!(", {count} {}", status.label()),
+        });
+        let (passed, others) = (self.count(Status::Passed), others.concat());
+        match &self.gap {
+            _ if failed > 0 => {
+                (Status::Failed, format!("FAILED: {failed} of {all} found a bug{others}."))
+            }
+            Some(gap) => (Status::NotChecked, format!("NOT CHECKED: {gap}")),
+            None => (Status::Passed, format!("PASSED: {passed} of {all}{others}.")),
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! The files with the output of the application's instances, and what is worth quoting from them.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::fs::{File, OpenOptions};
+use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write};
+use std::path::{Path, PathBuf};
+
+use crate::process::{last_lines, quoted};
+
+/// Begins our own lines in an instance's output.
+const MARK: &str = "--- heliograph:";
+
+/// How much of a file is searched for a quotation, and for its last lines.
+const SEARCHED_BYTES: u64 = 64 << 20;
+const TAIL_BYTES: u64 = 64 << 10;
+
+/// How many lines with a record's id are quoted.
+const ID_LINES_MAX: usize = 3;
+
+const ERROR_WORDS: [&str; 6] = ["error", "exception", "fatal", "panic", "fail", "cannot"];
+
+#[derive(Debug)]
+pub struct Logs {
+    directory: PathBuf,
+    /// For each instance of this run, how long its file was when the round began.
+    round_starts: BTreeMap<usize, u64>,
+}
+
+pub fn file_name(instance: usize) -> String {
+    format!("instance-{instance}.log")
+}
+
+impl Logs {
+    pub fn new(directory: &Path) -> Logs {
+        Logs { directory: directory.to_owned(), round_starts: BTreeMap::new() }
+    }
+
+    /// Opens an instance's file for appending. The first call removes an earlier run's output.
+    pub fn open(&mut self, instance: usize) -> io::Result<File> {
+        let path = self.directory.join(file_name(instance));
+        let file = OpenOptions::new().create(true).append(true).open(path)?;
+        if let Entry::Vacant(entry) = self.round_starts.entry(instance) {
+            file.set_len(*entry.insert(0))?;
+        }
+        Ok(file)
+    }
+
+    /// Adds a line of our own, so that the reader finds the place.
+    pub fn note(&mut self, instance: usize, text: &str) {
+        self.open(instance).and_then(|mut file| writeln!(file, "{MARK} {text}")).ok();
+    }
+
+    pub fn begin_round(&mut self) {
+        for (instance, start) in &mut self.round_starts {
+            *start = length(&self.directory, *instance);
+        }
+    }
+
+    /// What the instances have printed about a record in this round, or else their first error.
+    pub fn about(&self, id: &str) -> Vec<String> {
+        let lines = || {
+            self.round_starts.iter().flat_map(|(instance, start)| self.lines(*instance, *start))
+        };
+        let mut found =
+            Vec::from_iter(lines().filter(|line| line.contains(id)).take(ID_LINES_MAX));
+        if found.is_empty() {
+            found.extend(lines().find(|line| is_error(line)));
+        }
+        found.iter().map(|line| quoted(line)).collect()
+    }
+
+    pub fn last_lines(&self, instance: usize) -> Vec<String> {
+        let start = length(&self.directory, instance).saturating_sub(TAIL_BYTES);
+        last_lines(Vec::from_iter(self.lines(instance, start)).join("\n").as_bytes())
+    }
+
+    fn lines(&self, instance: usize, start: u64) -> impl Iterator<Item = String> {
+        let file = File::open(self.directory.join(file_name(instance)));
+        let file = file.and_then(|mut file| file.seek(SeekFrom::Start(start)).map(|_| file));
+        let lines = file
+            .into_iter()
+            .flat_map(|file| BufReader::new(file.take(SEARCHED_BYTES)).split(b'\n'));
+        let lines =
+            lines.map_while(Result::ok).map(|line| String::from_utf8_lossy(&line).into_owned());
+        lines.filter(|line| !line.starts_with(MARK))
+    }
+}
+
+fn length(directory: &Path, instance: usize) -> u64 {
+    std::fs::metadata(directory.join(file_name(instance))).map_or(0, |file| file.len())
+}
+
+/// Indented lines are the frames of stack traces, or lists of settings. A line that ends with a
+/// colon only announces the error.
+fn is_error(line: &str) -> bool {
+    let (lowercase, is_routine) =
+        (line.to_lowercase(), line.contains("INFO") || line.contains("DEBUG"));
+    ERROR_WORDS.iter().any(|word| lowercase.contains(word))
+        && !(is_routine || line.starts_with(char::is_whitespace) || line.ends_with(':'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quotation_has_the_lines_with_the_id_or_else_the_first_error_of_the_round() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut logs = Logs::new(directory.path());
+        writeln!(logs.open(1).unwrap(), "ERROR in an earlier round").unwrap();
+        logs.begin_round();
+        let trace = "Exception in thread 1:\n  raise error\nValueError: no id\nERROR closing\n}";
+        writeln!(logs.open(1).unwrap(), "INFO fail.fast=true\n{trace}").unwrap();
+        writeln!(logs.open(2).unwrap(), "skipping 4711").unwrap();
+        assert_eq!(logs.about("4711"), ["| skipping 4711"]);
+        assert_eq!(logs.about("4712"), ["| ValueError: no id"]);
+    }
+}

@@ -1,0 +1,170 @@
+//! What a run is asked to do, as plain data. It is the first event of the run's history.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use clap::ValueEnum;
+use serde::{Deserialize, Serialize};
+
+const PARTITIONS_MIN: u8 = 3;
+
+/// The options with the same names explain its fields.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Plan {
+    pub command: Vec<String>,
+    pub instances: u8,
+    pub file: Option<PathBuf>,
+    pub port: Option<u16>,
+    pub inputs: Vec<InputTopic>,
+    pub sinks: Vec<Sink>,
+    pub dead_letters: Vec<String>,
+    pub verify: Option<String>,
+    pub is_exactly_once: bool,
+    pub is_ordered: bool,
+    pub results_per_record: Vec<u32>,
+    pub wait: Duration,
+    pub stuck_after: Duration,
+    /// In the order in which they run.
+    pub scenarios: Vec<PlannedScenario>,
+    pub has_standby: bool,
+    pub duration: Option<Duration>,
+    pub seed: Option<u64>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct InputTopic {
+    pub topic: String,
+    /// The path of a file with samples.
+    pub samples: Option<String>,
+}
+
+/// A place in which the application leaves its results.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Sink {
+    Topic(String),
+    /// A shell command that prints them.
+    Command(String),
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct PlannedScenario {
+    pub name: String,
+    /// The user has asked for it by name, so the run cannot pass without it.
+    pub is_demanded: bool,
+    /// A run with such scenarios cannot pass unless one of them has hit.
+    pub is_kill: bool,
+    /// The findings that do not fail it.
+    pub accepted: Vec<FindingKind>,
+    /// The command that runs only this scenario.
+    pub repeat: String,
+}
+
+/// What can be wrong, worst first.
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ValueEnum,
+)]
+#[serde(rename_all = "kebab-case")]
+pub enum FindingKind {
+    /// The application is past a record, but its result is missing.
+    Lost,
+    /// The application has not got past a record.
+    Stuck,
+    /// Valid records still become dead letters long after the fault.
+    DeadLetters,
+    /// The application works, but has stopped committing.
+    Uncommitted,
+    /// A record has too many results.
+    Duplicated,
+    /// A record of an aborted transaction has a result.
+    Aborted,
+    /// A record's first result precedes that of an earlier record with the same key.
+    Reordered,
+    /// The user's own invariant is broken.
+    Verify,
+}
+
+impl Plan {
+    /// Refuses a plan with which nothing could be checked.
+    pub fn validate(&self) -> Result<()> {
+        let has_results = !self.sinks.is_empty();
+        ensure!(
+            has_results || self.verify.is_some(),
+            "there is nothing to judge the application by: add --output TOPIC if it writes to \
+             Kafka, --results COMMAND if it writes elsewhere, or --verify COMMAND"
+        );
+        ensure!(has_results || !self.is_ordered, "--ordered needs --output or --results");
+        let mut names = BTreeSet::new();
+        for topic in self.topics() {
+            ensure!(names.insert(topic), "the topic '{topic}' is named twice");
+        }
+        ensure!(!self.scenarios.is_empty(), "--skip leaves no scenario to run");
+        ensure!(!self.stuck_after.is_zero(), "--stuck-after must be longer than zero");
+        Ok(())
+    }
+
+    pub fn input_topics(&self) -> impl Iterator<Item = &str> {
+        self.inputs.iter().map(|input| &*input.topic)
+    }
+
+    pub fn is_input(&self, topic: &str) -> bool {
+        self.input_topics().any(|name| name == topic)
+    }
+
+    pub fn output_topics(&self) -> Vec<String> {
+        self.sinks.iter().filter_map(Sink::topic).map(str::to_owned).collect()
+    }
+
+    /// The topics for the input, the output and the dead letters.
+    pub fn topics(&self) -> impl Iterator<Item = &str> {
+        let output = self.sinks.iter().filter_map(Sink::topic);
+        self.input_topics().chain(output).chain(self.dead_letters.iter().map(String::as_str))
+    }
+
+    /// The user's shell commands, besides the application.
+    pub fn shell_commands(&self) -> impl Iterator<Item = &String> {
+        let sinks = self.sinks.iter().filter_map(|sink| match sink {
+            Sink::Topic(_) => None,
+            Sink::Command(command) => Some(command),
+        });
+        sinks.chain(&self.verify)
+    }
+
+    /// Whether the application has results that do not pass through the cluster.
+    pub fn has_results_outside_kafka(&self) -> bool {
+        self.sinks.is_empty() || self.sinks.iter().any(|sink| sink.topic().is_none())
+    }
+
+    /// How many partitions a topic has at first, unless the file says otherwise.
+    pub fn partitions(&self) -> u8 {
+        self.instances.max(PARTITIONS_MIN)
+    }
+}
+
+impl Sink {
+    pub fn topic(&self) -> Option<&str> {
+        match self {
+            Sink::Topic(name) => Some(name),
+            Sink::Command(_) => None,
+        }
+    }
+}
+
+impl fmt::Display for Sink {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Sink::Topic(name) => f.write_str(name),
+            Sink::Command(_) => f.write_str("the output of --results"),
+        }
+    }
+}
+
+/// As `--accept` takes it.
+impl fmt::Display for FindingKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.to_possible_value().expect("no variant is skipped").get_name())
+    }
+}

@@ -1,0 +1,121 @@
+//! Decides how far the application has got: by its results, by its commits or acknowledgements,
+//! and by where it fetches.
+
+use std::time::Duration;
+
+use crate::history::History;
+use crate::history::results::Results;
+use crate::ids::Number;
+
+/// Until its number of results is known, a record's further results are progress up to this many.
+const RESULTS_MAX: u32 = 10;
+
+/// An application that has exited this often does not get going by a restart.
+pub const EXITS_MAX: usize = 3;
+
+/// An application that usually commits sooner than this is waited for after every fault.
+const PROMPT_COMMIT: Duration = Duration::from_secs(2);
+
+/// How far the application is with the current round's input.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Progress {
+    /// It has not reached some records yet.
+    Behind,
+    /// It is past records whose results are missing.
+    Missing {
+        /// Their partitions have had results after the fault, so they are not merely waiting in a
+        /// queue, or for an application that resumes from a checkpoint of its own.
+        is_overtaken: bool,
+    },
+    CaughtUp,
+}
+
+impl History {
+    /// Whether the application has shown in any way that it is past the record.
+    pub fn is_passed(&self, number: Number) -> bool {
+        // Nothing would ever show it for a record that is filtered out, and left uncommitted.
+        let is_invisible =
+            || !self.habits.commits_everything && self.has_ids() && !self.needs_results(number);
+        // An application that commits may be holding its commit back for this very record.
+        let is_left_behind = || self.commits.is_empty() && self.is_overtaken(number);
+        self.is_committed(number) || self.has_results(number) || is_invisible() || is_left_behind()
+    }
+
+    /// Whether a later record of the same partition has its results.
+    pub fn is_overtaken(&self, number: Number) -> bool {
+        self.furthest_beside(number) > Some(number)
+    }
+
+    fn furthest_beside(&self, number: Number) -> Option<Number> {
+        self.furthest.get(&self.inputs[number].at).copied()
+    }
+
+    pub fn progress(&self) -> Progress {
+        if self.current().any(|number| !self.is_passed(number)) {
+            return Progress::Behind;
+        }
+        if self.missing().next().is_none() {
+            return Progress::CaughtUp;
+        }
+        let is_overtaken = self.round.fault_end.is_some_and(|(_, first)| {
+            self.missing().all(|number| self.furthest_beside(number) >= Some(first))
+        });
+        Progress::Missing { is_overtaken }
+    }
+
+    pub fn is_caught_up(&self) -> bool {
+        self.progress() == Progress::CaughtUp
+    }
+
+    /// Whether it fetches beyond all records that lack a result, as if it had nothing to do.
+    pub fn has_fetched_everything(&self) -> bool {
+        let mut missing = self.missing().map(|number| &self.inputs[number]);
+        missing.all(|input| self.positions.get(&input.at).is_some_and(|at| *at > input.offset))
+    }
+
+    /// Whether a fetch's response with some of this round's input has been sent since a time.
+    pub fn has_delivery_since(&self, time_ms: f64) -> bool {
+        let mut requests = self.requests_since(time_ms).rev();
+        requests.any(|request| self.current().any(|number| self.inputs[number].is_in(request)))
+    }
+
+    /// A number that grows whenever the application gets further in the current round. Results
+    /// that it merely repeats are no progress.
+    pub fn steps(&self) -> usize {
+        let limit = |results: &Results| {
+            results.expected.iter().flatten().copied().max().unwrap_or(RESULTS_MAX)
+        };
+        let steps = |number| {
+            let counts =
+                self.results.iter().map(|results| results.count(number).min(limit(results)));
+            counts.sum::<u32>() as usize + usize::from(self.is_committed(number))
+        };
+        self.current().map(steps).sum()
+    }
+
+    /// How long the application usually takes to commit; `None` if it does not.
+    pub fn commit_delay(&self) -> Option<Duration> {
+        Duration::try_from_secs_f64(self.habits.commit_delay_ms? / 1000.0).ok()
+    }
+
+    pub fn commits_promptly(&self) -> bool {
+        self.habits.commits_everything
+            && self.commit_delay().is_some_and(|delay| delay < PROMPT_COMMIT)
+    }
+
+    /// Whether this round can have ended its commits. Waiting for a rare commit takes too long to
+    /// do so after every fault.
+    pub fn must_show_commit(&self) -> bool {
+        let is_rejected = self.requests_since(self.round.began_ms).any(|request| {
+            // Every new member gets that error once.
+            let has_failed =
+                request.error.as_ref().is_some_and(|name| name != "MEMBER_ID_REQUIRED");
+            request.group.is_some() && (has_failed || request.rule.is_some())
+        });
+        self.commits_promptly() || self.commit_delay().is_some() && is_rejected
+    }
+
+    pub fn has_committed_after_fault(&self) -> bool {
+        self.after_fault().any(|number| self.is_committed(number))
+    }
+}

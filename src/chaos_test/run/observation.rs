@@ -1,0 +1,145 @@
+//! Keeps the history up to date, and the application running, while a scenario waits.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use chaos::{EventFilter, EventKind, RequestEntry, RequestFilter};
+use client::admin::offsets::Offsets;
+use tokio::time::sleep;
+
+use crate::application::Application;
+use crate::history::event::Event;
+use crate::history::requests::{ended_ms, is_write_to, partition_of};
+use crate::sinks;
+use crate::stage::{CLIENT_ID, POLL_INTERVAL, Stage};
+
+const GROUPS_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Runs `work`, and meanwhile supervises the application and observes it.
+pub async fn observing<T>(stage: &Stage<'_>, work: impl Future<Output = Result<T>>) -> Result<T> {
+    // The readers come first, so that they have all begun when the work asks for fresh data.
+    tokio::select! {
+        biased;
+        Err(error) = Box::pin(follow_journal(stage)) => Err(error),
+        Err(error) = Box::pin(supervise(stage)) => Err(error),
+        Err(error) = Box::pin(sinks::follow(stage)) => Err(error),
+        never = Box::pin(follow_groups(stage)) => match never {},
+        outcome = Box::pin(work) => outcome,
+    }
+}
+
+async fn supervise(stage: &Stage<'_>) -> Result<Infallible> {
+    loop {
+        if stage.application(Application::reap) {
+            stage.has_dead_members.set(true);
+            if stage.application(|application| application.live() == 0 && application.has_due()) {
+                stage.clean_up_after_exit().await;
+            }
+        }
+        stage.application(Application::start_due)?;
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+async fn follow_journal(stage: &Stage<'_>) -> Result<Infallible> {
+    let (chaos, reader) = (stage.cluster.nodes.chaos(), stage.freshness.reader());
+    // What a cluster has seen before a failover is over.
+    let after = Some(chaos.requests(&RequestFilter { last: Some(0), ..Default::default() })?.next);
+    let (kind, api) = ("rebalance,rebalance-end,commit,abort", "ListOffsets,Fetch,ShareFetch");
+    let mut events = EventFilter { after, kind: Some(kind.into()), ..Default::default() };
+    // Only this filter also selects the fetches that have returned nothing.
+    let mut lookups = RequestFilter { after, api: Some(api.into()), ..Default::default() };
+    let mut requests = RequestFilter { after, ..Default::default() };
+    let is_theirs = |request: &RequestEntry| {
+        request.client_id != CLIENT_ID
+            && !is_write_to(request, registry::TOPIC)
+            && stage.history(|history| history.habits.owns(request.group.as_ref()))
+    };
+    loop {
+        let reading = async {
+            let mut page = chaos.requests(&requests)?;
+            ensure!(!page.dropped, "the journal has dropped requests before they were read");
+            requests.after = Some(page.next);
+            page.entries.sort_by(|one, other| ended_ms(one).total_cmp(&ended_ms(other)));
+            for request in page.entries.into_iter().filter(is_theirs) {
+                stage.record(Event::Request(Box::new(request)));
+            }
+            let page = chaos.requests(&lookups)?;
+            lookups.after = Some(page.next);
+            page.entries
+                .into_iter()
+                .filter(is_theirs)
+                .for_each(|request| note_positions(stage, &request));
+            let page = chaos.events(&events)?;
+            events.after = Some(page.next);
+            page.entries.into_iter().for_each(|event| note_event(stage, event));
+            Ok(())
+        };
+        reader.attempt(reading).await?;
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn note_positions(stage: &Stage<'_>, request: &RequestEntry) {
+    for entry in request.partitions.iter().filter(|entry| entry.error.is_none()) {
+        let Some(at) = partition_of(entry) else { continue };
+        // Clients also look offsets up only to measure their lag.
+        let offset = entry.offset.filter(|_| request.api == "Fetch" && entry.count.is_none());
+        let known = stage.history(|history| history.positions.get(&at).copied());
+        if known.is_none_or(|known| offset.is_some() && known != offset) {
+            stage.record(Event::Positioned { at, offset });
+        }
+    }
+}
+
+fn note_event(stage: &Stage<'_>, event: chaos::Event) {
+    let is_theirs = stage.history(|history| history.habits.owns(event.group.as_ref()));
+    let typed = match event.transactional_id {
+        Some(id) => Event::TransactionEnded { id, is_committed: event.kind == EventKind::Commit },
+        None if !is_theirs => return,
+        None if event.kind == EventKind::Rebalance => Event::RebalanceBegan,
+        None => Event::RebalanceEnded,
+    };
+    stage.subject.recorder.record_at(event.time_ms, typed);
+}
+
+async fn follow_groups(stage: &Stage<'_>) -> Infallible {
+    let reader = stage.freshness.reader();
+    loop {
+        reader.attempt(read_groups(stage)).await.ok();
+        let live = stage.application(|application| application.live());
+        let accounted = stage.subject.members_per_instance.get() * live;
+        if stage.has_dead_members.get() && (1..stage.members.get().0).contains(&accounted) {
+            stage.expire_members().await;
+        }
+        sleep(POLL_INTERVAL).await;
+        stage.until(GROUPS_INTERVAL, || reader.is_awaited()).await;
+    }
+}
+
+/// If several groups read a partition, the application is as far as the slowest that runs.
+async fn read_groups(stage: &Stage<'_>) -> Result<()> {
+    let (mut running, mut stopped) = (Offsets::new(), Offsets::new());
+    let (mut members, mut is_stable) = (0, true);
+    for id in stage.history(|history| history.habits.groups.clone()) {
+        let group = stage.admin.group(&id);
+        let Some(description) = group.describe().await? else { continue };
+        members += description.members.len();
+        is_stable &= matches!(&*description.state, "Stable" | "Empty");
+        for (at, commit) in group.of_type(description.group_type).committed(false).await? {
+            let (offsets, choose): (_, fn(i64, i64) -> i64) = match description.members.len() {
+                0 => (&mut stopped, i64::max),
+                _ => (&mut running, i64::min),
+            };
+            let offset = offsets.entry(at).or_insert(commit.offset);
+            *offset = choose(*offset, commit.offset);
+        }
+    }
+    stopped.append(&mut running);
+    stage.members.set((members, is_stable));
+    if stage.history(|history| history.commits != stopped) {
+        stage.record(Event::Commits(Vec::from_iter(stopped)));
+    }
+    Ok(())
+}

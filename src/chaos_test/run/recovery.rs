@@ -1,0 +1,74 @@
+//! Restarts the application after a finding, so that one bug is not charged to later scenarios.
+
+use anyhow::Result;
+use client::admin::group::commits::{Commit, Commits, Committer};
+use client::admin::offsets::Offsets;
+use protocol::ids::TopicPartition;
+
+use super::{settling, verification};
+use crate::history::event::Event;
+use crate::history::{History, Input};
+use crate::progress::Progress;
+use crate::stage::Stage;
+
+/// If the application is stuck, this also skips input, as an operator would: first the records
+/// that it cannot read, and then those of the whole round.
+pub async fn restart(stage: &Stage<'_>) -> Result<()> {
+    let is_behind = || stage.history(History::progress) == Progress::Behind;
+    let unreadable = stage.history(|history| ends(history.unreadable()));
+    restart_at(stage, if is_behind() { unreadable } else { Offsets::new() }).await?;
+    await_work(stage).await;
+    if is_behind() {
+        let all = stage.history(|history| ends(history.inputs[history.round.first..].iter()));
+        restart_at(stage, all).await?;
+    }
+    // A round that is not judged shows when it works again.
+    stage.begin_round();
+    stage.record(Event::FaultEnded);
+    stage.write_probes().await?;
+    settling::settle(stage).await?;
+    if is_behind() {
+        stage.record(Event::Blocked);
+    }
+    // What these steps have done to the records or to the invariant is no new finding.
+    stage.record(Event::Excused(stage.history(|history| history.valid_from(0).collect())));
+    verification::run(stage).await
+}
+
+async fn await_work(stage: &Stage<'_>) {
+    let timeout = stage.plan.stuck_after;
+    stage
+        .watch_progress(|history, quiet| {
+            history.progress() != Progress::Behind || quiet >= timeout
+        })
+        .await;
+}
+
+/// The offsets that follow some records.
+fn ends<'a>(inputs: impl Iterator<Item = &'a Input>) -> Offsets {
+    inputs.filter_map(|input| Some((input.at.clone(), input.offset? + 1))).collect()
+}
+
+/// Raises the offsets of the application's groups while it is down.
+async fn restart_at(stage: &Stage<'_>, offsets: Offsets) -> Result<()> {
+    stage.kill(&[]).await?;
+    if !offsets.is_empty() && stage.history(|history| history.habits.input_group.is_some()) {
+        stage.record(Event::Skipped(Vec::from_iter(offsets.clone())));
+        for group in stage.history(|history| history.habits.groups.clone()) {
+            raise(stage, &group, &offsets).await?;
+        }
+    }
+    stage.undo_all().await
+}
+
+async fn raise(stage: &Stage<'_>, group: &str, offsets: &Offsets) -> Result<()> {
+    let group = stage.admin.with_timeout(stage.plan.stuck_after).group(group);
+    let known = Box::pin(group.committed(false)).await?;
+    let is_behind = |(at, offset): &(&TopicPartition, &i64)| {
+        known.keys().any(|other| other.topic == at.topic)
+            && known.get(at).is_none_or(|commit| commit.offset < **offset)
+    };
+    let commit = |offset: &i64| Commit { offset: *offset, leader_epoch: -1 };
+    let raised = offsets.iter().filter(is_behind).map(|(at, offset)| (at.clone(), commit(offset)));
+    Ok(Box::pin(group.commit(&Committer::OUTSIDER, &Commits::from_iter(raised))).await?)
+}

@@ -1,0 +1,152 @@
+//! Waits after a fault until more waiting would not change the verdict.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::Result;
+use client::wait::Wait;
+
+use crate::history::History;
+use crate::history::event::Event;
+use crate::inputs::topic::Pace;
+use crate::judge::outcome::Status;
+use crate::plan::Plan;
+use crate::progress::Progress;
+use crate::stage::Stage;
+
+/// An application can count its attempts at a record before it gives up, but hardly this far.
+const EXITS_AT_ONE_RECORD_MAX: usize = 12;
+
+const TRANSACTIONS_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Gives the application new input, and then time for its results and for a commit.
+pub async fn after_fault(stage: &Stage<'_>) -> Result<()> {
+    stage.record(Event::FaultEnded);
+    stage.write_probes().await?;
+    settle(stage).await?;
+    if stage.history(|history| history.after_fault().any(|record| history.is_given_up(record))) {
+        tokio::time::sleep(stage.plan.wait).await;
+        stage.write_probes().await?;
+        settle(stage).await?;
+    }
+    if stage.history(|history| history.is_caught_up() && history.must_show_commit()) {
+        await_commit(stage).await?;
+    }
+    if matches!(stage.history(History::progress), Progress::Missing { .. }) {
+        await_late_results(stage).await?;
+    }
+    Ok(())
+}
+
+/// Waits until the application has caught up, or has made no progress for too long.
+pub async fn settle(stage: &Stage<'_>) -> Result<()> {
+    // A single output of `--results` can be incomplete.
+    for _ in 0..2 {
+        await_results(stage).await?;
+        let was_caught_up = stage.history(History::is_caught_up);
+        stage.refresh().await?;
+        if !was_caught_up || stage.history(History::is_caught_up) {
+            break;
+        }
+    }
+    Ok(())
+}
+
+async fn await_results(stage: &Stage<'_>) -> Result<()> {
+    let Plan { wait, stuck_after, .. } = *stage.plan;
+    let mut waited = wait.min(stuck_after);
+    stage.watch_progress(|history, quiet| history.is_caught_up() || quiet >= waited).await;
+    if await_transactions(stage).await? {
+        waited = Duration::ZERO;
+    } else if matches!(stage.history(History::progress), Progress::Missing { .. }) {
+        stage.record(Event::WaitEnded);
+    }
+    // Without commits, only a later result shows that it has left some records behind.
+    let needs_probes = |history: &History| {
+        history.commits.is_empty()
+            && history.progress() == Progress::Behind
+            && history.has_fetched_everything()
+    };
+    let steps = stage.history(History::steps);
+    stage
+        .watch_progress(|history, quiet| {
+            let quiet = if history.steps() == steps { quiet + waited } else { quiet };
+            is_over(history, quiet) || quiet >= wait && needs_probes(history)
+        })
+        .await;
+    let has_probes = stage.history(needs_probes);
+    if has_probes {
+        stage.write_probes().await?;
+    }
+    if has_probes || await_transactions(stage).await? {
+        stage.watch_progress(is_over).await;
+    }
+    Ok(())
+}
+
+/// Whether there is nothing to wait for after so much time without progress.
+fn is_over(history: &History, quiet: Duration) -> bool {
+    let Plan { wait, stuck_after, .. } = history.plan;
+    let keeps_crashing = || {
+        history.unreadable().next().is_some()
+            && history.exits_since(history.round.began_ms) >= EXITS_AT_ONE_RECORD_MAX
+    };
+    match history.progress() {
+        Progress::CaughtUp => true,
+        _ if history.round.open_transaction.is_some() => true,
+        Progress::Missing { is_overtaken: true } => quiet >= wait,
+        Progress::Missing { is_overtaken: false } => quiet >= wait.max(stuck_after),
+        Progress::Behind => quiet >= stuck_after || quiet >= wait && keeps_crashing(),
+    }
+}
+
+/// An open transaction hides its own results and all later ones. Aborting it could destroy them,
+/// so this waits for those that are open now. Returns whether there were any.
+async fn await_transactions(stage: &Stage<'_>) -> Result<bool> {
+    let is_decided =
+        |history: &History| history.is_caught_up() || history.round.open_transaction.is_some();
+    let mut open = match stage.history(is_decided) {
+        true => BTreeSet::new(),
+        false => stage.open_transactions().await?,
+    };
+    let (had_any, wait) =
+        (!open.is_empty(), Wait::new(stage.plan.stuck_after, TRANSACTIONS_INTERVAL));
+    while let Some((id, _)) = open.first().filter(|_| !stage.history(is_decided)) {
+        if !wait.pause().await {
+            stage.record(Event::TransactionStaysOpen(id.clone()));
+        }
+        open = &open & &stage.open_transactions().await?;
+    }
+    Ok(had_any)
+}
+
+async fn await_commit(stage: &Stage<'_>) -> Result<()> {
+    let is_committed =
+        |history: &History| history.current().all(|record| history.is_committed(record));
+    if stage.history(History::commits_promptly) {
+        stage.until_history(stage.plan.wait, is_committed).await;
+    }
+    if !stage.history(History::has_committed_after_fault) {
+        let delay = stage.history(History::commit_delay).unwrap_or_default();
+        let timeout = stage.plan.stuck_after.max(2 * delay);
+        // Some applications commit only after a number of records.
+        let commit =
+            async { Ok(stage.until_history(timeout, History::has_committed_after_fault).await) };
+        stage.feeding(Pace::Steady, commit).await?;
+        settle(stage).await?;
+    }
+    stage.record(Event::CommitAwaited);
+    // Results that it repeats precede its commit.
+    stage.refresh().await
+}
+
+/// After the restart that follows a finding, a late result could not be told from a recovered one.
+/// Once the run has failed in any case, that is not worth the time.
+async fn await_late_results(stage: &Stage<'_>) -> Result<()> {
+    stage.record(Event::WaitEnded);
+    if stage.subject.recorder.judge().outcome().count(Status::Failed) == 0 {
+        let timeout = stage.plan.wait.saturating_mul(2);
+        stage.watch_progress(|history, quiet| history.is_caught_up() || quiet >= timeout).await;
+    }
+    stage.refresh().await
+}

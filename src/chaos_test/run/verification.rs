@@ -1,0 +1,43 @@
+//! Runs the command of `--verify`.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use client::wait::Wait;
+use wording::remedy::shell_word;
+
+use crate::history::event::Event;
+use crate::process::Process;
+use crate::stage::{Stage, Subject};
+
+const INTERVAL: Duration = Duration::from_millis(300);
+
+/// The exit codes with which a shell says that it cannot run a command.
+const NOT_RUNNABLE: [i32; 2] = [126, 127];
+
+/// Repeats it until it succeeds or the wait is over, unless it can no longer hold.
+pub async fn run(stage: &Stage<'_>) -> Result<()> {
+    let Subject { samples, ids, directory, .. } = stage.subject;
+    let is_void = stage.history(|history| history.is_invariant_void);
+    let Some(command) = stage.plan.verify.as_ref().filter(|_| !is_void) else { return Ok(()) };
+    let values = stage.history(|history| {
+        Vec::from_iter(history.inputs.iter().enumerate().filter_map(|(number, input)| {
+            Some(samples[input.kind.sample()?].value(&ids.of(number)) + "\n")
+        }))
+    });
+    let path = directory.join("input.txt");
+    std::fs::write(&path, values.concat()).with_context(|| path.display().to_string())?;
+    let command = command.replace("{records}", &values.len().to_string());
+    let command = command.replace("{input}", &shell_word(&path.to_string_lossy()));
+    let wait = Wait::new(stage.plan.wait, INTERVAL);
+    loop {
+        let finished = Process::run(&mut stage.shell(&command)).await.context("--verify")?;
+        let (status, lines) = (finished.status, finished.last_lines());
+        let has_run = status.code().is_some_and(|code| !NOT_RUNNABLE.contains(&code));
+        ensure!(has_run, "--verify cannot be run ({status})\n{}", lines.join("\n"));
+        if status.success() || !wait.pause().await {
+            stage.record(Event::Verified { failure: (!status.success()).then_some(lines) });
+            return Ok(());
+        }
+    }
+}

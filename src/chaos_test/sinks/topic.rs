@@ -1,0 +1,143 @@
+//! Finds the ids in the committed records of a topic.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use client::admin::fetch::{self, FetchOptions, Isolation, Position};
+use client::admin::offsets::Offsets;
+use client::wait::Wait;
+use futures_util::future::try_join_all;
+use protocol::ids::TopicPartition;
+use protocol::record::Record;
+use tokio::time::sleep;
+
+use crate::encoding::Decoder;
+use crate::history::event::{Event, Place};
+use crate::ids::Number;
+use crate::stage::{POLL_INTERVAL, Stage};
+
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+const FETCH: FetchOptions = FetchOptions {
+    isolation: Isolation::Committed,
+    wait: Duration::from_millis(50),
+    bytes_max: 64 << 20,
+    partition_bytes_max: 16 << 20,
+};
+
+/// A result that the readers of its topic could not decode. It ends the run.
+#[derive(Debug, thiserror::Error)]
+#[error("the result {place} cannot be decoded, although its topic has a value_schema: {reason}")]
+struct Undecodable {
+    place: String,
+    reason: schemas::Error,
+}
+
+struct TopicReader<'a> {
+    stage: &'a Stage<'a>,
+    name: &'a str,
+    positions: Offsets,
+    decoder: Decoder,
+}
+
+pub async fn follow_results(stage: &Stage<'_>, sink: usize, name: &str) -> Result<Infallible> {
+    let add = |record, place| {
+        let known = stage.history(|history| history.results[sink].by_record.get(&record).copied());
+        let (count, first) = known.map_or((1, place), |known| (known.count + 1, known.first));
+        stage.record(Event::Results { sink, record, count, first });
+    };
+    follow(stage, name, add).await
+}
+
+/// Reads a topic while it is written, so that neither compaction nor retention hides anything.
+pub async fn follow(
+    stage: &Stage<'_>,
+    name: &str,
+    mut add: impl FnMut(Number, Place),
+) -> Result<Infallible> {
+    let (reader, mut topic) = (stage.freshness.reader(), TopicReader::new(stage, name));
+    loop {
+        match reader.attempt(topic.read(&mut add)).await {
+            Ok(()) => sleep(POLL_INTERVAL).await,
+            Err(error) if error.is::<Undecodable>() => return Err(error),
+            Err(_) => sleep(RETRY_INTERVAL).await,
+        }
+    }
+}
+
+/// Reads a whole topic once.
+pub async fn read_all(
+    stage: &Stage<'_>,
+    name: &str,
+    timeout: Duration,
+    mut add: impl FnMut(Number, Place),
+) -> Result<()> {
+    let (wait, mut topic) = (Wait::new(timeout, RETRY_INTERVAL), TopicReader::new(stage, name));
+    loop {
+        let before = topic.positions.clone();
+        match Box::pin(topic.read(&mut add)).await {
+            Ok(()) if topic.positions == before => return Ok(()),
+            Ok(()) => ensure!(wait.pause().await, "{name} keeps growing"),
+            Err(error) => ensure!(wait.pause().await, error),
+        }
+    }
+}
+
+impl<'a> TopicReader<'a> {
+    fn new(stage: &'a Stage<'a>, name: &'a str) -> TopicReader<'a> {
+        TopicReader { stage, name, positions: Offsets::new(), decoder: Decoder::default() }
+    }
+
+    /// Fetches once from each leader, and passes each new id to `add`.
+    async fn read(&mut self, add: &mut dyn FnMut(Number, Place)) -> Result<()> {
+        let (admin, name) = (&self.stage.admin, self.name);
+        let described = admin.topics_once(&[name.to_owned()], false).await?;
+        let topic = described.first().with_context(|| format!("{name} is missing"))?;
+        let mut by_leader: BTreeMap<i32, Vec<Position>> = BTreeMap::new();
+        for partition in topic.topic_partitions() {
+            let leader = topic.leader(partition.partition.0);
+            let leader = leader.with_context(|| format!("{partition} has no leader"))?;
+            let offset = self.positions.get(&partition).copied().unwrap_or(0);
+            let position = Position { partition, topic_id: topic.id, offset };
+            by_leader.entry(leader).or_default().push(position);
+        }
+        let fetches = by_leader.iter().map(|(leader, from)| admin.fetch(*leader, from, FETCH));
+        for (position, fetched) in try_join_all(fetches).await?.into_iter().flatten() {
+            let (fetched, mut records) = (fetched?, Vec::new());
+            for batch in &fetched.batches {
+                records.extend(fetch::records(&position, batch)?.collect::<Result<Vec<_>, _>>()?);
+            }
+            self.decoder.learn(self.stage.cluster, &records).await?;
+            for record in &records {
+                for number in self.ids_in(&position.partition, record)? {
+                    add(number, (position.partition.partition.0, record.offset.0));
+                }
+            }
+            self.positions.insert(position.partition, fetched.next_offset);
+        }
+        Ok(())
+    }
+
+    /// Searches both a record's bytes and its decoded form, in which a number has its digits.
+    fn ids_in(
+        &self,
+        at: &TopicPartition,
+        record: &Record,
+    ) -> Result<BTreeSet<Number>, Undecodable> {
+        let (subject, decoder) = (self.stage.subject, &self.decoder);
+        let mut decoded = Vec::from_iter(record.key.iter().flat_map(|key| decoder.decode(key)));
+        let needs_schema = subject.encoded_output.iter().any(|name| name == self.name);
+        match record.value.as_ref().map(|value| decoder.decode(value)) {
+            Some(Ok(text)) => decoded.push(text),
+            Some(Err(reason)) if needs_schema => {
+                return Err(Undecodable { place: format!("{at}@{}", record.offset.0), reason });
+            }
+            Some(Err(_)) | None => {}
+        }
+        let headers = record.headers.iter().flat_map(|header| &header.value);
+        let parts = record.key.iter().chain(&record.value).chain(headers).map(|part| &part[..]);
+        Ok(subject.ids.find(parts.chain(decoded.iter().map(String::as_bytes))))
+    }
+}
