@@ -92,6 +92,14 @@ def test_correct_service_passes(request, service, busy_loops):
     assert (done.code, done.verdict["verdict"]) == (0, "passed"), str(done)
 
 
+def test_transactions_of_a_flink_job_are_left_alone(run, tmp_path):
+    command = java_service("FlinkBilling", harness.download("flink"), tmp_path)
+    done = run(*OUTPUT, "--guarantee", "exactly-once", "--wait", "25s", "--stuck-after", "2m",
+               "--only", "kill-at-commit,kill-before-output", command=command)
+    assert done.code == 0, str(done)
+    assert "expire-transactions" not in (tmp_path / "report" / "events.jsonl").read_text()
+
+
 def test_spring_service_that_does_not_wait_for_its_writes_is_found(spring):
     done = spring("does-not-wait")
     assert done.code == 2, str(done)

@@ -23,10 +23,10 @@ if password := os.environ.get("BILLING_PASSWORD"):
                 "ssl.ca.location": os.environ["KAFKA_CA_CERTIFICATE"]}
 
 
-def subscribe(**settings):
+def subscribe(topic="orders", **settings):
     consumer = Consumer({**CLUSTER, "group.id": "billing", "auto.offset.reset": "earliest",
                          "enable.auto.commit": False, **dotted(settings)})
-    consumer.subscribe(["orders"])
+    consumer.subscribe([topic])
     return consumer
 
 
