@@ -135,6 +135,7 @@ impl History {
             }
             Event::Began { plan, ids, samples } => self.begin(*plan, ids, samples),
             Event::CommandsBegan => self.habits.has_all_groups = true,
+            Event::Members(count) => self.habits.members_per_instance = count,
             Event::Learned => self.learn(),
             Event::RoundBegan => self.begin_round(time_ms),
             Event::FaultEnded => self.round.fault_end = Some((time_ms, self.inputs.len())),
@@ -238,8 +239,7 @@ impl History {
         let had_committed = self.inputs[..self.round.first]
             .iter()
             .all(|input| self.committed_ms(input).is_some_and(|time_ms| time_ms < began_ms));
-        let commits_everything = self.current().all(|number| self.is_committed(number));
-        self.habits.commits_everything = commits_everything && had_committed;
+        self.habits.commits_everything = self.is_round_committed() && had_committed;
         self.habits.usual_topics.clone_from(&self.habits.written_topics);
     }
 

@@ -37,7 +37,7 @@ impl History {
         let is_invisible =
             || !self.habits.commits_everything && self.has_ids() && !self.needs_results(number);
         // An application that commits may be holding its commit back for this very record.
-        let is_left_behind = || self.commits.is_empty() && self.is_overtaken(number);
+        let is_left_behind = || !self.has_offsets() && self.is_overtaken(number);
         self.is_committed(number) || self.has_results(number) || is_invisible() || is_left_behind()
     }
 
@@ -91,6 +91,35 @@ impl History {
             counts.sum::<u32>() as usize + usize::from(self.is_committed(number))
         };
         self.current().map(steps).sum()
+    }
+
+    /// Whether a group assigns the application's partitions.
+    pub fn has_members(&self) -> bool {
+        self.habits.members_per_instance > 0
+    }
+
+    /// Whether its groups have any offsets on this cluster by now.
+    pub fn has_offsets(&self) -> bool {
+        !self.commits.is_empty()
+    }
+
+    /// Whether its offsets advance without faults, by commits or by acknowledgements.
+    pub fn advances_offsets(&self) -> bool {
+        self.habits.commit_delay_ms.is_some()
+    }
+
+    /// Whether it has ever sent a commit for the input, which a share consumer does not.
+    pub fn has_sent_commit(&self) -> bool {
+        self.habits.input_group.is_some()
+    }
+
+    /// Whether its offsets advance by commits, which a fault can hit.
+    pub fn commits_offsets(&self) -> bool {
+        self.advances_offsets() && self.has_sent_commit()
+    }
+
+    pub fn is_round_committed(&self) -> bool {
+        self.current().all(|number| self.is_committed(number))
     }
 
     /// How long the application usually takes to commit; `None` if it does not.

@@ -8,7 +8,7 @@ mod rounds;
 mod settling;
 mod verification;
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::hash::{BuildHasher, DefaultHasher, Hash, Hasher, RandomState};
 use std::path::Path;
 use std::rc::Rc;
@@ -66,7 +66,6 @@ pub fn run(plan: Plan, recorder: &Rc<Recorder>, directory: &Path) -> Result<()> 
         ids,
         directory: directory.to_owned(),
         recorder: Rc::clone(recorder),
-        members_per_instance: Cell::new(0),
     };
     let outcome = runtime.block_on(async {
         tokio::select! {

@@ -147,7 +147,7 @@ async fn await_commit(stage: &Stage<'_>) {
     let end = stage.history(|history| history.inputs.len());
     let is_committed =
         |history: &History| history.current().all(|it| it >= end || history.is_committed(it));
-    if stage.history(History::commit_delay).is_some() {
+    if stage.history(History::advances_offsets) {
         stage.until(request_timeout(stage), || stage.history(is_committed)).await;
     }
 }

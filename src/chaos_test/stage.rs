@@ -50,8 +50,6 @@ pub struct Subject {
     pub directory: PathBuf,
     pub application: RefCell<Application>,
     pub recorder: Rc<Recorder>,
-    /// How many members of groups one instance has; 0 until that is known.
-    pub members_per_instance: Cell<usize>,
 }
 
 /// The application on one cluster.

@@ -27,6 +27,8 @@ pub enum Event {
     },
     /// The user's commands begin to run. Any further group belongs to one of them.
     CommandsBegan,
+    /// How many members of groups one instance has without faults.
+    Members(usize),
     /// The current round had no faults, and shows what to expect.
     Learned,
     /// The application can be judged, and the scenarios follow.

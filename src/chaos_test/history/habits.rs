@@ -12,6 +12,8 @@ pub struct Habits {
     pub groups: BTreeSet<String>,
     /// Any further group belongs to one of the user's other commands.
     pub has_all_groups: bool,
+    /// How many members of groups one instance has; 0 until that is known.
+    pub members_per_instance: usize,
     /// The group that has last sent a commit for the input. A share group sends none.
     pub input_group: Option<String>,
     /// The one that it has used last.

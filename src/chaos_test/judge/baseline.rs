@@ -146,7 +146,7 @@ fn wire_warnings(history: &History) -> Vec<String> {
         (needs_idempotence && !habits.has_producer_id).then_some(
             "Its producer is not idempotent, so a retry can repeat or reorder results.",
         ),
-        habits.commit_delay_ms.is_none().then_some(
+        (!history.advances_offsets()).then_some(
             "The application has committed no offsets, so it is judged by its results alone.",
         ),
     ];

@@ -96,6 +96,7 @@ impl Script {
         let plan = Box::new(CommandLine::parse_from(line.split_whitespace()).options.plan(&[]));
         *self = Script::default();
         self.add(Event::Began { plan, ids: Ids::default(), samples });
+        self.add(Event::Members(1));
     }
 
     fn add(&mut self, event: Event) {
@@ -172,6 +173,6 @@ fn damaged_file_gets_no_verdict() {
     script.run("test stop; baseline");
     assert_eq!(verdict(&script.saved), "the file ends before its run does");
     let unknown = script.saved.replace(r#""record":0"#, r#""record":7"#);
-    assert_eq!(verdict(&unknown), "line 3 does not fit the earlier ones");
+    assert_eq!(verdict(&unknown), "line 4 does not fit the earlier ones");
     assert_eq!(verdict("{}"), "line 1 is no event of `chaos test`");
 }

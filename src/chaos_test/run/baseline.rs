@@ -34,7 +34,7 @@ pub async fn run(stage: &Stage<'_>) -> Result<()> {
     with_spinner("waiting for the application", await_start(stage, began_ms)).await?;
     with_spinner("waiting for its results and commits", work_undisturbed(stage, began_ms)).await?;
     let members = stage.members.get().0.div_ceil(stage.plan.instances.into());
-    stage.subject.members_per_instance.set(members);
+    stage.record(Event::Members(members));
     stage.record(Event::Learned);
     let obstacle = stage.subject.recorder.judge().outcome().baseline.obstacle.clone();
     match obstacle {
@@ -107,8 +107,7 @@ async fn work_undisturbed(stage: &Stage<'_>, began_ms: f64) -> Result<()> {
     let samples = stage.subject.samples.len();
     let count = samples * RECORDS_PER_SAMPLE.max(RECORDS_MIN.div_ceil(samples));
     let mut writer = Writer::new(stage).await?;
-    let is_committed =
-        |history: &History| history.current().all(|record| history.is_committed(record));
+    let is_committed = History::is_round_committed;
     let has_commit =
         |history: &History| history.current().any(|record| history.is_committed(record));
     process(stage, &mut writer, samples * RECORDS_PER_SAMPLE.max(6 / samples), is_committed)

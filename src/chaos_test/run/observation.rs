@@ -109,7 +109,7 @@ async fn follow_groups(stage: &Stage<'_>) -> Infallible {
     loop {
         reader.attempt(read_groups(stage)).await.ok();
         let live = stage.application(|application| application.live());
-        let accounted = stage.subject.members_per_instance.get() * live;
+        let accounted = stage.history(|history| history.habits.members_per_instance) * live;
         if stage.has_dead_members.get() && (1..stage.members.get().0).contains(&accounted) {
             stage.expire_members().await;
         }

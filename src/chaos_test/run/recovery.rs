@@ -52,7 +52,7 @@ fn ends<'a>(inputs: impl Iterator<Item = &'a Input>) -> Offsets {
 /// Raises the offsets of the application's groups while it is down.
 async fn restart_at(stage: &Stage<'_>, offsets: Offsets) -> Result<()> {
     stage.kill(&[]).await?;
-    if !offsets.is_empty() && stage.history(|history| history.habits.input_group.is_some()) {
+    if !offsets.is_empty() && stage.history(History::has_sent_commit) {
         stage.record(Event::Skipped(Vec::from_iter(offsets.clone())));
         for group in stage.history(|history| history.habits.groups.clone()) {
             raise(stage, &group, &offsets).await?;

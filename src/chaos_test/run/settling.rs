@@ -63,7 +63,7 @@ async fn await_results(stage: &Stage<'_>) -> Result<()> {
     }
     // Without commits, only a later result shows that it has left some records behind.
     let needs_probes = |history: &History| {
-        history.commits.is_empty()
+        !history.has_offsets()
             && history.progress() == Progress::Behind
             && history.has_fetched_everything()
     };
@@ -121,10 +121,8 @@ async fn await_transactions(stage: &Stage<'_>) -> Result<bool> {
 }
 
 async fn await_commit(stage: &Stage<'_>) -> Result<()> {
-    let is_committed =
-        |history: &History| history.current().all(|record| history.is_committed(record));
     if stage.history(History::commits_promptly) {
-        stage.until_history(stage.plan.wait, is_committed).await;
+        stage.until_history(stage.plan.wait, History::is_round_committed).await;
     }
     if !stage.history(History::has_committed_after_fault) {
         let delay = stage.history(History::commit_delay).unwrap_or_default();

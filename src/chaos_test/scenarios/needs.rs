@@ -23,17 +23,12 @@ impl Need {
     /// Why it is not met, if it is not.
     pub fn lack(self, subject: &Subject, history: &History) -> Option<&'static str> {
         let History { habits, plan, .. } = history;
-        let has_members = subject.members_per_instance.get() > 0;
+        let has_members = history.has_members();
         let (is_met, reason) = match self {
             Need::OutputTopic => (!plan.output_topics().is_empty(), "it has no --output topic"),
-            Need::Group => {
-                (has_members || habits.input_group.is_some(), "it uses no consumer group")
-            }
+            Need::Group => (has_members || history.has_sent_commit(), "it uses no consumer group"),
             Need::Members => (has_members, "it assigns its partitions itself"),
-            Need::Commits => (
-                habits.input_group.is_some() && habits.commit_delay_ms.is_some(),
-                "it commits no offsets",
-            ),
+            Need::Commits => (history.commits_offsets(), "it commits no offsets"),
             Need::Transactions => (habits.transactional_id.is_some(), "it uses no transactions"),
             Need::Acknowledgements if plan.output_topics().is_empty() => {
                 return Need::Commits.lack(subject, history);
