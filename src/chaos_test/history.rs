@@ -15,7 +15,7 @@ use protocol::ids::TopicPartition;
 
 use crate::ids::{Ids, Number};
 use crate::plan::{Plan, Sink};
-use event::{Change, Entry, Event, InputKind, Place};
+use event::{Change, Entry, Event, FaultKind, InputKind, Place};
 use habits::Habits;
 use requests::{ended_ms, entries_for, is_commit, is_delivery};
 use results::{Appearances, Results};
@@ -48,6 +48,8 @@ pub struct History {
     pub rebalanced_ms: f64,
     pub habits: Habits,
     pub round: Round,
+    /// What the whole run has hit so far.
+    pub faults: BTreeSet<FaultKind>,
     /// No further scenario can run.
     pub is_blocked: bool,
     /// A broken invariant stays broken, and input that was skipped or lost breaks it too.
@@ -161,6 +163,7 @@ impl History {
                 (self.round.is_verified, self.round.verify_failure) = (true, failure);
             }
             Event::Printed { record, lines } => _ = self.round.printed.insert(record, lines),
+            Event::Fault { kind, .. } => _ = self.faults.insert(kind),
             Event::Blocked => self.is_blocked = true,
             Event::Ready
             | Event::MixBegan { .. }
@@ -171,7 +174,6 @@ impl History {
             | Event::Warning(_)
             | Event::Ended { .. }
             | Event::Commanded(_)
-            | Event::Fault(_)
             | Event::Instance { .. }
             | Event::TransactionEnded { .. }
             | Event::LagCost(_) => {}

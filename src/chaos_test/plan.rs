@@ -133,9 +133,9 @@ impl Plan {
         sinks.chain(&self.verify)
     }
 
-    /// Whether the application has results that do not pass through the cluster.
-    pub fn has_results_outside_kafka(&self) -> bool {
-        self.sinks.is_empty() || self.sinks.iter().any(|sink| sink.topic().is_none())
+    /// Whether the application stores results by writes that the test cannot see.
+    pub fn has_hidden_writes(&self) -> bool {
+        self.sinks.is_empty() || !self.sinks.iter().all(Sink::shows_writes)
     }
 
     /// How many partitions a topic has at first, unless the file says otherwise.
@@ -145,6 +145,22 @@ impl Plan {
 }
 
 impl Sink {
+    /// Whether the test sees each write as it happens, and so can aim at it.
+    pub fn shows_writes(&self) -> bool {
+        match self {
+            Sink::Topic(_) => true,
+            Sink::Command(_) => false,
+        }
+    }
+
+    /// Whether it can show its results in another order than that in which they were stored.
+    pub fn may_be_sorted(&self) -> bool {
+        match self {
+            Sink::Topic(_) => false,
+            Sink::Command(_) => true,
+        }
+    }
+
     pub fn topic(&self) -> Option<&str> {
         match self {
             Sink::Topic(name) => Some(name),

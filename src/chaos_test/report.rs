@@ -166,7 +166,7 @@ fn limits(outcome: &Outcome) -> Vec<String> {
     let learned = (!learned.is_empty()).then(|| format!("Learned: {}.", learned.join("; ")));
     learned
         .into_iter()
-        .chain(outcome.never_broken.map(|what| format!("Never broken: {what}.")))
+        .chain(outcome.never_broken.as_ref().map(|what| format!("Never broken: {what}.")))
         .collect()
 }
 

@@ -15,7 +15,7 @@ use anyhow::{Result, ensure};
 use chaos::{Effect, RequestEntry};
 use futures_util::future::LocalBoxFuture;
 
-use crate::history::event::Event;
+use crate::history::event::{Event, FaultKind};
 use crate::history::{History, now_ms};
 use crate::inputs::topic::Pace;
 use crate::stage::Stage;
@@ -94,7 +94,7 @@ impl Scenario {
         match self.aim {
             Aim::OwnInput => self.hit(stage, &[]).await,
             Aim::EachOutput => stage.feeding(Pace::Steady, self.hit_each_output(stage)).await,
-            Aim::Busy { blind_times } if stage.plan.has_results_outside_kafka() => {
+            Aim::Busy { blind_times } if stage.plan.has_hidden_writes() => {
                 stage.feeding(Pace::Saturating, self.hit_often(stage, blind_times)).await
             }
             Aim::Stream | Aim::Busy { .. } => {
@@ -136,7 +136,10 @@ impl Scenario {
             miss = attempt.await.err().map(anyhow::Error::downcast).transpose()?;
             stage.undo_all().await?;
             let Some(Miss::WrongMoment(reason)) = miss else { break };
-            stage.note_fault(format!("It turned out that this had missed its moment: {reason}."));
+            stage.note_fault(
+                FaultKind::Remark,
+                format!("It turned out that this had missed its moment: {reason}."),
+            );
         }
         Ok(miss)
     }
@@ -158,6 +161,7 @@ async fn prove(
     stage: &Stage<'_>,
     rules: &[String],
     has_effect: fn(&RequestEntry) -> bool,
+    kind: FaultKind,
     sentence: String,
 ) -> Result<()> {
     let proof_ms = |history: &History| {
@@ -168,7 +172,7 @@ async fn prove(
     };
     stage.until_history(PROOF_TIMEOUT, |history| proof_ms(history).is_some()).await;
     let time_ms = stage.history(proof_ms).ok_or(Miss::WrongMoment("the fault had no effect"))?;
-    stage.subject.recorder.record_at(time_ms, Event::Fault(sentence));
+    stage.subject.recorder.record_at(time_ms, Event::Fault { kind, sentence });
     Ok(())
 }
 

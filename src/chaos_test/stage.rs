@@ -18,7 +18,7 @@ use embedded::cluster::Cluster;
 use futures_util::future::select_ok;
 
 use crate::application::Application;
-use crate::history::event::Event;
+use crate::history::event::{Event, FaultKind};
 use crate::history::{History, now_ms};
 use crate::ids::Ids;
 use crate::inputs::samples::Sample;
@@ -125,8 +125,8 @@ impl<'a> Stage<'a> {
     }
 
     /// Records a fault that has just happened, as a sentence for the stories of records.
-    pub fn note_fault(&self, sentence: impl Into<String>) {
-        self.record(Event::Fault(sentence.into()));
+    pub fn note_fault(&self, kind: FaultKind, sentence: impl Into<String>) {
+        self.record(Event::Fault { kind, sentence: sentence.into() });
     }
 
     pub fn warn(&self, sentence: impl Into<String>) {
@@ -230,7 +230,10 @@ impl<'a> Stage<'a> {
         if self.history(|history| history.habits.commits_in_transactions) {
             let aborted = self.execute(Command::ExpireTransactions { transactional_id }).await;
             if aborted.is_ok_and(|report| !report.hit.is_empty()) {
-                self.note_fault("The test aborted the transaction of an instance that had ended.");
+                self.note_fault(
+                    FaultKind::Process,
+                    "The test aborted the transaction of an instance that had ended.",
+                );
             }
         }
     }

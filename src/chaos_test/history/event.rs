@@ -70,8 +70,11 @@ pub enum Event {
     },
     /// A command was sent to the cluster.
     Commanded(Box<Command>),
-    /// A sentence for the stories of records. No decision depends on it.
-    Fault(String),
+    /// The sentence is for the stories of records. No decision depends on it.
+    Fault {
+        kind: FaultKind,
+        sentence: String,
+    },
     Instance {
         instance: usize,
         change: Change,
@@ -145,6 +148,21 @@ pub enum InputKind {
     Tombstone,
 }
 
+/// What a fault has hit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum FaultKind {
+    Process,
+    Write,
+    /// The members of a group, or their commits.
+    Group,
+    Broker,
+    Input,
+    Mirror,
+    /// Nothing: the sentence is about an earlier fault.
+    Remark,
+}
+
 /// A change in the life of one instance of the application.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -157,6 +175,16 @@ pub enum Change {
     Killed,
     Frozen,
     Woken,
+}
+
+impl FaultKind {
+    /// Whether it can make the work on a valid record fail.
+    pub fn interrupts_work(self) -> bool {
+        match self {
+            FaultKind::Process | FaultKind::Write | FaultKind::Broker => true,
+            FaultKind::Group | FaultKind::Input | FaultKind::Mirror | FaultKind::Remark => false,
+        }
+    }
 }
 
 impl InputKind {

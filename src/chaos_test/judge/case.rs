@@ -89,11 +89,13 @@ impl<'a> Case<'a> {
         self.first_since(time_ms, is_crash).is_some()
     }
 
-    /// Whether no instance has ended, no write has failed, and no broker has crashed since a time.
+    /// Whether no instance has ended, no write has failed, and no fault has hit its work since.
     pub fn is_undisturbed_since(&self, time_ms: f64) -> bool {
+        let interrupts =
+            |event: &Event| matches!(event, Event::Fault { kind, .. } if kind.interrupts_work());
         self.history.first_end_since(time_ms).is_none()
             && !self.has_failed_write_since(time_ms)
-            && !self.has_broker_crash_since(time_ms)
+            && self.first_since(time_ms, interrupts).is_none()
     }
 
     /// The topics outside the plan that have a record's id.

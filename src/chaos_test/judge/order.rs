@@ -32,7 +32,7 @@ fn is_sorted_by_id(history: &History, results: &Results, sequences: &Sequences) 
     let ascents = Vec::from_iter(pairs.map(|pair| {
         (history.ids.of(pair[0].0) < history.ids.of(pair[1].0)) == (pair[0].1 < pair[1].1)
     }));
-    results.sink.topic().is_none()
+    results.sink.may_be_sorted()
         && ascents.len() >= PAIRS_MIN
         && ascents.iter().all(|ascends| *ascends == ascents[0])
 }

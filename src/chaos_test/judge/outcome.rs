@@ -9,7 +9,8 @@ use super::findings::Finding;
 use super::order;
 use super::story::Story;
 use crate::history::History;
-use crate::plan::PlannedScenario;
+use crate::history::event::FaultKind;
+use crate::plan::{PlannedScenario, Sink};
 
 #[derive(Debug, Default)]
 pub struct Outcome {
@@ -20,7 +21,7 @@ pub struct Outcome {
     /// Why the run has ended early, or else why it must not pass although it has no failures.
     pub gap: Option<String>,
     /// What no scenario has touched.
-    pub never_broken: Option<&'static str>,
+    pub never_broken: Option<String>,
 }
 
 #[derive(Debug, Default)]
@@ -121,11 +122,7 @@ impl Outcome {
     pub(super) fn conclude(&mut self, history: &History, error: Option<String>) {
         self.gap =
             error.or_else(|| self.find_gap(history).filter(|_| self.count(Status::Failed) == 0));
-        let untouched = match history.plan.has_results_outside_kafka() {
-            true => "the database or other store of the results, and other services",
-            false => "any database or other service that the application calls",
-        };
-        self.never_broken = (!self.scenarios.is_empty()).then_some(untouched);
+        self.never_broken = (!self.scenarios.is_empty()).then(|| never_broken(history));
     }
 
     fn find_gap(&self, history: &History) -> Option<String> {
@@ -170,4 +167,16 @@ impl Outcome {
             None => (Status::Passed, format!("PASSED: {passed} of {all}{others}.")),
         }
     }
+}
+
+fn never_broken(history: &History) -> String {
+    let parts =
+        [(FaultKind::Process, "the application's process"), (FaultKind::Broker, "the brokers")];
+    let spared = parts.into_iter().filter(|(kind, _)| !history.faults.contains(kind));
+    let stores = history.plan.sinks.iter().filter_map(|sink| match sink {
+        Sink::Topic(_) => None,
+        Sink::Command(_) => Some("the store of the results"),
+    });
+    let others = "any database or other service that the application calls";
+    Vec::from_iter(spared.map(|(_, name)| name).chain(stores).chain([others])).join("; ")
 }

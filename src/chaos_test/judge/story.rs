@@ -33,7 +33,7 @@ impl Story {
     pub(super) fn tell(history: &History, case: Option<&Case<'_>>) -> Story {
         let round = &history.round;
         let faults = history.entries_since(round.began_ms).iter().filter_map(|entry| {
-            let Event::Fault(text) = &entry.event else { return None };
+            let Event::Fault { sentence: text, .. } = &entry.event else { return None };
             Some(Moment { time_ms: entry.time_ms, is_fault: true, text: text.clone() })
         });
         let exits = history.changes_since(round.began_ms).filter(|(.., change)| change.is_exit());

@@ -75,6 +75,11 @@ impl Script {
             "instance" => {
                 self.add_json(json!({"instance": {"instance": 1, "change": value(rest)}}))
             }
+            "fault" => {
+                let (kind, sentence) = rest.split_once(' ').unwrap();
+                self.add_json(json!({"fault": {"kind": kind, "sentence": sentence}}));
+            }
+            "never-broken" => return self.judge.outcome.never_broken.clone().unwrap() + "\n",
             "sleep" => self.time_ms += numbers[0] as f64,
             "progress" => return format!("{:?}\n", self.judge.history.progress()),
             "verdict" => {

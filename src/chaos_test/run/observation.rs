@@ -9,7 +9,7 @@ use client::admin::offsets::Offsets;
 use tokio::time::sleep;
 
 use crate::application::Application;
-use crate::history::event::Event;
+use crate::history::event::{Event, FaultKind};
 use crate::history::requests::{ended_ms, is_write_to, partition_of};
 use crate::sinks;
 use crate::stage::{CLIENT_ID, POLL_INTERVAL, Stage};
@@ -111,6 +111,8 @@ async fn follow_groups(stage: &Stage<'_>) -> Infallible {
         let live = stage.application(|application| application.live());
         let accounted = stage.history(|history| history.habits.members_per_instance) * live;
         if stage.has_dead_members.get() && (1..stage.members.get().0).contains(&accounted) {
+            let sentence = "To remove a dead member, the test made all members join again.";
+            stage.note_fault(FaultKind::Group, sentence);
             stage.expire_members().await;
         }
         sleep(POLL_INTERVAL).await;

@@ -7,6 +7,7 @@ use chaos::{Command, Effect, Endpoint, NodeRef, RequestEntry, Rule};
 use client::wait::Wait;
 
 use super::{Miss, catch_in_batch, group, hit_output, request_timeout};
+use crate::history::event::FaultKind;
 use crate::history::requests::{is_acknowledged, is_overwritten_by, is_write_to};
 use crate::history::{History, now_ms};
 use crate::stage::Stage;
@@ -31,7 +32,7 @@ async fn resolve(stage: &Stage<'_>, role: &NodeRef) -> Option<i32> {
 async fn crash(stage: &Stage<'_>, role: NodeRef, holds: &[String], what: &str) -> Result<()> {
     let node = resolve(stage, &role).await.with_context(|| format!("there is no {role}"))?;
     stage.execute(Command::Crash { node: NodeRef::Id(node) }).await?;
-    stage.note_fault(format!("Node {node} crashed, {what}."));
+    stage.note_fault(FaultKind::Broker, format!("Node {node} crashed, {what}."));
     stage.release(holds).await?;
     let has_moved = |successor: &Option<i32>| successor.is_some_and(|it| it != node);
     let wait = Wait::new(ELECTION_TIMEOUT, POLL_INTERVAL);
@@ -142,7 +143,10 @@ pub async fn crash_transaction_coordinator(stage: &Stage<'_>) -> Result<()> {
 pub async fn outage(stage: &Stage<'_>) -> Result<()> {
     let holds = catch_in_batch(stage).await?;
     stage.execute(Command::Crash { node: NodeRef::All }).await?;
-    stage.note_fault("All nodes crashed in the middle of a batch, and stayed down for 5 s.");
+    stage.note_fault(
+        FaultKind::Broker,
+        "All nodes crashed in the middle of a batch, and stayed down for 5 s.",
+    );
     stage.release(&holds).await?;
     tokio::time::sleep(OUTAGE).await;
     Ok(())

@@ -15,7 +15,7 @@ use embedded::cluster::Cluster;
 
 use super::{Miss, catch_in_batch, group, kills};
 use crate::application::Application;
-use crate::history::event::Event;
+use crate::history::event::{Event, FaultKind};
 use crate::history::{History, Input};
 use crate::ids::Number;
 use crate::inputs::topic::Pace;
@@ -86,7 +86,7 @@ impl Rehearsal<'_> {
             let (from, to) = (Endpoint::Mirror(MIRROR.to_owned()), Endpoint::Source);
             let cut = Command::Cut { from, to, one_way: false, reset: true, dial: false };
             self.subject.execute(self.standby, cut).await?;
-            stage.note_fault("The standby began to fall behind.");
+            stage.note_fault(FaultKind::Mirror, "The standby began to fall behind.");
             let first = stage.history(|history| history.inputs.len());
             let passed = |history: &History| {
                 history.valid_from(first).filter(|it| history.is_passed(*it)).count()
@@ -95,7 +95,10 @@ impl Rehearsal<'_> {
             let lags = stage.until(stage.plan.stuck_after, lags).await;
             ensure!(lags, Miss::NoMoment("it has done no work that the standby could lack"));
             let holds = catch_in_batch(stage).await?;
-            stage.note_fault("The cluster was lost, and the application was killed with it.");
+            stage.note_fault(
+                FaultKind::Broker,
+                "The cluster was lost, and the application was killed with it.",
+            );
             stage.kill(&holds).await
         };
         stage.feeding(Pace::Steady, work).await?;
@@ -161,7 +164,7 @@ impl Crossing {
             })
         };
         stage.record(Event::Reinstated(self.processed.extract_if(.., is_whole).collect()));
-        stage.note_fault(sentence);
+        stage.note_fault(FaultKind::Process, sentence);
         stage.application(Application::resume);
         Ok(())
     }

@@ -8,6 +8,7 @@ use chaos::{Command, Effect};
 
 use super::{Miss, catch_in_batch, commit_apis, group, hit_commit, prove};
 use crate::application::Application;
+use crate::history::event::FaultKind;
 use crate::history::{History, now_ms};
 use crate::ids::Number;
 use crate::progress::EXITS_MAX;
@@ -22,7 +23,10 @@ pub async fn rebalance(stage: &Stage<'_>) -> Result<()> {
     let has_begun = || stage.history(|history| history.rebalanced_ms) >= began_ms;
     let release = async {
         if stage.until(REACTION_TIMEOUT, has_begun).await {
-            stage.note_fault("A rebalance began to take the application's partitions away.");
+            stage.note_fault(
+                FaultKind::Group,
+                "A rebalance began to take the application's partitions away.",
+            );
         }
         stage.release(&holds).await
     };
@@ -39,14 +43,15 @@ pub async fn fail_commit(stage: &Stage<'_>) -> Result<()> {
     let (_, api) = commit_apis(stage)?;
     let rules = hit_commit(stage, api, Effect::Error("UNKNOWN_MEMBER_ID".to_owned())).await?;
     let sentence = "A commit failed, because its consumer was removed from the group.";
-    prove(stage, &rules, |commit| commit.error.is_some(), sentence.to_owned()).await
+    prove(stage, &rules, |commit| commit.error.is_some(), FaultKind::Group, sentence.to_owned())
+        .await
 }
 
 /// As after a long pause for garbage collection, the old instance does not know that it is out.
 pub async fn freeze(stage: &Stage<'_>) -> Result<()> {
     let holds = catch_in_batch(stage).await?;
     stage.application(Application::freeze);
-    stage.note_fault("Instance 1 was frozen, and another was started.");
+    stage.note_fault(FaultKind::Process, "Instance 1 was frozen, and another was started.");
     stage.expire_members().await;
     stage.release(&holds).await?;
     stage.application(Application::add_instance);
@@ -95,13 +100,13 @@ async fn replace_and_wake(stage: &Stage<'_>) -> Result<BTreeSet<String>> {
     let new_ids = &stage.history(transactional_ids) - &known_ids;
     let woken_ms = now_ms();
     stage.application(Application::resume);
-    stage.note_fault("Instance 1 woke up.");
+    stage.note_fault(FaultKind::Process, "Instance 1 woke up.");
     let has_reacted = || {
         stage.history(|history| history.rebalanced_ms) >= woken_ms
             || stage.history(|history| history.exits_since(woken_ms)) > 0
     };
     stage.until(REACTION_TIMEOUT, has_reacted).await;
-    stage.note_fault("Its replacement was killed.");
+    stage.note_fault(FaultKind::Process, "Its replacement was killed.");
     // Another instance can have taken any of those ids over.
     let is_shared = stage.history(|history| {
         let mut starts =

@@ -9,7 +9,7 @@ use protocol::messages::create_partitions_request::CreatePartitionsTopic;
 
 use super::Miss;
 use crate::history::History;
-use crate::history::event::{Event, InputKind};
+use crate::history::event::{Event, FaultKind, InputKind};
 use crate::inputs::topic::{Order, Writer};
 use crate::stage::{RECOVERY_TIMEOUT, Stage};
 
@@ -28,7 +28,7 @@ pub async fn abort_transaction(stage: &Stage<'_>) -> Result<()> {
         }
     }
     writer.write_aborted(&orders).await?;
-    stage.note_fault("A producer of the input aborted a transaction.");
+    stage.note_fault(FaultKind::Input, "A producer of the input aborted a transaction.");
     // A share consumer that reads only committed records is never sent the others.
     stage.write_probes().await?;
     await_fetches(stage).await
@@ -68,7 +68,10 @@ async fn write_unusual(stage: &Stage<'_>, kind: InputKind, what: &str) -> Result
             let input = &history.inputs[number];
             (input.offered_ms, format!("The input got {what}, {input}."))
         });
-        stage.subject.recorder.record_at(time_ms, Event::Fault(sentence));
+        stage
+            .subject
+            .recorder
+            .record_at(time_ms, Event::Fault { kind: FaultKind::Input, sentence });
     }
     await_fetches(stage).await?;
     // The input that follows the fault should not share a batch with these records.
@@ -115,7 +118,10 @@ pub async fn add_partition(stage: &Stage<'_>) -> Result<()> {
     let orders = orders.ok_or(Miss::NoMoment("the samples' keys have their partitions"))?;
     Box::pin(stage.admin.grow_topics(topics)).await?.into_iter().collect::<Result<(), _>>()?;
     writer.write(&orders.concat()).await?;
-    stage.note_fault(format!("The input got the new partition {}, and records in it.", added[0]));
+    stage.note_fault(
+        FaultKind::Input,
+        format!("The input got the new partition {}, and records in it.", added[0]),
+    );
     let has_noticed =
         || stage.history(|history| added.iter().all(|at| history.positions.contains_key(at)));
     if !stage.until(NOTICE_TIMEOUT, has_noticed).await {
@@ -123,7 +129,10 @@ pub async fn add_partition(stage: &Stage<'_>) -> Result<()> {
             "The application had not noticed a new partition after 5 s, so it was restarted. Most \
              clients look for partitions every five minutes.",
         );
-        stage.note_fault("The application was restarted, so that it would notice that.");
+        stage.note_fault(
+            FaultKind::Process,
+            "The application was restarted, so that it would notice that.",
+        );
         stage.kill(&[]).await?;
         stage.undo_all().await?;
         stage.until(stage.plan.stuck_after, has_noticed).await;

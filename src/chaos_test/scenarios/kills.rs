@@ -9,6 +9,7 @@ use chaos::{Command, Effect};
 use super::{Miss, catch_in_batch, commit_apis, hit_commit, hit_output, prove, request_timeout};
 use crate::application::Application;
 use crate::history::History;
+use crate::history::event::FaultKind;
 use crate::stage::Stage;
 
 /// Longer than the default interval of automatic commits, which an application may have beside its
@@ -32,7 +33,10 @@ pub async fn at_commit(stage: &Stage<'_>) -> Result<()> {
     let before = stage.history(committed);
     let holds = hit_commit(stage, api, Effect::Hold).await?;
     stage.application(Application::kill);
-    stage.note_fault("The application was killed, just as a commit was being stored.");
+    stage.note_fault(
+        FaultKind::Process,
+        "The application was killed, just as a commit was being stored.",
+    );
     stage.execute(Command::Release { rule: holds[0].clone() }).await?;
     stage.kill(&[]).await?;
     // The markers of a transaction follow its commit.
@@ -57,11 +61,20 @@ pub async fn before_output(stage: &Stage<'_>, topics: &[String]) -> Result<()> {
     // The results from before the hold may not have been read yet.
     stage.refresh().await?;
     stage.until(limit, || stage.history(is_too_far)).await;
-    stage.note_fault("The application was killed, and those writes never arrived.");
+    stage.note_fault(
+        FaultKind::Process,
+        "The application was killed, and those writes never arrived.",
+    );
     stage.kill(&holds).await?;
     let sentence = format!("Kafka began to hold back the writes to {}.", topics[0]);
-    prove(stage, &holds, |write| write.partitions.iter().any(|entry| !entry.stored), sentence)
-        .await
+    prove(
+        stage,
+        &holds,
+        |write| write.partitions.iter().any(|entry| !entry.stored),
+        FaultKind::Write,
+        sentence,
+    )
+    .await
 }
 
 /// Results are stored, and their input will be delivered again.
@@ -93,7 +106,10 @@ pub async fn before_commit(stage: &Stage<'_>) -> Result<()> {
         }
         ensure!(stage.history(is_ahead), Miss::NoMoment("no result came before its commit"));
     }
-    stage.note_fault("The application was killed, after its output and before its commit.");
+    stage.note_fault(
+        FaultKind::Process,
+        "The application was killed, after its output and before its commit.",
+    );
     stage.kill(&holds).await?;
     let is_uncommitted = |history: &History| history.current().any(|it| !history.is_committed(it));
     let has_hit = if is_visible { stage.history(is_ahead) } else { stage.history(is_uncommitted) };
@@ -109,11 +125,17 @@ pub async fn stop(stage: &Stage<'_>) -> Result<()> {
         true => hit_output(stage, &outputs, Effect::Hold).await?,
         false => catch_in_batch(stage).await?,
     };
-    stage.note_fault("The application was asked to stop, in the middle of its work.");
+    stage.note_fault(
+        FaultKind::Process,
+        "The application was asked to stop, in the middle of its work.",
+    );
     stage.application(Application::ask_to_stop);
     let has_stopped = || stage.application(|application| application.live()) == 0;
     if has_output && stage.until(HELD_WHILE_STOPPING, has_stopped).await {
-        stage.note_fault("It had ended before its writes were acknowledged, and they were lost.");
+        stage.note_fault(
+            FaultKind::Process,
+            "It had ended before its writes were acknowledged, and they were lost.",
+        );
         return stage.kill(&holds).await;
     }
     stage.release(&holds).await?;

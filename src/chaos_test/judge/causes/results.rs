@@ -8,6 +8,7 @@ use crate::history::requests::{ended_ms, offset_in};
 use crate::judge::case::Case;
 use crate::judge::libraries::spelling;
 use crate::judge::order;
+use crate::plan::Sink;
 
 pub fn not_fenced(case: &Case<'_>) -> Advice {
     let Case { history, input, .. } = case;
@@ -66,9 +67,11 @@ fn exceeds_deliveries(case: &Case<'_>) -> Option<bool> {
 
 pub fn not_idempotent(case: &Case<'_>) -> Advice {
     require(!exceeds_deliveries(case)? && !has_transactions(case))?;
-    let cure = match case.results?.sink.topic() {
-        Some(_) => "Write the results and the offsets in one transaction.",
-        None => "Store each result under a unique key from its record, as an upsert does.",
+    let cure = match case.results?.sink {
+        Sink::Topic(_) => "Write the results and the offsets in one transaction.",
+        Sink::Command(_) => {
+            "Store each result under a unique key from its record, as an upsert does."
+        }
     };
     advise("Kafka delivered the record again, as it may, and that added a result.", cure)
 }
@@ -123,9 +126,11 @@ pub fn unordered(case: &Case<'_>) -> Advice {
     let cure = "Store the results of each key one after the other, in the order of their input.";
     advise(
         format!("The application received {earlier} first, and no fault came between the two."),
-        match case.results?.sink.topic() {
-            Some(_) => cure.to_owned(),
-            None => format!("{cure} If you do, let --results print them in the stored order."),
+        match case.results?.sink {
+            Sink::Topic(_) => cure.to_owned(),
+            Sink::Command(_) => {
+                format!("{cure} If you do, let --results print them in the stored order.")
+            }
         },
     )
 }
