@@ -76,7 +76,7 @@ pub fn read(plan: &Plan) -> Result<(ClusterFile, Option<String>)> {
 fn check(plan: &Plan, file: &ClusterFile) -> Result<()> {
     let is_open = !file.security.tls && file.security.users.is_empty();
     ensure!(
-        is_open || !plan.has_standby,
+        is_open || crate::scenarios::failover(plan).is_none(),
         "a failover is rehearsed without TLS and logins: give --file a copy of your file without \
          'users', 'tls' and 'acls'"
     );

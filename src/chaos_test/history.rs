@@ -114,7 +114,9 @@ impl History {
             Event::Offered { kind, .. } => kind.sample().unwrap_or(0) < self.samples,
             Event::Stored { record, .. } | Event::DeadLetter(record) => exists(record),
             Event::Results { sink, record, .. } => *sink < self.results.len() && exists(record),
-            Event::Excused(records) | Event::Reinstated(records) => records.iter().all(exists),
+            Event::Excused(records)
+            | Event::Reinstated(records)
+            | Event::Lagged { processed: records, .. } => records.iter().all(exists),
             _ => true,
         }
     }
@@ -176,7 +178,7 @@ impl History {
             | Event::Commanded(_)
             | Event::Instance { .. }
             | Event::TransactionEnded { .. }
-            | Event::LagCost(_) => {}
+            | Event::Lagged { .. } => {}
         }
         // The test learns of some events a little after they have happened.
         let index = self.entries.partition_point(|earlier| earlier.time_ms <= time_ms);

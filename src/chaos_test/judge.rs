@@ -54,7 +54,9 @@ impl Judge {
                 *current = planned.map(|planned| ScenarioResult::new(planned, entry.time_ms));
             }
             (Event::Missed(reason), Some(result)) => result.miss = Some(reason.clone()),
-            (Event::LagCost(cost), Some(result)) => result.lag_cost = Some(cost.clone()),
+            (Event::Lagged { processed, lost_inputs }, Some(result)) => {
+                result.lag_cost = Some(lag_cost(&self.history, processed, *lost_inputs));
+            }
             (Event::Warning(warning), Some(result)) => result.warnings.push(warning.clone()),
             (Event::Warning(warning), None) => self.outcome.warnings.push(warning.clone()),
             (Event::RoundEnded, _) => self.end_round(),
@@ -128,6 +130,16 @@ impl Judge {
             }
         }
     }
+}
+
+fn lag_cost(history: &History, processed: &[Number], lost_inputs: usize) -> String {
+    let lost = processed.iter().filter_map(|record| history.lacking_sink(*record)).count();
+    let repeated = processed.iter().filter_map(|record| history.repeating_sink(*record)).count();
+    format!(
+        "The mirror's lag, and not the application, cost this: {} never reached the standby, \
+         {lost} lost their results, and {repeated} were duplicated.",
+        plural(lost_inputs, "input record"),
+    )
 }
 
 /// What deserves a look in a round, but does not fail it.

@@ -9,7 +9,7 @@ use humantime::parse_duration;
 use wording::remedy::shell_word;
 
 use crate::plan::{FindingKind, InputTopic, Plan, PlannedScenario, Sink};
-use crate::scenarios::{self, Kind, failover};
+use crate::scenarios::{self, Kind, Scenario};
 
 const HELP: &str = "\
 Examples:
@@ -117,7 +117,7 @@ pub struct Options {
     #[arg(long, value_name = "N", requires = "duration", help_heading = "Faults")]
     seed: Option<u64>,
     /// Rehearse a disaster instead: fail over to a standby that lags, and then fail back
-    #[arg(long, conflicts_with_all = ["port", "duration"], help_heading = "Faults")]
+    #[arg(long, conflicts_with_all = ["port", "duration", "verify"], help_heading = "Faults")]
     failover: bool,
     /// Run this many instances of the application. Their numbers replace {instance}
     #[arg(long, value_name = "N", default_value_t = 1)]
@@ -147,13 +147,14 @@ enum Guarantee {
 fn scenario_names() -> PossibleValuesParser {
     scenarios::ALL
         .iter()
+        .filter(|scenario| scenario.kind != Kind::Failover)
         .map(|scenario| PossibleValue::new(scenario.name).help(scenario.help))
         .into()
 }
 
 fn parse_acceptance(text: &str) -> Result<(String, FindingKind), String> {
     let (name, finding) = text.split_once(':').ok_or("write it like bad-record:stuck")?;
-    if name != failover::NAME && scenarios::ALL.iter().all(|scenario| scenario.name != name) {
+    if scenarios::ALL.iter().all(|scenario| scenario.name != name) {
         return Err(format!("'{name}' is no scenario: --help lists them"));
     }
     let kind = FindingKind::from_str(finding, false).map_err(|_| {
@@ -186,7 +187,6 @@ impl Options {
             wait: self.wait,
             stuck_after: self.stuck_after,
             scenarios: self.scenarios(arguments),
-            has_standby: self.failover,
             duration: self.duration,
             seed: self.seed,
         }
@@ -194,25 +194,26 @@ impl Options {
 
     fn scenarios(&self, arguments: &[String]) -> Vec<PlannedScenario> {
         let is_default = self.only.is_empty() && !self.failover;
-        let planned = |name: &str, is_kill| {
-            let accepted = self.accept.iter().filter(|(scenario, _)| scenario == name);
-            PlannedScenario {
-                name: name.to_owned(),
+        let planned = |row: &Scenario| {
+            let name = row.name.to_owned();
+            let (is_chosen, choice) = match row.kind == Kind::Failover {
+                true => (self.failover, "--failover".to_owned()),
+                false => (is_default || self.only.contains(&name), format!("--only {name}")),
+            };
+            let accepted = self.accept.iter().filter(|(scenario, _)| scenario == row.name);
+            (is_chosen && !self.skip.contains(&name)).then(|| PlannedScenario {
+                name,
                 is_demanded: !is_default,
-                is_kill,
+                is_kill: row.kind == Kind::Kill,
                 accepted: accepted.map(|(_, kind)| *kind).collect(),
-                repeat: Options::repeat(arguments, name),
-            }
+                repeat: Options::repeat(arguments, &choice),
+            })
         };
-        let all = scenarios::ALL.iter().map(|row| planned(row.name, row.kind == Kind::Kill));
-        let chosen = all.filter(|PlannedScenario { name, .. }| {
-            (is_default || self.only.contains(name)) && !self.skip.contains(name)
-        });
-        chosen.chain(self.failover.then(|| planned(failover::NAME, false))).collect()
+        scenarios::ALL.iter().filter_map(planned).collect()
     }
 
-    /// The command that repeats one scenario, given this process's `arguments`.
-    fn repeat(arguments: &[String], scenario: &str) -> String {
+    /// The command with this process's `arguments`, but another `choice` of scenarios.
+    fn repeat(arguments: &[String], choice: &str) -> String {
         const REPLACED: [&str; 5] = ["--only", "--skip", "--duration", "--seed", "--report"];
         let end = arguments.iter().position(|word| word == "--").unwrap_or(arguments.len());
         let (mut options, mut words) = (arguments[..end].iter(), vec!["heliograph".to_owned()]);
@@ -223,10 +224,7 @@ impl Options {
                 _ => words.push(shell_word(word)),
             }
         }
-        words.push(match scenario == failover::NAME {
-            true => "--failover".to_owned(),
-            false => format!("--only {scenario}"),
-        });
+        words.push(choice.to_owned());
         words.extend(arguments[end..].iter().map(|word| shell_word(word)));
         words.join(" ")
     }
@@ -241,7 +239,7 @@ mod tests {
         let given = "chaos|test|--skip=stop|--results|cat 'a b'|--duration|5m|--|app|--only|x";
         let given = Vec::from_iter(given.split('|').map(str::to_owned));
         assert_eq!(
-            Options::repeat(&given, "freeze"),
+            Options::repeat(&given, "--only freeze"),
             r"heliograph chaos test --results 'cat '\''a b'\''' --only freeze -- app --only x"
         );
     }

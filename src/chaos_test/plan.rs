@@ -29,7 +29,6 @@ pub struct Plan {
     pub stuck_after: Duration,
     /// In the order in which they run.
     pub scenarios: Vec<PlannedScenario>,
-    pub has_standby: bool,
     pub duration: Option<Duration>,
     pub seed: Option<u64>,
 }

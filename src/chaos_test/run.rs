@@ -2,6 +2,7 @@
 //! are the events that it records.
 
 mod baseline;
+mod failover;
 mod observation;
 mod recovery;
 mod rounds;
@@ -27,7 +28,7 @@ use crate::ids::Ids;
 use crate::inputs::samples::Sample;
 use crate::plan::Plan;
 use crate::recorder::Recorder;
-use crate::scenarios::{self, Scenario};
+use crate::scenarios::{self, Kind};
 use crate::stage::{self, Stage, Subject};
 
 /// The application's output goes to `directory`.
@@ -57,7 +58,7 @@ pub fn run(plan: Plan, recorder: &Rc<Recorder>, directory: &Path) -> Result<()> 
     );
     let encoded_output = encoded_output(&plan, &file);
     let standby = builder(file.without_contents()).name("standby");
-    let standby = plan.has_standby.then(|| standby.start()).transpose()?;
+    let standby = scenarios::failover(&plan).map(|_| standby.start()).transpose()?;
     let subject = Subject {
         application: RefCell::new(Application::new(&plan, directory, Rc::clone(recorder))),
         plan,
@@ -95,9 +96,8 @@ async fn all_rounds(
     standby: Option<&Cluster>,
 ) -> Result<()> {
     let (plan, began, stage) = (&subject.plan, Instant::now(), Stage::new(subject, cluster));
-    let is_planned =
-        |row: &&Scenario| plan.scenarios.iter().any(|planned| planned.name == row.name);
-    let mut chosen = Vec::from_iter(scenarios::ALL.iter().filter(is_planned));
+    let mut chosen =
+        Vec::from_iter(scenarios::planned(plan).filter(|row| row.kind != Kind::Failover));
     let ordinary = async {
         Box::pin(baseline::run(&stage)).await?;
         for scenario in &chosen {
@@ -119,8 +119,8 @@ async fn all_rounds(
         Ok(())
     };
     observation::observing(&stage, ordinary).await?;
-    let Some(standby) = standby else { return Ok(()) };
-    Box::pin(rounds::rehearse_failover(&stage, standby)).await
+    let Some((scenario, standby)) = scenarios::failover(plan).zip(standby) else { return Ok(()) };
+    Box::pin(failover::rehearse(&stage, scenario, standby)).await
 }
 
 /// An index below `count`.

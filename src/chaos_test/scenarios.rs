@@ -1,10 +1,9 @@
 //! Causes the scenarios. Each waits for its moment, causes its fault, and proves its effect.
 
 mod brokers;
-pub mod failover;
 mod groups;
 mod input;
-mod kills;
+pub mod kills;
 mod needs;
 mod table;
 mod writes;
@@ -18,6 +17,7 @@ use futures_util::future::LocalBoxFuture;
 use crate::history::event::{Event, FaultKind};
 use crate::history::{History, now_ms};
 use crate::inputs::topic::Pace;
+use crate::plan::Plan;
 use crate::stage::Stage;
 use needs::Need;
 pub use table::ALL;
@@ -35,7 +35,7 @@ pub struct Scenario {
     pub kind: Kind,
     needs: &'static [Need],
     aim: Aim,
-    fault: Fault,
+    pub fault: Fault,
 }
 
 /// Causes a fault once, and fails with a [`Miss`] unless that has had its effect. With
@@ -49,6 +49,8 @@ pub enum Kind {
     Transient,
     /// It cannot be undone, so a random mix leaves it out.
     Lasting,
+    /// It needs a standby, and runs only with `--failover`.
+    Failover,
 }
 
 /// What input a fault hits, and how often.
@@ -77,9 +79,19 @@ pub enum Miss {
     WrongMoment(&'static str),
 }
 
+/// The rows that a plan has chosen.
+pub fn planned(plan: &Plan) -> impl Iterator<Item = &'static Scenario> {
+    ALL.iter().filter(|row| plan.scenarios.iter().any(|planned| planned.name == row.name))
+}
+
+/// The one among them that needs a standby.
+pub fn failover(plan: &Plan) -> Option<&'static Scenario> {
+    planned(plan).find(|row| row.kind == Kind::Failover)
+}
+
 impl Scenario {
     pub fn is_repeatable(&self) -> bool {
-        self.kind != Kind::Lasting
+        matches!(self.kind, Kind::Kill | Kind::Transient)
     }
 
     /// Why it cannot be exercised with this application.
@@ -201,7 +213,7 @@ async fn await_delivery(stage: &Stage<'_>, since_ms: f64) -> Result<()> {
 
 /// Holds the application's commits, and waits until it has records that it has not committed.
 /// Returns the holds.
-async fn catch_in_batch(stage: &Stage<'_>) -> Result<Vec<String>> {
+pub async fn catch_in_batch(stage: &Stage<'_>) -> Result<Vec<String>> {
     let holds = match commit_apis(stage) {
         Ok((_, api)) => stage.inject(api, Effect::Hold).await?,
         Err(_) => Vec::new(),
@@ -230,7 +242,7 @@ async fn hit_commit(stage: &Stage<'_>, api: &str, effect: Effect) -> Result<Vec<
 }
 
 /// The group that reads the input.
-fn group(stage: &Stage<'_>) -> Result<String, Miss> {
+pub fn group(stage: &Stage<'_>) -> Result<String, Miss> {
     let group = stage.history(|history| {
         history.habits.input_group.clone().or_else(|| history.habits.groups.first().cloned())
     });

@@ -130,8 +130,12 @@ pub enum Event {
     },
     /// Neither a restart nor skipping input has got the application going.
     Blocked,
-    /// What a standby's lag has cost, which is not the application's fault.
-    LagCost(String),
+    /// The application has caught up on a standby. That had lacked the commits or the results of
+    /// these processed records, and so many input records.
+    Lagged {
+        processed: Vec<Number>,
+        lost_inputs: usize,
+    },
 }
 
 /// The partition and offset of a result. For a command, 0 and the number of the line.

@@ -152,6 +152,7 @@ fn verdict(saved: &str) -> String {
     let Judge { outcome, history, .. } = &*recorder.judge();
     let mut lines = Vec::from_iter(outcome.all_warnings().into_iter().cloned());
     for result in &outcome.scenarios {
+        lines.extend(result.lag_cost.clone());
         for Failure { finding, story, cause, .. } in &result.failures {
             lines.push(format!("{}: {}", result.scenario.name, finding.summary()));
             lines.extend(story.lines().iter().map(|line| format!("  {line}")));

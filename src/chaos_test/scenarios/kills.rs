@@ -117,6 +117,14 @@ pub async fn before_commit(stage: &Stage<'_>) -> Result<()> {
     Ok(())
 }
 
+/// The rehearsal of a failover crashes the cluster next.
+pub async fn with_cluster(stage: &Stage<'_>) -> Result<()> {
+    let holds = catch_in_batch(stage).await?;
+    let sentence = "The cluster was lost, and the application was killed with it.";
+    stage.note_fault(FaultKind::Broker, sentence);
+    stage.kill(&holds).await
+}
+
 /// An application that ends without waiting for its writes loses them.
 pub async fn stop(stage: &Stage<'_>) -> Result<()> {
     let outputs = stage.plan.output_topics();

@@ -1,4 +1,4 @@
-//! The scenarios that run on one cluster.
+//! All scenarios.
 
 use super::needs::Need;
 use super::{Aim, Kind, Scenario, brokers, groups, input, kills, writes};
@@ -140,5 +140,13 @@ pub const ALL: &[Scenario] = &[
         needs: &[],
         aim: Aim::OwnInput,
         fault: |stage, _| Box::pin(input::add_partition(stage)),
+    },
+    Scenario {
+        name: "failover",
+        help: "The cluster is lost while its standby lags",
+        kind: Kind::Failover,
+        needs: &[Need::Group],
+        aim: Aim::Stream,
+        fault: |stage, _| Box::pin(kills::with_cluster(stage)),
     },
 ];

@@ -12,19 +12,20 @@ use client::settings::ClientSettings;
 use client::text::plural;
 use client::wait::Wait;
 use embedded::cluster::Cluster;
+use tools::progress::with_spinner;
 
-use super::{Miss, catch_in_batch, group, kills};
+use super::observation::observing;
+use super::recovery;
+use super::rounds::{begin, conclude};
 use crate::application::Application;
 use crate::history::event::{Event, FaultKind};
 use crate::history::{History, Input};
 use crate::ids::Number;
 use crate::inputs::topic::Pace;
 use crate::process::Process;
+use crate::scenarios::{Miss, Scenario, group, kills};
 use crate::sinks;
 use crate::stage::{CLIENT_ID, Stage, Subject};
-
-/// It needs two clusters, so it has no row in the table of scenarios.
-pub const NAME: &str = "failover";
 
 /// The name that `standby create` gives to a cluster's first mirror.
 const MIRROR: &str = "main";
@@ -36,17 +37,65 @@ const MIRROR_TIMEOUT: Duration = Duration::from_secs(90);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A standby, and the directory for the files of its commands.
-pub struct Rehearsal<'a> {
-    pub subject: &'a Subject,
-    pub standby: &'a Cluster,
-    pub directory: &'a Path,
+struct Rehearsal<'a> {
+    subject: &'a Subject,
+    standby: &'a Cluster,
+    directory: &'a Path,
 }
 
 /// The records that had been processed on the cluster that the application has left.
-pub struct Crossing {
+struct Crossing {
     processed: Vec<Number>,
     /// How many input records the other cluster lacks.
     lost_inputs: usize,
+}
+
+/// Judges the application once on the standby, and once after it has gone back.
+pub async fn rehearse(stage: &Stage<'_>, scenario: &Scenario, standby: &Cluster) -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    let rehearsal = Rehearsal { subject: stage.subject, standby, directory: directory.path() };
+    let work = async {
+        let can_run = begin(stage, scenario).await?;
+        if can_run && let Err(error) = Box::pin(rehearsal.work_with_lag(stage, scenario)).await {
+            stage.record(Event::Missed(error.downcast::<Miss>()?.to_string()));
+            return Ok(false);
+        }
+        Ok(can_run)
+    };
+    if with_spinner("working with a standby", observing(stage, Box::pin(work))).await? {
+        Box::pin(fail_over_and_back(stage, &rehearsal)).await?;
+    }
+    stage.record(Event::ScenarioEnded);
+    Ok(())
+}
+
+async fn fail_over_and_back(stage: &Stage<'_>, rehearsal: &Rehearsal<'_>) -> Result<()> {
+    with_spinner("failing over", rehearsal.fail_over(stage.cluster)).await?;
+    let on_standby = Stage::new(stage.subject, rehearsal.standby);
+    let mut crossing = Crossing::to(&on_standby).await?;
+    let work = async {
+        let sentence = "The application was started on the standby.";
+        crossing.start_application(&on_standby, sentence).await?;
+        Box::pin(conclude(&on_standby)).await?;
+        let Crossing { processed, lost_inputs } = crossing;
+        stage.record(Event::Lagged { processed, lost_inputs });
+        if on_standby.needs_restart.take() {
+            Box::pin(recovery::restart(&on_standby)).await?;
+        }
+        rehearsal.stop_application(&on_standby).await
+    };
+    with_spinner("working on the standby", observing(&on_standby, work)).await?;
+    with_spinner("failing back", rehearsal.fail_back(stage.cluster)).await?;
+    let back = Stage::new(stage.subject, stage.cluster);
+    let mut crossing = Crossing::to(&back).await?;
+    crossing.ensure_complete()?;
+    back.begin_round();
+    let work = async {
+        let sentence = "After a failback, the application was started on the first cluster.";
+        crossing.start_application(&back, sentence).await?;
+        Box::pin(conclude(&back)).await
+    };
+    with_spinner("working after the failback", observing(&back, work)).await
 }
 
 impl Rehearsal<'_> {
@@ -62,9 +111,7 @@ impl Rehearsal<'_> {
     }
 
     /// Lets the standby catch up and then fall behind, and ends the application in a batch.
-    pub async fn work_with_lag(&self, stage: &Stage<'_>) -> Result<()> {
-        let has_ids = stage.history(|history| history.has_ids());
-        ensure!(has_ids, Miss::NoMoment("--verify cannot tell the lag's cost from a bug"));
+    async fn work_with_lag(&self, stage: &Stage<'_>, scenario: &Scenario) -> Result<()> {
         let group = group(stage)?;
         let address = |cluster: &'_ Cluster| {
             cluster.bootstrap().split(',').next().unwrap_or_default().to_owned()
@@ -76,8 +123,9 @@ impl Rehearsal<'_> {
         let work = async {
             let is_copied = async || {
                 let commits = Box::pin(copy.committed(false)).await.unwrap_or_default();
-                let is_past =
-                    |input: &Input| commits.get(&input.at).map(|it| it.offset) > input.offset;
+                let is_past = |input: &Input| {
+                    commits.get(&input.at).map(|commit| commit.offset) > input.offset
+                };
                 stage.history(|history| history.current().any(|it| is_past(&history.inputs[it])))
             };
             let is_copied =
@@ -94,19 +142,14 @@ impl Rehearsal<'_> {
             let lags = || stage.history(passed) >= LAG_RECORDS;
             let lags = stage.until(stage.plan.stuck_after, lags).await;
             ensure!(lags, Miss::NoMoment("it has done no work that the standby could lack"));
-            let holds = catch_in_batch(stage).await?;
-            stage.note_fault(
-                FaultKind::Broker,
-                "The cluster was lost, and the application was killed with it.",
-            );
-            stage.kill(&holds).await
+            (scenario.fault)(stage, &[]).await
         };
         stage.feeding(Pace::Steady, work).await?;
         stage.refresh().await
     }
 
     /// Crashes the first cluster, makes the standby writable, and starts its schema registry.
-    pub async fn fail_over(&self, source: &Cluster) -> Result<()> {
+    async fn fail_over(&self, source: &Cluster) -> Result<()> {
         self.subject.execute(source, Command::Crash { node: NodeRef::All }).await?;
         self.run(&["failover"]).await?;
         if source.registry().is_some() {
@@ -117,12 +160,12 @@ impl Rehearsal<'_> {
     }
 
     /// Stops the application in an orderly way, as the guide for a failback says.
-    pub async fn stop_application(&self, stage: &Stage<'_>) -> Result<()> {
+    async fn stop_application(&self, stage: &Stage<'_>) -> Result<()> {
         stage.application(Application::ask_to_stop);
         kills::await_stop(stage).await
     }
 
-    pub async fn fail_back(&self, source: &Cluster) -> Result<()> {
+    async fn fail_back(&self, source: &Cluster) -> Result<()> {
         for cluster in [source, self.standby] {
             self.subject.execute(cluster, Command::UndoAll { timeout_ms: None }).await?;
         }
@@ -133,7 +176,7 @@ impl Rehearsal<'_> {
 impl Crossing {
     /// Moves the history to a stage on another cluster, before that is observed. What the
     /// application had finished is no longer its responsibility.
-    pub async fn to(stage: &Stage<'_>) -> Result<Crossing> {
+    async fn to(stage: &Stage<'_>) -> Result<Crossing> {
         let mut waiting = stage.history(|history| Vec::from_iter(history.valid_from(0)));
         let mut processed = waiting.clone();
         stage
@@ -155,7 +198,7 @@ impl Crossing {
 
     /// Starts the application. It stays responsible for the records whose commit and results have
     /// both reached this cluster, because the lag has not touched those.
-    pub async fn start_application(&mut self, stage: &Stage<'_>, sentence: &str) -> Result<()> {
+    async fn start_application(&mut self, stage: &Stage<'_>, sentence: &str) -> Result<()> {
         stage.refresh().await?;
         let is_whole = |number: &mut Number| {
             stage.history(|history| {
@@ -170,25 +213,12 @@ impl Crossing {
     }
 
     /// Fails unless the other cluster has all the input.
-    pub fn ensure_complete(&self) -> Result<()> {
+    fn ensure_complete(&self) -> Result<()> {
         ensure!(
             self.lost_inputs == 0,
             "the failback has lost {}",
             plural(self.lost_inputs, "record")
         );
         Ok(())
-    }
-
-    /// What the mirror's lag has cost, once the application has caught up on the standby.
-    pub fn cost(&self, history: &History) -> String {
-        let processed = || self.processed.iter().copied();
-        let lost = processed().filter(|number| history.lacking_sink(*number).is_some()).count();
-        let repeated =
-            processed().filter(|number| history.repeating_sink(*number).is_some()).count();
-        format!(
-            "The mirror's lag, and not the application, cost this: {} never reached the standby, \
-             {lost} lost their results, and {repeated} were duplicated.",
-            plural(self.lost_inputs, "input record"),
-        )
     }
 }
