@@ -234,10 +234,6 @@ impl History {
         let times = self.current().filter_map(|number| self.committed_ms(&self.inputs[number]));
         let first_ms = times.reduce(f64::min);
         let began_ms = self.round.began_ms;
-        let mut commits = self.requests.iter().filter(|request| is_commit(request));
-        let previous = commits.rfind(|commit| commit.time_ms < began_ms);
-        self.habits.commit_interval_ms =
-            first_ms.zip(previous).map(|(first_ms, previous)| first_ms - previous.time_ms);
         self.habits.commit_delay_ms = first_ms.map(|first_ms| first_ms - began_ms);
         // One that commits after a number of records can have ended on a commit by chance.
         let had_committed = self.inputs[..self.round.first]

@@ -98,6 +98,10 @@ impl Judge {
             let case = Case::of(history, &finding);
             let cause = case.as_ref().and_then(causes::find);
             let mut story = Story::tell(history, case.as_ref());
+            let lost = case.iter().filter(|case| case.kind == FindingKind::Lost);
+            if let Some(topic) = lost.flat_map(Case::unusual_topics).next() {
+                story.ending = format!("{} Its id is in the topic {topic}.", story.ending);
+            }
             if finding.kind == FindingKind::Lost && cause.is_none() {
                 story.ending += " If it may still come, raise --wait.";
             }

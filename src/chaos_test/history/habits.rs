@@ -31,8 +31,6 @@ pub struct Habits {
     pub usual_topics: BTreeSet<String>,
     /// From the input of the round without faults until its first commit; `None` if none came.
     pub commit_delay_ms: Option<f64>,
-    /// From the commit before that one until it.
-    pub commit_interval_ms: Option<f64>,
     /// Without faults, it has also committed the last of its records.
     pub commits_everything: bool,
 }

@@ -104,6 +104,12 @@ impl<'a> Case<'a> {
         sightings.filter(move |(_, records)| records.contains(&record)).map(|(topic, _)| topic)
     }
 
+    /// Those with this record's id that the application does not write to without faults.
+    pub fn unusual_topics(&self) -> impl Iterator<Item = &'a String> {
+        self.other_topics(self.number)
+            .filter(|topic| !self.history.habits.usual_topics.contains(*topic))
+    }
+
     /// Whether the application also reads a topic.
     pub fn reads(&self, topic: &str) -> bool {
         self.history.positions.keys().any(|at| at.topic.as_str() == topic)

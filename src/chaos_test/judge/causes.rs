@@ -19,23 +19,25 @@ pub struct Cause {
     pub cure: String,
 }
 
-/// The evidence and the cure, if a rule matches.
-type Advice = Option<(String, String)>;
+/// What a rule returns if it matches.
+struct Advice {
+    evidence: String,
+    cure: String,
+}
 
 /// A cause's name, the findings that it can explain, and its rule.
-type Row = (&'static str, &'static [FindingKind], fn(&Case<'_>) -> Advice);
+type Row = (&'static str, &'static [FindingKind], fn(&Case<'_>) -> Option<Advice>);
 
 /// The first rule that matches wins, so those with more specific evidence come first.
 const RULES: &[Row] = &[
     ("starts-at-end", &[Lost], losses::starts_at_end),
-    ("detour", &[Lost], losses::detour),
     ("weak-acks", &[Lost], losses::weak_acks),
     ("commit-despite-refused-write", &[Lost], losses::commit_despite_refused_write),
     ("abort-without-rewind", &[Lost], losses::abort_without_rewind),
+    ("set-aside", &[Lost], losses::set_aside),
     ("ignored-write-error", &[Lost], losses::ignored_write_error),
     ("skipped-batch", &[Lost], losses::skipped_batch),
     ("dropped-batch", &[Lost], losses::dropped_batch),
-    ("auto-commit", &[Lost], losses::auto_commit),
     ("commit-before-result", &[Lost], losses::commit_before_result),
     ("skipped-redelivery", &[Lost], losses::skipped_redelivery),
     ("stops-at-unreadable-record", &[Stuck], standstills::unreadable_record),
@@ -52,9 +54,11 @@ const RULES: &[Row] = &[
 ];
 
 pub(super) fn find(case: &Case<'_>) -> Option<Cause> {
+    // The rules follow a record of the input, and know nothing of a copy that is read back.
+    require(case.kind != Lost || !case.unusual_topics().any(|topic| case.reads(topic)))?;
     let mut rules = RULES.iter().filter(|(_, kinds, _)| kinds.contains(&case.kind));
     rules.find_map(|(name, _, rule)| {
-        rule(case).map(|(evidence, cure)| Cause { name, evidence, cure })
+        rule(case).map(|Advice { evidence, cure }| Cause { name, evidence, cure })
     })
 }
 
@@ -63,6 +67,26 @@ fn require(condition: bool) -> Option<()> {
     condition.then_some(())
 }
 
-fn advise(evidence: impl Into<String>, cure: impl Into<String>) -> Advice {
-    Some((evidence.into(), cure.into()))
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::judge::tests::GOLDEN;
+
+    #[test]
+    fn each_cause_has_its_own_name_and_a_golden_case() {
+        let files = std::fs::read_dir(GOLDEN.directory()).unwrap();
+        let scripts = String::from_iter(
+            files.map(|file| std::fs::read_to_string(file.unwrap().path()).unwrap()),
+        );
+        for (name, ..) in RULES {
+            assert_eq!(RULES.iter().filter(|row| row.0 == *name).count(), 1, "{name}");
+            assert!(
+                scripts.contains(&format!(
+                    "
+  {name}: "
+                )),
+                "no script shows {name}"
+            );
+        }
+    }
 }

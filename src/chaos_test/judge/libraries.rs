@@ -4,18 +4,17 @@ use chaos::RequestEntry;
 
 use crate::history::History;
 
-/// A spelling is empty if the library has no such setting, or if it is the default.
+/// A spelling is empty if it is the default, needs other settings, or is unknown to some versions.
 pub struct Library {
     /// How its name begins in `ApiVersions`, or else its default client id.
     names: &'static [&'static str],
     pub all_acks: &'static str,
     pub idempotence: &'static str,
-    pub manual_commits: &'static str,
     pub from_start: &'static str,
     pub read_committed: &'static str,
 }
 
-const LIBRARIES: [Library; 5] = [
+const LIBRARIES: [Library; 6] = [
     Library {
         // The wrappers of librdkafka for .NET and JavaScript have other spellings.
         names: &[
@@ -26,15 +25,20 @@ const LIBRARIES: [Library; 5] = [
         ],
         all_acks: "acks=all",
         idempotence: "enable.idempotence=true",
-        manual_commits: "enable.auto.commit=false",
         from_start: "auto.offset.reset=earliest",
         read_committed: "isolation.level=read_committed",
     },
     Library {
-        names: &["kafka-python", "aiokafka"],
+        names: &["kafka-python"],
+        all_acks: "acks=\"all\"",
+        idempotence: "",
+        from_start: "auto_offset_reset=\"earliest\"",
+        read_committed: "",
+    },
+    Library {
+        names: &["aiokafka"],
         all_acks: "acks=\"all\"",
         idempotence: "enable_idempotence=True",
-        manual_commits: "enable_auto_commit=False",
         from_start: "auto_offset_reset=\"earliest\"",
         read_committed: "isolation_level=\"read_committed\"",
     },
@@ -42,7 +46,6 @@ const LIBRARIES: [Library; 5] = [
         names: &["kafkajs", "nestjs-consumer"],
         all_acks: "acks: -1",
         idempotence: "idempotent: true",
-        manual_commits: "autoCommit: false",
         from_start: "fromBeginning: true",
         read_committed: "readUncommitted: false",
     },
@@ -50,15 +53,13 @@ const LIBRARIES: [Library; 5] = [
         names: &["kgo"],
         all_acks: "kgo.RequiredAcks(kgo.AllISRAcks())",
         idempotence: "",
-        manual_commits: "kgo.DisableAutoCommit()",
         from_start: "kgo.ConsumeResetOffset(kgo.NewOffset().AtStart())",
         read_committed: "kgo.FetchIsolationLevel(kgo.ReadCommitted())",
     },
     Library {
         names: &["sarama"],
         all_acks: "Producer.RequiredAcks = sarama.WaitForAll",
-        idempotence: "Producer.Idempotent = true",
-        manual_commits: "Consumer.Offsets.AutoCommit.Enable = false",
+        idempotence: "",
         from_start: "Consumer.Offsets.Initial = sarama.OffsetOldest",
         read_committed: "Consumer.IsolationLevel = sarama.ReadCommitted",
     },

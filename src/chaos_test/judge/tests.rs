@@ -16,7 +16,7 @@ use crate::history::event::InputKind;
 use crate::ids::Ids;
 use crate::recorder::Recorder;
 
-const GOLDEN: Golden = Golden::of(env!("CARGO_MANIFEST_DIR"));
+pub(super) const GOLDEN: Golden = Golden::of(env!("CARGO_MANIFEST_DIR"));
 
 #[derive(Parser)]
 struct CommandLine {

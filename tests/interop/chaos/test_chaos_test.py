@@ -26,8 +26,8 @@ COUNT = (f"{sys.executable} -c 'import sqlite3, sys; database = sqlite3.connect(
 # Each variant of the service with its options, the scenario that finds its bug, and the cause.
 COMMON_BUGS = {
     "commits_first": ([], "kill-at-commit", "commit-before-result"),
-    "auto_commit": ([], "kill-before-output", "auto-commit"),
-    "worker_thread": ([], "kill-before-output", "auto-commit"),
+    "auto_commit": ([], "kill-before-output", "commit-before-result"),
+    "worker_thread": ([], "kill-before-output", "commit-before-result"),
     "ignores_delivery_errors": ([], "write-fails", "ignored-write-error"),
     "acks_1": ([], "leader-crash", "weak-acks"),
     "offsets_outside_the_transaction": (

@@ -106,8 +106,7 @@ def test_spring_service_that_does_not_wait_for_its_writes_is_found(spring):
     assert done.causes == {"commit-before-result", "ignored-write-error"}, str(done)
 
 
-@pytest.mark.parametrize(("variant", "cause"), [
-    ("commits-first", "commit-before-result"), ("auto-commit", "auto-commit")])
-def test_service_that_commits_before_its_upserts_is_found(upserts, variant, cause):
+@pytest.mark.parametrize("variant", ["commits-first", "auto-commit"])
+def test_service_that_commits_before_its_upserts_is_found(upserts, variant):
     done = upserts(variant)
-    assert (done.code, done.causes) == (2, {cause}), str(done)
+    assert (done.code, done.causes) == (2, {"commit-before-result"}), str(done)

@@ -2,7 +2,7 @@
 
 use chaos::RequestEntry;
 
-use super::{Advice, advise, require};
+use super::{Advice, require};
 use crate::history::event::Change;
 use crate::history::requests::{ended_ms, offset_in};
 use crate::judge::case::Case;
@@ -10,7 +10,7 @@ use crate::judge::libraries::spelling;
 use crate::judge::order;
 use crate::plan::Sink;
 
-pub fn not_fenced(case: &Case<'_>) -> Advice {
+pub fn not_fenced(case: &Case<'_>) -> Option<Advice> {
     let Case { history, input, .. } = case;
     let woken_ms = case.first_change_since(history.round.began_ms, &Change::Woken)?;
     let outcome_ms =
@@ -23,15 +23,16 @@ pub fn not_fenced(case: &Case<'_>) -> Advice {
             && offset_in(commit, &input.at) <= offset_in(successor, &input.at)
     })?;
     let (old, new) = (stale.transactional_id.as_ref()?, successor.transactional_id.as_ref()?);
-    advise(
-        format!(
+    let cure = "Add the offsets to the transaction with the group metadata from the time of the \
+                poll. If your library takes only the group's name, give a replacement the \
+                transactional id of the instance that it replaces.";
+    Some(Advice {
+        evidence: format!(
             "The producer {new} had committed the record. The frozen instance was not fenced, and \
              committed it again as {old}."
         ),
-        "Add the offsets to the transaction with the group metadata from the time of the poll. If \
-         your library takes only the group's name, give a replacement the transactional id of the \
-         instance that it replaces.",
-    )
+        cure: cure.to_owned(),
+    })
 }
 
 /// Whether its sink is written in transactions.
@@ -39,9 +40,16 @@ fn has_transactions(case: &Case<'_>) -> bool {
     case.writes_since(case.input.offered_ms).any(|write| write.transactional_id.is_some())
 }
 
-pub fn offsets_outside_transaction(case: &Case<'_>) -> Advice {
+/// A job with checkpoints of its own assigns its partitions itself, and a share consumer has no
+/// offsets. Neither can add them to a transaction.
+fn can_commit_in_transactions(case: &Case<'_>) -> bool {
+    case.history.has_members() && case.history.commits_offsets()
+}
+
+pub fn offsets_outside_transaction(case: &Case<'_>) -> Option<Advice> {
     let (history, at) = (case.history, &case.input.at);
     require(has_transactions(case) && !history.habits.commits_in_transactions)?;
+    require(can_commit_in_transactions(case))?;
     // An application with checkpoints of its own does not resume from its group's offsets.
     let (first_ms, last_ms) = (case.first_delivery_ms()?, case.last_delivery_ms()?);
     history.requests_since(first_ms).find(|request| {
@@ -51,11 +59,11 @@ pub fn offsets_outside_transaction(case: &Case<'_>) -> Advice {
             && offset.is_some()
             && offset <= case.input.offset
     })?;
-    advise(
-        "The results are written in transactions, but the application resumed from offsets that \
-         it commits outside them.",
-        "Add the offsets to the transaction of their results, and turn other commits off.",
-    )
+    let evidence = "The results are written in transactions, but the application resumed from \
+                    offsets that it commits outside them.";
+    let cure = "Add the offsets to the transaction of their results, and turn other commits \
+                off.";
+    Some(Advice { evidence: evidence.to_owned(), cure: cure.to_owned() })
 }
 
 /// Whether the record has more results than its deliveries explain.
@@ -65,55 +73,65 @@ fn exceeds_deliveries(case: &Case<'_>) -> Option<bool> {
     Some(results.count(case.number) as usize > expected as usize * case.deliveries.len())
 }
 
-pub fn not_idempotent(case: &Case<'_>) -> Advice {
+pub fn not_idempotent(case: &Case<'_>) -> Option<Advice> {
     require(!exceeds_deliveries(case)? && !has_transactions(case))?;
     let cure = match case.results?.sink {
+        Sink::Topic(_) if !can_commit_in_transactions(case) => return None,
         Sink::Topic(_) => "Write the results and the offsets in one transaction.",
         Sink::Command(_) => {
             "Store each result under a unique key from its record, as an upsert does."
         }
     };
-    advise("Kafka delivered the record again, as it may, and that added a result.", cure)
+    let evidence = "Kafka delivered the record again, as it may, and that added a result.";
+    Some(Advice { evidence: evidence.to_owned(), cure: cure.to_owned() })
 }
 
-pub fn retried_write(case: &Case<'_>) -> Advice {
+pub fn retried_write(case: &Case<'_>) -> Option<Advice> {
     require(exceeds_deliveries(case)? && !case.history.habits.has_producer_id)?;
     let mut writes = case.writes_since(case.first_delivery_ms()?);
     let write = writes
         .find(|write| !write.responded && write.partitions.iter().any(|entry| entry.stored))?;
     require(case.input.offered_ms >= case.history.round.began_ms)?;
-    let setting = spelling(case.history, write, |library| library.idempotence);
-    advise(
-        "A write was stored but not acknowledged, and the producer is not idempotent.",
-        format!("Make the producer idempotent{setting}, and leave the retries to it."),
-    )
+    // Libraries refuse that setting together with weaker acknowledgements.
+    let setting = match write.acks {
+        Some(-1) => spelling(case.history, write, |library| library.idempotence),
+        _ => ", let it wait for all replicas".to_owned(),
+    };
+    let evidence = "A write was stored but not acknowledged, and the producer is not \
+                    idempotent.";
+    Some(Advice {
+        evidence: evidence.to_owned(),
+        cure: format!("Make the producer idempotent{setting}, and leave the retries to it."),
+    })
 }
 
-pub fn reads_uncommitted(case: &Case<'_>) -> Advice {
+pub fn reads_uncommitted(case: &Case<'_>) -> Option<Advice> {
     let fetch = case.deliveries.iter().find(|fetch| fetch.read_committed == Some(false))?;
     let setting = spelling(case.history, fetch, |library| library.read_committed);
-    advise(
-        "The consumer's fetches also ask for the records of aborted transactions.",
-        format!("Let it read only committed records{setting}."),
-    )
+    let evidence = "The consumer's fetches also ask for the records of aborted transactions.";
+    Some(Advice {
+        evidence: evidence.to_owned(),
+        cure: format!("Let it read only committed records{setting}."),
+    })
 }
 
-pub fn detour(case: &Case<'_>) -> Advice {
+pub fn detour(case: &Case<'_>) -> Option<Advice> {
     let earlier = *order::reordered(case.history).get(&case.number)?;
     let is_detour = |topic: &&String| {
         case.reads(topic) && case.other_topics(case.number).all(|own| own != *topic)
     };
     let topic = case.other_topics(earlier).find(is_detour)?;
-    advise(
-        format!(
+    let cure = "Retry a record in its place, or hold back the later records with its key.";
+    Some(Advice {
+        evidence: format!(
             "The earlier record, {}, went through the topic {topic}.",
             case.history.inputs[earlier]
         ),
-        "Retry a record in its place, or hold back the later records with its key.",
-    )
+        cure: cure.to_owned(),
+    })
 }
 
-pub fn unordered(case: &Case<'_>) -> Advice {
+pub fn unordered(case: &Case<'_>) -> Option<Advice> {
     let history = case.history;
     let number = *order::reordered(history).get(&case.number)?;
     let earlier = &history.inputs[number];
@@ -124,13 +142,15 @@ pub fn unordered(case: &Case<'_>) -> Advice {
         case.other_topics(number).next().is_none() && delivered_ms <= case.first_delivery_ms()?,
     )?;
     let cure = "Store the results of each key one after the other, in the order of their input.";
-    advise(
-        format!("The application received {earlier} first, and no fault came between the two."),
-        match case.results?.sink {
+    Some(Advice {
+        evidence: format!(
+            "The application received {earlier} first, and no fault came between the two."
+        ),
+        cure: match case.results?.sink {
             Sink::Topic(_) => cure.to_owned(),
             Sink::Command(_) => {
                 format!("{cure} If you do, let --results print them in the stored order.")
             }
         },
-    )
+    })
 }

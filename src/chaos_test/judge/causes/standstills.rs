@@ -2,7 +2,7 @@
 
 use chaos::RequestEntry;
 
-use super::{Advice, advise, require};
+use super::{Advice, require};
 use crate::history::event::Change;
 use crate::history::requests::{ended_ms, is_acknowledged, is_commit, is_write};
 use crate::judge::case::Case;
@@ -10,7 +10,7 @@ use crate::judge::case::Case;
 /// Requests that were already on their way can follow an error for this long.
 const IN_FLIGHT_MS: f64 = 1000.0;
 
-pub fn unreadable_record(case: &Case<'_>) -> Advice {
+pub fn unreadable_record(case: &Case<'_>) -> Option<Advice> {
     let Case { history, input, .. } = case;
     let unreadable =
         history.unreadable().find(|other| other.at == input.at && other.offset < input.offset)?;
@@ -21,48 +21,61 @@ pub fn unreadable_record(case: &Case<'_>) -> Advice {
             .get(&input.at)
             .is_none_or(|last| history.inputs[*last].offset < unreadable.offset),
     )?;
-    advise(
-        format!("The application received {unreadable}, and finished nothing behind it."),
-        "Skip such records, or send them to a topic for dead letters.",
-    )
+    let cure = "Skip such records, or send them to a topic for dead letters.";
+    Some(Advice {
+        evidence: format!(
+            "The application received {unreadable}, and finished nothing behind it."
+        ),
+        cure: cure.to_owned(),
+    })
+}
+
+fn has_lived_on(case: &Case<'_>, failed: &RequestEntry) -> bool {
+    case.history.exits_since(failed.time_ms) == 0
+        && case.first_change_since(failed.time_ms, &Change::Started).is_none()
 }
 
 /// Whether the process has lived on after an error, without writing or committing anything.
 fn is_silent_after(case: &Case<'_>, failed: &RequestEntry) -> bool {
     let mut later = case.history.requests_since(ended_ms(failed) + IN_FLIGHT_MS);
-    case.history.exits_since(failed.time_ms) == 0
-        && case.first_change_since(failed.time_ms, &Change::Started).is_none()
+    has_lived_on(case, failed)
         && !later
             .any(|request| (is_write(request) || is_commit(request)) && is_acknowledged(request))
 }
 
-pub fn ignored_fencing(case: &Case<'_>) -> Advice {
+pub fn ignored_fencing(case: &Case<'_>) -> Option<Advice> {
     let mut requests = case.history.requests_since(case.history.round.began_ms);
     let fenced =
         requests.rfind(|request| request.error.as_deref() == Some("FENCED_INSTANCE_ID"))?;
-    require(case.history.exits_since(fenced.time_ms) == 0)?;
-    advise(
-        "Kafka told an instance that another had taken its place (FENCED_INSTANCE_ID), but it \
-         kept running.",
-        "Exit on a fatal error of the consumer, so that you are restarted.",
-    )
+    // An instance that wakes up and joins again fences its replacement, which the test then kills.
+    let woken_ms = case.first_change_since(case.history.round.began_ms, &Change::Woken);
+    let mut later = case.history.requests_since(fenced.time_ms.min(woken_ms.unwrap_or(f64::MAX)));
+    let has_joined = later.any(|request| request.api == "JoinGroup" && is_acknowledged(request));
+    require(has_lived_on(case, fenced) && !has_joined)?;
+    let evidence = "Kafka told an instance that another had taken its place \
+                    (FENCED_INSTANCE_ID), but it kept running.";
+    let cure = "Exit on a fatal error of the consumer, so that you are restarted.";
+    Some(Advice { evidence: evidence.to_owned(), cure: cure.to_owned() })
 }
 
-pub fn failed_write(case: &Case<'_>) -> Advice {
+pub fn failed_write(case: &Case<'_>) -> Option<Advice> {
     require(is_silent_after(case, case.refusal_since(case.history.round.began_ms)?))?;
-    advise(
-        "After Kafka had refused a write, the process lived on, but stored nothing more.",
-        "When a write fails, exit without a commit, so that you are restarted.",
-    )
+    let evidence = "After Kafka had refused a write, the process lived on, but stored nothing \
+                    more.";
+    let cure = "When a write fails, exit without a commit, so that you are restarted.";
+    Some(Advice { evidence: evidence.to_owned(), cure: cure.to_owned() })
 }
 
-pub fn failed_commit(case: &Case<'_>) -> Advice {
+pub fn failed_commit(case: &Case<'_>) -> Option<Advice> {
     let mut requests = case.history.requests_since(case.history.round.began_ms);
     let commit = requests.rfind(|request| is_commit(request))?;
     let error = commit.error.as_ref()?;
     require(is_silent_after(case, commit))?;
-    advise(
-        format!("After a failed commit ({error}), the process lived on, but did nothing more."),
-        "Catch the error and keep polling, or exit, so that you are restarted.",
-    )
+    let cure = "Catch the error and keep polling, or exit, so that you are restarted.";
+    Some(Advice {
+        evidence: format!(
+            "After a failed commit ({error}), the process lived on, but did nothing more."
+        ),
+        cure: cure.to_owned(),
+    })
 }
