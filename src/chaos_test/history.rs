@@ -117,6 +117,7 @@ impl History {
             Event::Excused(records)
             | Event::Reinstated(records)
             | Event::Lagged { processed: records, .. } => records.iter().all(exists),
+            Event::SharedLine(sink) => *sink < self.results.len(),
             _ => true,
         }
     }
@@ -166,6 +167,7 @@ impl History {
             }
             Event::Printed { record, lines } => _ = self.round.printed.insert(record, lines),
             Event::Fault { kind, .. } => _ = self.faults.insert(kind),
+            Event::SharedLine(sink) => self.results[sink].has_shared_line = true,
             Event::Blocked => self.is_blocked = true,
             Event::Ready
             | Event::MixBegan { .. }
@@ -189,6 +191,7 @@ impl History {
         let empty = |sink: &Sink| Results {
             sink: sink.clone(),
             by_record: BTreeMap::new(),
+            has_shared_line: false,
             expected: None,
         };
         self.results = plan.sinks.iter().map(empty).collect();
@@ -224,9 +227,10 @@ impl History {
     }
 
     fn learn(&mut self) {
-        // Results beyond the declared number are duplicates, even without faults.
-        let most = self.plan.results_per_record.iter().copied().max().unwrap_or(u32::MAX);
         for index in 0..self.results.len() {
+            // Results beyond the declared number are duplicates, even without faults.
+            let most =
+                self.plan.declared(&self.results[index].sink).pop_last().unwrap_or(u32::MAX);
             let counts = self.counts_by_sample(&self.results[index]).ok();
             self.results[index].expected =
                 counts.map(|counts| counts.into_iter().map(|count| count.min(most)).collect());

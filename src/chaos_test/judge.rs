@@ -86,7 +86,7 @@ impl Judge {
             result.unchecked = Some(format!(
                 "the transaction {id} is still open, and may hide results: raise --stuck-after"
             ));
-        } else if !history.has_ids() && !history.round.is_verified {
+        } else if lacks_verification(history, &findings) {
             result.unchecked = Some("--verify cannot hold after an earlier finding".to_owned());
         }
         for finding in findings {
@@ -136,6 +136,13 @@ impl Judge {
     }
 }
 
+/// Whether `--verify` has not run, and the ids have not shown a bug instead.
+fn lacks_verification(history: &History, findings: &[Finding]) -> bool {
+    let has_bug =
+        history.has_ids() && findings.iter().any(|finding| finding.is_bug(&history.plan));
+    history.plan.verify.is_some() && !history.round.is_verified && !has_bug
+}
+
 fn lag_cost(history: &History, processed: &[Number], lost_inputs: usize) -> String {
     let lost = processed.iter().filter_map(|record| history.lacking_sink(*record)).count();
     let repeated = processed.iter().filter_map(|record| history.repeating_sink(*record)).count();
@@ -162,10 +169,6 @@ fn warnings(history: &History, findings: &[Finding], scenario: &str) -> Vec<Stri
         && history.current().any(|record| history.is_given_up(record))
     {
         warnings.push(format!("In {scenario}, valid records became dead letters."));
-    }
-    if history.plan.verify.is_some() && history.is_invariant_void && !history.round.is_verified {
-        let warning = "--verify was not used again after it had failed, or after input was lost.";
-        warnings.push(warning.to_owned());
     }
     if has(FindingKind::Aborted) && !history.plan.is_exactly_once {
         let warning = "The application processes aborted input. With --guarantee exactly-once, \

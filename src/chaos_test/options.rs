@@ -8,7 +8,7 @@ use clap::builder::{PossibleValue, PossibleValuesParser};
 use humantime::parse_duration;
 use wording::remedy::shell_word;
 
-use crate::plan::{FindingKind, InputTopic, Plan, PlannedScenario, Sink};
+use crate::plan::{FanOut, FindingKind, InputTopic, Plan, PlannedScenario, Sink};
 use crate::scenarios::{self, Kind, Scenario};
 
 const HELP: &str = "\
@@ -84,9 +84,9 @@ pub struct Options {
     #[arg(long, default_value = "at-least-once", help_heading = "Results")]
     guarantee: Guarantee,
     /// How many results a record has in one place. With exactly-once, several must be declared
-    #[arg(long, value_name = "N", value_delimiter = ',', help_heading = "Results")]
-    #[arg(value_parser = clap::value_parser!(u32).range(1..))]
-    results_per_record: Vec<u32>,
+    #[arg(long, value_name = "[TOPIC=]N", value_delimiter = ',', help_heading = "Results")]
+    #[arg(value_parser = parse_fan_out)]
+    results_per_record: Vec<FanOut>,
     /// Report this finding, such as bad-record:stuck, but do not fail because of it
     #[arg(long, value_name = "SCENARIO:FINDING", value_delimiter = ',')]
     #[arg(value_parser = parse_acceptance, help_heading = "Results")]
@@ -150,6 +150,15 @@ fn scenario_names() -> PossibleValuesParser {
         .filter(|scenario| scenario.kind != Kind::Failover)
         .map(|scenario| PossibleValue::new(scenario.name).help(scenario.help))
         .into()
+}
+
+fn parse_fan_out(text: &str) -> Result<FanOut, &'static str> {
+    let (topic, count) = text.split_once('=').unzip();
+    let count = count.unwrap_or(text).parse().ok().filter(|count| *count > 0);
+    Ok(FanOut {
+        topic: topic.map(str::to_owned),
+        count: count.ok_or("write it like 2 or lines=2")?,
+    })
 }
 
 fn parse_acceptance(text: &str) -> Result<(String, FindingKind), String> {

@@ -24,7 +24,7 @@ pub struct Plan {
     pub verify: Option<String>,
     pub is_exactly_once: bool,
     pub is_ordered: bool,
-    pub results_per_record: Vec<u32>,
+    pub results_per_record: Vec<FanOut>,
     pub wait: Duration,
     pub stuck_after: Duration,
     /// In the order in which they run.
@@ -38,6 +38,14 @@ pub struct InputTopic {
     pub topic: String,
     /// The path of a file with samples.
     pub samples: Option<String>,
+}
+
+/// A number of results that one record may have in one sink.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct FanOut {
+    /// Without it, the number is for the only sink, or for the one that has no name.
+    pub topic: Option<String>,
+    pub count: u32,
 }
 
 /// A place in which the application leaves its results.
@@ -96,6 +104,13 @@ impl Plan {
              Kafka, --results COMMAND if it writes elsewhere, or --verify COMMAND"
         );
         ensure!(has_results || !self.is_ordered, "--ordered needs --output or --results");
+        for fan_out in &self.results_per_record {
+            ensure!(
+                self.sinks.iter().any(|sink| self.applies(fan_out, sink)),
+                "--results-per-record must name a topic of --output, as in TOPIC={}",
+                fan_out.count
+            );
+        }
         let mut names = BTreeSet::new();
         for topic in self.topics() {
             ensure!(names.insert(topic), "the topic '{topic}' is named twice");
@@ -103,6 +118,17 @@ impl Plan {
         ensure!(!self.scenarios.is_empty(), "--skip leaves no scenario to run");
         ensure!(!self.stuck_after.is_zero(), "--stuck-after must be longer than zero");
         Ok(())
+    }
+
+    pub fn applies(&self, fan_out: &FanOut, sink: &Sink) -> bool {
+        fan_out.topic.as_deref() == sink.topic()
+            || fan_out.topic.is_none() && self.sinks.len() == 1
+    }
+
+    /// The numbers of results that are declared for a sink.
+    pub fn declared(&self, sink: &Sink) -> BTreeSet<u32> {
+        let own = self.results_per_record.iter().filter(|fan_out| self.applies(fan_out, sink));
+        own.map(|fan_out| fan_out.count).collect()
     }
 
     pub fn input_topics(&self) -> impl Iterator<Item = &str> {

@@ -1,6 +1,7 @@
 //! Decides how far the application has got: by its results, by its commits or acknowledgements,
 //! and by where it fetches.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::history::History;
@@ -13,7 +14,7 @@ const RESULTS_MAX: u32 = 10;
 /// An application that has exited this often does not get going by a restart.
 pub const EXITS_MAX: usize = 3;
 
-/// An application that usually commits sooner than this is waited for after every fault.
+/// An application that usually commits sooner than this gets no further input to make it commit.
 const PROMPT_COMMIT: Duration = Duration::from_secs(2);
 
 /// How far the application is with the current round's input.
@@ -132,19 +133,34 @@ impl History {
             && self.commit_delay().is_some_and(|delay| delay < PROMPT_COMMIT)
     }
 
-    /// Whether this round can have ended its commits. Waiting for a rare commit takes too long to
-    /// do so after every fault.
-    pub fn must_show_commit(&self) -> bool {
-        let is_rejected = self.requests_since(self.round.began_ms).any(|request| {
-            // Every new member gets that error once.
-            let has_failed =
-                request.error.as_ref().is_some_and(|name| name != "MEMBER_ID_REQUIRED");
-            request.group.is_some() && (has_failed || request.rule.is_some())
-        });
-        self.commits_promptly() || self.commit_delay().is_some() && is_rejected
+    /// The records after the fault, in the partitions in which none of them is committed. Of an
+    /// application that usually leaves records uncommitted, a commit in any partition is enough.
+    pub fn owed_commits(&self) -> impl Iterator<Item = Number> {
+        let is_per_partition = self.habits.commits_everything && self.commits_offsets();
+        let scope = move |number: Number| is_per_partition.then_some(&self.inputs[number].at);
+        let committed = self.after_fault().filter(|number| self.is_committed(*number));
+        let settled = BTreeSet::from_iter(committed.map(scope));
+        self.after_fault().filter(move |number| !settled.contains(&scope(*number)))
     }
 
     pub fn has_committed_after_fault(&self) -> bool {
-        self.after_fault().any(|number| self.is_committed(number))
+        self.owed_commits().next().is_none()
+    }
+
+    /// Whether it has received a record of this round that it has not committed.
+    pub fn is_in_batch(&self) -> bool {
+        let open = self.current().filter(|number| !self.is_committed(*number));
+        open.map(|number| &self.inputs[number]).any(|input| {
+            self.deliveries(input).next().is_some() && self.commits_past(input).next().is_none()
+        })
+    }
+
+    /// Whether a record of this round was delivered before a time, and again after it.
+    pub fn has_redelivery_across(&self, time_ms: f64) -> bool {
+        self.current().map(|number| &self.inputs[number]).any(|input| {
+            let mut fetches = self.deliveries(input);
+            fetches.next().is_some_and(|fetch| fetch.time_ms < time_ms)
+                && fetches.any(|fetch| fetch.time_ms > time_ms)
+        })
     }
 }

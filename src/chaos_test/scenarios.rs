@@ -222,6 +222,8 @@ pub async fn catch_in_batch(stage: &Stage<'_>) -> Result<Vec<String>> {
         true = stage.await_hit(&holds, request_timeout(stage)) => {}
         delivered = await_delivery(stage, now_ms()) => delivered?,
     }
+    let is_in_batch = stage.until_history(PROOF_TIMEOUT, History::is_in_batch).await;
+    ensure!(is_in_batch, Miss::WrongMoment("it had committed all that it had received"));
     Ok(holds)
 }
 

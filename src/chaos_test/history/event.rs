@@ -113,6 +113,8 @@ pub enum Event {
         count: u32,
         first: Place,
     },
+    /// This sink has shown the ids of several records on one line.
+    SharedLine(usize),
     DeadLetter(Number),
     /// A topic that the plan does not name has these records' ids.
     Sighted {

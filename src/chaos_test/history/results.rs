@@ -12,6 +12,8 @@ use crate::plan::Sink;
 pub struct Results {
     pub sink: Sink,
     pub by_record: BTreeMap<Number, Appearances>,
+    /// Within a line, neither the number of results nor their order is known.
+    pub has_shared_line: bool,
     /// How many results each sample has in it. `None` if its results say nothing about records.
     pub expected: Option<Vec<u32>>,
 }

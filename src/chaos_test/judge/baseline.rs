@@ -7,7 +7,7 @@ use client::text::plural;
 use super::order;
 use crate::history::History;
 use crate::history::results::{Results, Unlearnable};
-use crate::plan::Sink;
+use crate::plan::{FanOut, Sink};
 
 /// Of more samples with the same number of results, the rest are only counted.
 const SAMPLES_NAMED: usize = 5;
@@ -45,24 +45,45 @@ pub(super) fn judge(history: &History) -> Baseline {
 /// A fan-out looks just like an application that writes every result twice.
 fn undeclared(history: &History, results: &Results) -> Option<String> {
     let (plan, mut counts) = (&history.plan, results.expected.iter().flatten());
-    let count = counts.find(|count| **count > 1 && !plan.results_per_record.contains(count))?;
+    let count =
+        counts.find(|count| **count > 1 && !plan.declared(&results.sink).contains(count))?;
+    let topic = results.sink.topic().filter(|_| plan.sinks.len() > 1);
+    let place = topic.map(|topic| format!("{topic}=")).unwrap_or_default();
     plan.is_exactly_once.then(|| {
         format!(
             "even without faults, a record has {count} results in {}. If those are no duplicates, \
-             declare them with --results-per-record {count}",
+             declare them with --results-per-record {place}{count}",
             results.sink
         )
     })
 }
 
+/// Says so if the plan needs to tell results apart that a sink has run together.
+pub(super) fn shared_line(history: &History) -> Option<String> {
+    let mut judged = history.results.iter().filter(|results| results.expected.is_some());
+    let sink = &judged.find(|results| results.has_shared_line)?.sink;
+    (history.plan.is_exactly_once || history.plan.is_ordered).then(|| {
+        format!(
+            "{sink} has the ids of several records on one line, which hides duplicates and \
+             their order: print one result on each line"
+        )
+    })
+}
+
 fn unfit_plan(history: &History) -> Option<String> {
-    let counts = || history.results.iter().flat_map(|results| results.expected.iter().flatten());
-    let mut declared = history.plan.results_per_record.iter();
-    if let Some(count) = declared.find(|declared| counts().all(|count| count != *declared)) {
-        let results = plural(count, "result");
+    let is_seen = |declared: &FanOut| {
+        let own =
+            history.results.iter().filter(|results| history.plan.applies(declared, &results.sink));
+        own.flat_map(|results| results.expected.iter().flatten())
+            .any(|count| *count == declared.count)
+    };
+    if let Some(unseen) =
+        history.plan.results_per_record.iter().find(|declared| !is_seen(declared))
+    {
+        let results = plural(unseen.count, "result");
         Some(format!("--results-per-record declares {results}, but no record has that number"))
     } else if history.has_ids() {
-        order::hidden(history)
+        shared_line(history).or_else(|| order::hidden(history))
     } else if history.plan.is_ordered {
         Some("--ordered cannot be checked, because no results have ids".to_owned())
     } else {

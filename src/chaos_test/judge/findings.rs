@@ -65,8 +65,8 @@ pub(super) fn find(history: &History, reported: &BTreeSet<(FindingKind, Number)>
         };
         add(FindingKind::DeadLetters, &mut history.after_fault().filter(is_refused));
     }
-    if round.is_commit_due && history.is_caught_up() && !history.has_committed_after_fault() {
-        add(FindingKind::Uncommitted, &mut history.after_fault());
+    if round.is_commit_due && history.is_caught_up() {
+        add(FindingKind::Uncommitted, &mut history.owed_commits());
     }
     let is_repeated = |record: &Number| history.repeating_sink(*record).is_some();
     add(FindingKind::Duplicated, &mut history.valid_from(0).filter(is_repeated));

@@ -68,7 +68,11 @@ pub fn hidden(history: &History) -> Option<String> {
 
 /// Why the order was asked for, but not checked.
 pub fn gap(history: &History) -> Option<String> {
-    let has_pair = sequences(history).flat_map(|(_, all)| all).any(|sequence| sequence.len() > 1);
-    let reason = "no two results of one key were in one partition, so they have no order";
-    hidden(history).or_else(|| (history.plan.is_ordered && !has_pair).then(|| reason.to_owned()))
+    let has_pair = |all: &Sequences| {
+        all.iter().flat_map(|sequence| sequence.windows(2)).any(|pair| pair[0].1 != pair[1].1)
+    };
+    hidden(history).or_else(|| {
+        let sink = &sequences(history).find(|(_, all)| !has_pair(all))?.0.sink;
+        Some(format!("no two results of one key follow each other in {sink}, so it has no order"))
+    })
 }

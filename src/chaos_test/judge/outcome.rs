@@ -3,7 +3,7 @@
 use client::text::plural;
 use serde::Serialize;
 
-use super::baseline::Baseline;
+use super::baseline::{Baseline, shared_line};
 use super::causes::Cause;
 use super::findings::Finding;
 use super::order;
@@ -146,7 +146,7 @@ impl Outcome {
                           scenarios could not run: use --skip for its scenario instead";
             Some(reason.to_owned())
         } else {
-            order::gap(history)
+            shared_line(history).or_else(|| order::gap(history))
         }
     }
 

@@ -80,6 +80,14 @@ impl Script {
                 self.add_json(json!({"fault": {"kind": kind, "sentence": sentence}}));
             }
             "never-broken" => return self.judge.outcome.never_broken.clone().unwrap() + "\n",
+            "in-batch" => return format!("{}\n", self.judge.history.is_in_batch()),
+            "redelivered-across" => {
+                return format!(
+                    "{}\n",
+                    self.judge.history.has_redelivery_across(numbers[0] as f64)
+                );
+            }
+            "event" => self.add_json(value(rest)),
             "sleep" => self.time_ms += numbers[0] as f64,
             "progress" => return format!("{:?}\n", self.judge.history.progress()),
             "verdict" => {

@@ -18,8 +18,7 @@ use crate::stage::Stage;
 /// How long the groups must have been stable before the input begins.
 const STABLE_MS: f64 = 1000.0;
 
-/// How long results that look complete must stay unchanged.
-const QUIET: Duration = Duration::from_secs(2);
+/// How long the results of the first records must stay unchanged.
 const QUIET_AFTER_WARM_UP: Duration = Duration::from_millis(500);
 
 /// The fewest records from which the results are learned, in all and for each sample.
@@ -146,7 +145,7 @@ async fn process(
     count: usize,
     has_committed: fn(&History) -> bool,
 ) -> Result<()> {
-    let (plan, samples, began_ms) = (stage.plan, stage.subject.samples.len(), now_ms());
+    let (plan, began_ms) = (stage.plan, now_ms());
     writer.write(&writer.valid(count)).await?;
     let is_over = |history: &History, quiet| {
         has_committed(history) || quiet >= plan.stuck_after || keeps_exiting(stage, began_ms)
@@ -160,14 +159,11 @@ async fn process(
     let is_over = |history: &History, quiet| {
         let learned = history.results.iter().map(|results| history.counts_by_sample(results));
         let learned: Result<Vec<_>, _> = learned.collect();
-        let has_all = |sinks: Vec<Vec<u32>>| {
-            (0..samples).all(|sample| sinks.iter().any(|counts| counts[sample] > 0))
-        };
         let needed = match history.round.first == 0 || plan.sinks.is_empty() {
             true => QUIET_AFTER_WARM_UP,
             // The run would end here, so late results get as much time as after a fault.
             false if learned.is_err() && plan.verify.is_none() => plan.wait.saturating_mul(3),
-            false if learned.is_ok_and(has_all) => QUIET.min(plan.wait),
+            // Even results that look complete can be followed by more.
             false => plan.wait,
         };
         quiet >= needed || keeps_exiting(stage, began_ms)

@@ -29,7 +29,7 @@ pub async fn after_fault(stage: &Stage<'_>) -> Result<()> {
         stage.write_probes().await?;
         settle(stage).await?;
     }
-    if stage.history(|history| history.is_caught_up() && history.must_show_commit()) {
+    if stage.history(|history| history.is_caught_up() && history.advances_offsets()) {
         await_commit(stage).await?;
     }
     if matches!(stage.history(History::progress), Progress::Missing { .. }) {
@@ -130,7 +130,11 @@ async fn await_commit(stage: &Stage<'_>) -> Result<()> {
         // Some applications commit only after a number of records.
         let commit =
             async { Ok(stage.until_history(timeout, History::has_committed_after_fault).await) };
-        stage.feeding(Pace::Steady, commit).await?;
+        stage.write_probes().await?;
+        if stage.feeding(Pace::Steady, commit).await? {
+            // The last write can have been the first to its partition.
+            stage.until_history(timeout, History::has_committed_after_fault).await;
+        }
         settle(stage).await?;
     }
     stage.record(Event::CommitAwaited);

@@ -51,6 +51,7 @@ pub async fn fail_commit(stage: &Stage<'_>) -> Result<()> {
 pub async fn freeze(stage: &Stage<'_>) -> Result<()> {
     let holds = catch_in_batch(stage).await?;
     stage.application(Application::freeze);
+    let frozen_ms = now_ms();
     stage.note_fault(FaultKind::Process, "Instance 1 was frozen, and another was started.");
     stage.expire_members().await;
     stage.release(&holds).await?;
@@ -61,6 +62,8 @@ pub async fn freeze(stage: &Stage<'_>) -> Result<()> {
     for id in outcome? {
         stage.abort_orphaned(Some(id)).await;
     }
+    let had_work = stage.history(|history| history.has_redelivery_across(frozen_ms));
+    ensure!(had_work, Miss::WrongMoment("its replacement got none of its records again"));
     Ok(())
 }
 

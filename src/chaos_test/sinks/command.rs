@@ -42,7 +42,11 @@ async fn read(stage: &Stage<'_>, sink: usize, command: &str) -> Result<()> {
     for (line, position) in finished.output.split(|byte| *byte == b'\n').zip(0..) {
         // A new row can move all others, which is worth recording only if their order matters.
         let place = (0, if stage.plan.is_ordered { position } else { 0 });
-        for record in stage.subject.ids.find([line]) {
+        let records = stage.subject.ids.find([line]);
+        if records.len() > 1 && !stage.history(|history| history.results[sink].has_shared_line) {
+            stage.record(Event::SharedLine(sink));
+        }
+        for record in records {
             changes.entry(record).or_insert((0, place)).0 += 1;
         }
     }

@@ -84,7 +84,8 @@ def test_loss_is_explained_by_the_story_of_one_record(run, tmp_path):
 def test_correct_service_passes_with_a_filter_a_fan_out_and_dead_letters(run, tmp_path):
     (tmp_path / "samples").write_text('{"id": {id}, "items": 0}\nk\t{"id": "{id}", "items": 2}\n')
     passed = run("correct_with_a_filter", "--input", "orders=samples", "--output", "invoices",
-                 "--dead-letters", "rejected", "--only", "kill-before-commit,lost-ack,bad-record")
+                 "--dead-letters", "rejected", "--wait", "2s",
+                 "--only", "kill-before-commit,lost-ack,bad-record")
     assert passed.code == 0 and set(statuses(passed).values()) == {"passed"}, str(passed)
     assert "0 to 2 results" in passed.rounds[0]["summary"]
     assert "sample 1 never has a result in invoices" in passed.verdict["learned"]
@@ -104,7 +105,8 @@ def test_service_that_does_not_run_is_not_checked(options, program, pattern, tmp
 
 @pytest.mark.parametrize("options, pattern", [
     (["--input", "orders", "--output", "misspelt", "--wait", "1s"], "no result in misspelt"),
-    pytest.param([*TOPICS, "--only", "transaction-crash"], "transaction-crash was not exercised"),
+    pytest.param([*TOPICS, "--only", "transaction-crash", "--wait", "1s"],
+                 "transaction-crash was not exercised"),
     pytest.param([*TOPICS, "--results", "echo denied; false"], "--results failed.*denied",
                  marks=pytest.mark.long),
     pytest.param([*TOPICS, "--verify", "false", "--wait", "1s"], "even without faults",
@@ -220,7 +222,7 @@ def test_stop_at_a_bad_record_passes_once_it_is_accepted(run, tmp_path):
 @pytest.mark.long
 def test_random_mix_repeats_with_its_seed_on_a_fixed_port(run):
     options = [*TOPICS, "--only", "lost-ack,commit-fails,tombstone", "--duration", "20s",
-               "--seed", "7", "--port", harness.free_ports(3)[0]]
+               "--wait", "2s", "--seed", "7", "--port", harness.free_ports(3)[0]]
     first, second = ([it["scenario"] for it in run("correct", *options).rounds] for _ in range(2))
     assert len(first) > 8 and all(one == other for one, other in zip(first, second, strict=False))
 

@@ -110,6 +110,17 @@ def test_several_results_must_be_declared_under_exactly_once(run, declared, code
     assert (done.code, done.causes) == (code, set()), str(done)
 
 
+def test_second_result_within_the_wait_is_learned(run):
+    done = run("writes_again_later", "tombstone", *OUTPUT)
+    assert done.verdict["learned"] == ["each record has 2 results in invoices"], str(done)
+
+
+def test_results_on_one_line_are_not_checked_for_duplicates(run):
+    option, command = rows("rowid")
+    done = run("inserts", "tombstone", option, f"{command} | xargs", *EXACTLY_ONCE, *IMPATIENT)
+    assert done.code == 1 and "on one line" in done.verdict["summary"], str(done)
+
+
 def test_service_without_commits_has_lost_what_it_has_fetched_past(run):
     found = run("never_commits", "kill-before-output,tombstone", *OUTPUT, *IMPATIENT)
     assert (found.findings, found.causes) == (["kill-before-output:lost"], set()), str(found)

@@ -183,6 +183,14 @@ def writes_twice():
         commit(consumer)
 
 
+def writes_again_later():
+    consumer, invoices, later = subscribe(), Invoices(), Invoices()
+    for orders in batches(consumer):
+        invoices.store(orders)
+        threading.Timer(4, later.store, [orders]).start()
+        commit(consumer)
+
+
 def inserts(step=1):
     consumer, database = subscribe(), sqlite3.connect("bills.db", timeout=30)
     database.execute(f"create table if not exists bills (id {'unique' if IS_CURED else ''})")
