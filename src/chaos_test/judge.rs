@@ -32,6 +32,8 @@ pub struct Judge {
     /// The scenario that is running.
     current: Option<ScenarioResult>,
     reported: BTreeSet<(FindingKind, Number)>,
+    /// What the round without faults has already shown.
+    without_faults: Vec<Finding>,
 }
 
 impl Judge {
@@ -47,7 +49,15 @@ impl Judge {
     pub fn append(&mut self, entry: &Entry) {
         self.history.append(entry);
         match (&entry.event, &mut self.current) {
-            (Event::Learned, _) => self.outcome.baseline = baseline::judge(&self.history),
+            (Event::Learned, _) => {
+                self.outcome.baseline = baseline::judge(&self.history);
+                self.without_faults = self.bugs();
+                // The others can still go away by waiting.
+                self.without_faults.retain(|bug| {
+                    matches!(bug.kind, FindingKind::Duplicated | FindingKind::Reordered)
+                });
+            }
+            (Event::Instance { .. }, _) => self.withdraw_late(),
             (Event::ScenarioBegan(name), current) => {
                 let mut planned = self.history.plan.scenarios.iter();
                 let planned = planned.find(|scenario| scenario.name == *name);
@@ -65,6 +75,7 @@ impl Judge {
                 // A bug that was found stands, even if its scenario was cut short.
                 current.take_if(|result| result.failures.is_empty());
                 self.end_scenario(entry.time_ms);
+                self.withdraw_late();
                 self.look_again();
                 self.outcome.conclude(&self.history, error.clone());
             }
@@ -73,12 +84,31 @@ impl Judge {
     }
 
     /// What would be found if the round ended now, worst first. No record is reported twice.
-    pub fn findings(&self) -> Vec<Finding> {
+    fn findings(&self) -> Vec<Finding> {
         findings::find(&self.history, &self.reported)
     }
 
+    /// Those of them that would fail the round, or be accepted.
+    pub fn bugs(&self) -> Vec<Finding> {
+        let is_new =
+            |finding: &Finding| finding.is_bug(&self.history.plan) && !self.is_known(finding.kind);
+        self.findings().into_iter().filter(is_new).collect()
+    }
+
+    /// Whether this needs no fault, and has already failed the run.
+    fn is_known(&self, kind: FindingKind) -> bool {
+        let mut failures = self.outcome.scenarios.iter().flat_map(|result| &result.failures);
+        self.without_faults.iter().any(|bug| bug.kind == kind)
+            && failures.any(|failure| failure.finding.kind == kind && !failure.is_accepted)
+    }
+
+    /// Whether a bug has hit the current round's own records.
+    pub fn is_failing(&self) -> bool {
+        self.bugs().iter().any(|bug| bug.records.last() >= Some(&self.history.round.first))
+    }
+
     fn end_round(&mut self) {
-        let (findings, history) = (self.findings(), &self.history);
+        let (findings, bugs, history) = (self.findings(), self.bugs(), &self.history);
         let Some(result) = &mut self.current else { return };
         result.records += history.current().count();
         result.warnings.extend(warnings(history, &findings, &result.scenario.name));
@@ -91,7 +121,7 @@ impl Judge {
         }
         for finding in findings {
             self.reported.extend(finding.records.iter().map(|record| (finding.kind, *record)));
-            if !finding.is_bug(&history.plan) {
+            if !bugs.contains(&finding) {
                 result.tolerated.push(finding.summary());
                 continue;
             }
@@ -105,8 +135,11 @@ impl Judge {
             if finding.kind == FindingKind::Lost && cause.is_none() {
                 story.ending += " If it may still come, raise --wait.";
             }
+            if self.without_faults.iter().any(|bug| bug.kind == finding.kind) {
+                story.ending += " That also happens without faults.";
+            }
             let is_accepted = result.scenario.accepted.contains(&finding.kind);
-            result.failures.push(Failure { finding, is_accepted, story, cause });
+            result.failures.push(Failure { finding, is_accepted, is_final: false, story, cause });
         }
     }
 
@@ -115,7 +148,21 @@ impl Judge {
         self.outcome.scenarios.extend(ended);
     }
 
-    /// A result that has come after its round has also come after the restart that followed it.
+    /// Withdraws the losses whose results have all come before any restart.
+    fn withdraw_late(&mut self) {
+        let is_late = |Failure { finding, is_final, .. }: &mut Failure| {
+            !std::mem::replace(is_final, true)
+                && finding.kind == FindingKind::Lost
+                && finding.records.iter().all(|record| self.history.has_results(*record))
+        };
+        for result in self.outcome.scenarios.iter_mut().chain(&mut self.current) {
+            for late in result.failures.extract_if(.., is_late) {
+                result.warnings.push(lateness(&result.scenario.name, late.finding.records.len()));
+            }
+        }
+    }
+
+    /// Corrects the stories of the remaining losses whose results have come after all.
     fn look_again(&mut self) {
         let history = &self.history;
         for ScenarioResult { failures, ended_ms, .. } in &mut self.outcome.scenarios {
@@ -124,7 +171,10 @@ impl Judge {
                     continue;
                 }
                 let mut deliveries = history.deliveries(&history.inputs[finding.records[0]]);
-                if deliveries.any(|fetch| fetch.time_ms > *ended_ms) {
+                if !finding.records.iter().all(|record| history.has_results(*record)) {
+                    story.ending = "Its result came later, but others never did.".to_owned();
+                    cause.take_if(|_| deliveries.all(|fetch| fetch.time_ms <= *ended_ms));
+                } else if deliveries.any(|fetch| fetch.time_ms > *ended_ms) {
                     story.ending = format!("{AFTER_RESTART}, which then read the record again.");
                 } else {
                     // The application had kept the record somewhere, which no cause allows for.
@@ -153,17 +203,21 @@ fn lag_cost(history: &History, processed: &[Number], lost_inputs: usize) -> Stri
     )
 }
 
+fn lateness(scenario: &str, records: usize) -> String {
+    format!(
+        "In {scenario}, the results of {} came later than --wait allows. Raise it, so that such \
+         records do not count as lost.",
+        plural(records, "record")
+    )
+}
+
 /// What deserves a look in a round, but does not fail it.
 fn warnings(history: &History, findings: &[Finding], scenario: &str) -> Vec<String> {
     let has = |kind| findings.iter().any(|finding| finding.kind == kind);
     let mut warnings = Vec::new();
     let late = history.round.overdue.iter().filter(|record| history.has_results(**record));
     if let count @ 1.. = late.count() {
-        warnings.push(format!(
-            "In {scenario}, the results of {} came later than --wait allows. Raise it, so that \
-             such records do not count as lost.",
-            plural(count, "record")
-        ));
+        warnings.push(lateness(scenario, count));
     }
     if !has(FindingKind::DeadLetters)
         && history.current().any(|record| history.is_given_up(record))

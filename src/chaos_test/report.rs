@@ -137,7 +137,8 @@ fn ending_text(outcome: &Outcome, files: Option<(&str, &Path)>) -> String {
 
 /// The lines that explain a failure.
 fn details(result: &ScenarioResult, failure: &Failure) -> Vec<String> {
-    let (name, Failure { finding, story, cause, is_accepted }) = (&result.scenario.name, failure);
+    let (name, Failure { finding, story, cause, is_accepted, .. }) =
+        (&result.scenario.name, failure);
     let accepted = if *is_accepted { " (accepted)" } else { "" };
     let mut lines = vec![format!("In {name}, {}{accepted}:", finding.summary())];
     lines.extend(story.lines().iter().map(|line| format!("  {line}")));

@@ -103,7 +103,7 @@ async fn all_rounds(
         for scenario in &chosen {
             Box::pin(rounds::run(&stage, scenario)).await?;
         }
-        let Some(duration) = plan.duration else { return Ok(()) };
+        let Some(duration) = plan.duration else { return stage.refresh().await };
         let seed = plan.seed.unwrap_or_else(|| RandomState::new().hash_one(0) % 1_000_000);
         stage.record(Event::MixBegan { seed });
         // What has had no moment will have none.
@@ -116,7 +116,7 @@ async fn all_rounds(
             }
             Box::pin(rounds::run(&stage, chosen[choose(chosen.len(), seed, turn)])).await?;
         }
-        Ok(())
+        stage.refresh().await
     };
     observation::observing(&stage, ordinary).await?;
     let Some((scenario, standby)) = scenarios::failover(plan).zip(standby) else { return Ok(()) };

@@ -36,7 +36,7 @@ pub struct ScenarioResult {
     /// Why it could not be judged.
     pub unchecked: Option<String>,
     pub failures: Vec<Failure>,
-    /// Findings that the guarantee allows, such as duplicates.
+    /// Findings that the guarantee allows, such as duplicates, or that need no fault.
     pub tolerated: Vec<String>,
     pub warnings: Vec<String>,
     /// For a failover, what is not the application's fault.
@@ -48,6 +48,8 @@ pub struct ScenarioResult {
 pub struct Failure {
     pub finding: Finding,
     pub is_accepted: bool,
+    /// The application has been restarted since, so no late result withdraws it.
+    pub is_final: bool,
     pub story: Story,
     pub cause: Option<Cause>,
 }

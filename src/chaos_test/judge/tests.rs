@@ -88,6 +88,7 @@ impl Script {
                 );
             }
             "event" => self.add_json(value(rest)),
+            "failing" => return format!("{}\n", self.judge.is_failing()),
             "sleep" => self.time_ms += numbers[0] as f64,
             "progress" => return format!("{:?}\n", self.judge.history.progress()),
             "verdict" => {

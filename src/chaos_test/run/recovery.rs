@@ -27,12 +27,19 @@ pub async fn restart(stage: &Stage<'_>) -> Result<()> {
     stage.record(Event::FaultEnded);
     stage.write_probes().await?;
     settling::settle(stage).await?;
-    if is_behind() {
+    if is_behind() || Box::pin(keeps_failing(stage)).await? {
         stage.record(Event::Blocked);
     }
     // What these steps have done to the records or to the invariant is no new finding.
     stage.record(Event::Excused(stage.history(|history| history.valid_from(0).collect())));
     verification::run(stage).await
+}
+
+/// The restart itself can cause the bug again, which the next scenario would then be blamed for.
+async fn keeps_failing(stage: &Stage<'_>) -> Result<bool> {
+    stage.begin_round();
+    settling::after_fault(stage).await?;
+    Ok(stage.subject.recorder.judge().is_failing())
 }
 
 async fn await_work(stage: &Stage<'_>) {

@@ -39,9 +39,8 @@ pub async fn begin(stage: &Stage<'_>, scenario: &Scenario) -> Result<bool> {
         Box::pin(recovery::restart(stage)).await?;
     }
     stage.record(Event::ScenarioBegan(scenario.name.to_owned()));
-    let blocked = stage
-        .history(|history| history.is_blocked)
-        .then_some("it cannot get past an earlier record");
+    let blocked =
+        stage.history(|history| history.is_blocked).then_some("it still fails after a restart");
     match obstacle.or(blocked) {
         Some(reason) => stage.record(Event::Missed(reason.to_owned())),
         None => stage.begin_round(),
@@ -58,10 +57,7 @@ pub async fn conclude(stage: &Stage<'_>) -> Result<()> {
     if !is_hidden && stage.history(History::progress) != Progress::Behind {
         verification::run(stage).await?;
     }
-    let bugs = || {
-        let findings = stage.subject.recorder.judge().findings().into_iter();
-        Vec::from_iter(findings.filter(|finding| finding.is_bug(stage.plan)))
-    };
+    let bugs = || stage.subject.recorder.judge().bugs();
     if !bugs().is_empty() {
         search_other_topics(stage).await;
     }

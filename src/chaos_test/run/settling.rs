@@ -9,7 +9,6 @@ use client::wait::Wait;
 use crate::history::History;
 use crate::history::event::Event;
 use crate::inputs::topic::Pace;
-use crate::judge::outcome::Status;
 use crate::plan::Plan;
 use crate::progress::Progress;
 use crate::stage::Stage;
@@ -143,12 +142,9 @@ async fn await_commit(stage: &Stage<'_>) -> Result<()> {
 }
 
 /// After the restart that follows a finding, a late result could not be told from a recovered one.
-/// Once the run has failed in any case, that is not worth the time.
 async fn await_late_results(stage: &Stage<'_>) -> Result<()> {
     stage.record(Event::WaitEnded);
-    if stage.subject.recorder.judge().outcome().count(Status::Failed) == 0 {
-        let timeout = stage.plan.wait.saturating_mul(2);
-        stage.watch_progress(|history, quiet| history.is_caught_up() || quiet >= timeout).await;
-    }
+    let timeout = stage.plan.wait.saturating_mul(2);
+    stage.watch_progress(|history, quiet| history.is_caught_up() || quiet >= timeout).await;
     stage.refresh().await
 }

@@ -93,8 +93,8 @@ def test_bug_is_not_charged_to_later_scenarios(run, variant, scenario, finding):
 
 
 def test_service_that_keeps_rejecting_valid_records_fails(run):
-    found = run("rejects_everything_after_a_restart", "kill-at-commit", *OUTPUT, *IMPATIENT,
-                "--dead-letters", "rejected")
+    found = run("rejects_everything_after_a_restart", "kill-at-commit,lost-ack", *OUTPUT,
+                *IMPATIENT, "--dead-letters", "rejected")
     assert (found.code, found.findings) == (2, ["kill-at-commit:dead-letters"]), str(found)
 
 

@@ -34,7 +34,7 @@ class Run:
         return "\n".join(map(json.dumps, [*self.rounds, self.verdict]))
 
 
-def run(*options, command, timeout=600, cwd=None):
+def run(*options, command, timeout=900, cwd=None):
     """Tests the application that the list `command` starts."""
     line = [harness.heliograph_binary().resolve(), "chaos", "test", "--json", *options,
             "--", *command]
