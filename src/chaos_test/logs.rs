@@ -15,8 +15,8 @@ const MARK: &str = "--- heliograph:";
 const SEARCHED_BYTES: u64 = 64 << 20;
 const TAIL_BYTES: u64 = 64 << 10;
 
-/// How many lines with a record's id are quoted.
-const ID_LINES_MAX: usize = 3;
+/// How many lines about a record are quoted.
+const QUOTED_LINES_MAX: usize = 3;
 
 const ERROR_WORDS: [&str; 6] = ["error", "exception", "fatal", "panic", "fail", "cannot"];
 
@@ -59,13 +59,15 @@ impl Logs {
 
     /// What the instances have printed about a record in this round, or else their first error.
     pub fn about(&self, id: &str) -> Vec<String> {
-        let lines = || {
-            self.round_starts.iter().flat_map(|(instance, start)| self.lines(*instance, *start))
-        };
-        let mut found =
-            Vec::from_iter(lines().filter(|line| line.contains(id)).take(ID_LINES_MAX));
+        let logs =
+            || self.round_starts.iter().map(|(instance, start)| self.lines(*instance, *start));
+        let mut found = Vec::from_iter(
+            logs().flatten().filter(|line| line.contains(id)).take(QUOTED_LINES_MAX),
+        );
         if found.is_empty() {
-            found.extend(lines().find(|line| is_error(line)));
+            // Nothing shows which instance has printed its error first.
+            let errors = logs().filter_map(|mut log| log.find(|line| is_error(line)));
+            found.extend(errors.take(QUOTED_LINES_MAX));
         }
         found.iter().map(|line| quoted(line)).collect()
     }
@@ -115,5 +117,7 @@ mod tests {
         writeln!(logs.open(2).unwrap(), "skipping 4711").unwrap();
         assert_eq!(logs.about("4711"), ["| skipping 4711"]);
         assert_eq!(logs.about("4712"), ["| ValueError: no id"]);
+        writeln!(logs.open(2).unwrap(), "fatal: fenced").unwrap();
+        assert_eq!(logs.about("4712"), ["| ValueError: no id", "| fatal: fenced"]);
     }
 }
