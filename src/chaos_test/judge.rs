@@ -158,6 +158,10 @@ impl Judge {
         for result in self.outcome.scenarios.iter_mut().chain(&mut self.current) {
             for late in result.failures.extract_if(.., is_late) {
                 result.warnings.push(lateness(&result.scenario.name, late.finding.records.len()));
+                if self.history.plan.verify.is_some() {
+                    let reason = "results came too late for --verify: raise --wait";
+                    result.unchecked = Some(reason.to_owned());
+                }
             }
         }
     }

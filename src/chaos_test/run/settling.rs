@@ -28,10 +28,9 @@ pub async fn after_fault(stage: &Stage<'_>) -> Result<()> {
         stage.write_probes().await?;
         settle(stage).await?;
     }
+    await_late_results(stage).await?;
     if stage.history(|history| history.is_caught_up() && history.advances_offsets()) {
         await_commit(stage).await?;
-    }
-    if matches!(stage.history(History::progress), Progress::Missing { .. }) {
         await_late_results(stage).await?;
     }
     Ok(())
@@ -143,6 +142,9 @@ async fn await_commit(stage: &Stage<'_>) -> Result<()> {
 
 /// After the restart that follows a finding, a late result could not be told from a recovered one.
 async fn await_late_results(stage: &Stage<'_>) -> Result<()> {
+    if !matches!(stage.history(History::progress), Progress::Missing { .. }) {
+        return Ok(());
+    }
     stage.record(Event::WaitEnded);
     let timeout = stage.plan.wait.saturating_mul(2);
     stage.watch_progress(|history, quiet| history.is_caught_up() || quiet >= timeout).await;
