@@ -54,8 +54,15 @@ pub async fn freeze(stage: &Stage<'_>) -> Result<()> {
     let frozen_ms = now_ms();
     stage.note_fault(FaultKind::Process, "Instance 1 was frozen, and another was started.");
     stage.expire_members().await;
-    stage.release(&holds).await?;
     stage.application(Application::add_instance);
+    // A held commit must meet the successor. An empty group would merely ask it to join again.
+    let is_decided = |history: &History| {
+        let has_successor =
+            history.requests_since(frozen_ms).any(|request| request.api == "OffsetFetch");
+        holds.is_empty() || has_successor || history.exits_since(frozen_ms) > 0
+    };
+    stage.until_history(stage.plan.stuck_after, is_decided).await;
+    stage.release(&holds).await?;
     let outcome = Box::pin(replace_and_wake(stage)).await;
     stage.application(Application::remove_instance);
     stage.has_dead_members.set(true);

@@ -32,7 +32,7 @@ pub fn unreadable_record(case: &Case<'_>) -> Option<Advice> {
 
 fn has_lived_on(case: &Case<'_>, failed: &RequestEntry) -> bool {
     case.history.exits_since(failed.time_ms) == 0
-        && case.first_change_since(failed.time_ms, &Change::Started).is_none()
+        && case.first_change_since(ended_ms(failed), &Change::Started).is_none()
 }
 
 /// Whether the process has lived on after an error, without writing or committing anything.
@@ -49,7 +49,8 @@ pub fn ignored_fencing(case: &Case<'_>) -> Option<Advice> {
         requests.rfind(|request| request.error.as_deref() == Some("FENCED_INSTANCE_ID"))?;
     // An instance that wakes up and joins again fences its replacement, which the test then kills.
     let woken_ms = case.first_change_since(case.history.round.began_ms, &Change::Woken);
-    let mut later = case.history.requests_since(fenced.time_ms.min(woken_ms.unwrap_or(f64::MAX)));
+    let mut later =
+        case.history.requests_since(ended_ms(fenced).min(woken_ms.unwrap_or(f64::MAX)));
     let has_joined = later.any(|request| request.api == "JoinGroup" && is_acknowledged(request));
     require(has_lived_on(case, fenced) && !has_joined)?;
     let evidence = "Kafka told an instance that another had taken its place \
