@@ -101,6 +101,11 @@ const TESTED_ELSEWHERE: &[(&str, &str, &str)] = &[
         "outdated_copy_with_records_that_the_source_lost_is_not_emptied",
     ),
     (
+        "no-offset-to-repeat-from",
+        "sim/mirroring/backfill/repetitions.rs",
+        "transaction_is_not_left_out_while_kafka_has_no_offset_from_which_to_repeat_it",
+    ),
+    (
         "source-below-min-isr",
         "interop/mirroring/test_cutover.py",
         "test_drain_fails_at_once_below_the_minimum_isr",

@@ -281,6 +281,10 @@ fn transaction_is_not_left_out_while_kafka_has_no_offset_from_which_to_repeat_it
         let request = DeleteGroupsRequest { groups_names: vec![MOVING.1.to_owned()] };
         let _: DeleteGroupsResponse = story.pair.source.call_any(request).await.unwrap();
         story.expect_refusal("--offsets kafka", "no-offset-to-repeat-from").await;
+        // The refusal advises `kafka-consumer-groups --reset-offsets`, which sends this request.
+        story.pair.source.commit_for(MOVING.1, 0, 2).await;
+        story.fail_back("--offsets kafka").await;
+        story.check(&[21, 13], 2).await;
     });
 }
 
