@@ -80,13 +80,7 @@ mod tests {
         );
         for (name, ..) in RULES {
             assert_eq!(RULES.iter().filter(|row| row.0 == *name).count(), 1, "{name}");
-            assert!(
-                scripts.contains(&format!(
-                    "
-  {name}: "
-                )),
-                "no script shows {name}"
-            );
+            assert!(scripts.contains(&format!("\n  {name}: ")), "no script shows {name}");
         }
     }
 }
