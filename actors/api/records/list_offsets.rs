@@ -139,6 +139,8 @@ async fn find(
     let found = serving_replica(running, &image, id, current, replicas)?;
     let ServingReplica { handle, view, serving } = found;
     let lacks_tail = handle.shared().awaits_lost_tail(&image, &view);
+    // During a truncation, the last stable offset falls to the log's start for a moment.
+    let is_unstable = up_to == ReadUpTo::LastStable && handle.shared().is_truncating();
     let broker = &context.broker;
     let found = lookup(context, &view, partition.timestamp, up_to).await;
     let found = found.map_err(|error| {
@@ -151,7 +153,8 @@ async fn find(
         return Err(ErrorCode::NotLeaderOrFollower);
     }
     let near_end = found.is_none() || partition.timestamp == LATEST;
-    if near_end && up_to != ReadUpTo::LogEnd && (lacks_tail || view.is_behind_its_takeover()) {
+    let is_end_unknown = lacks_tail || is_unstable || view.is_behind_its_takeover();
+    if near_end && up_to != ReadUpTo::LogEnd && is_end_unknown {
         return Err(if context.version >= NOT_AVAILABLE_FROM {
             ErrorCode::OffsetNotAvailable
         } else {
