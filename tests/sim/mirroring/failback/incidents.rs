@@ -73,9 +73,12 @@ impl Story {
         }
     }
 
-    /// Keeps the applications stopped once the last run has asked for that.
+    /// Keeps the applications stopped once the last run has asked for that, or has sent them to
+    /// Kafka because nobody had used the standby.
     pub fn note_pause(&mut self) {
-        self.is_paused |= self.laptops.last().unwrap().has_shown(STOP_APPLICATIONS);
+        let laptop = self.laptops.last().unwrap();
+        self.is_paused |=
+            laptop.has_shown(STOP_APPLICATIONS) || laptop.has_shown(START_APPLICATIONS);
     }
 
     pub fn is_kafka_lost(&self) -> bool {
