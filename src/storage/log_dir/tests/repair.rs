@@ -274,10 +274,13 @@ fn flipped_bit_in_a_header_is_noticed_wherever_a_read_begins() {
             read(0, if has_hint { damaged * size } else { usize::MAX }).unwrap();
             flip_bits(&bench, 0, (damaged * size) as u64 + byte, 1 << bit);
             let case = format!("batch {damaged}, byte {byte}, bit {bit}");
-            let before = read(bases[0], usize::MAX).map(|served| served.next_offset.0);
-            assert_eq!(before, Ok(bases[damaged]), "{case}");
             for offset in bases[damaged]..bases[damaged] + 3 {
                 assert!(read(offset, 1).is_err_and(|error| error.is_damage()), "{case}");
+            }
+            // The first batch follows a gap. If the second overlaps it, either may have moved.
+            if damaged > 1 {
+                let before = read(bases[0], usize::MAX).map(|served| served.next_offset.0);
+                assert_eq!(before, Ok(bases[damaged]), "{case}");
             }
             for (first, bytes_max) in
                 (0..bases.len()).flat_map(|at| [(at, 2 * size), (at, 1 << 20)])
