@@ -376,6 +376,17 @@ impl RecordBatch {
         Ok(RecordBatch { header, bytes })
     }
 
+    /// Takes `bytes` for one batch whatever its length field and its magic say, and corrects these
+    /// two in a copy. Returns `None` if the bytes are too few or too many for a batch.
+    #[must_use]
+    pub fn parse_ignoring_prefix(bytes: &[u8]) -> Option<RecordBatch> {
+        let stored = BatchHeader::from_bytes(bytes.first_chunk()?);
+        let batch_length = i32::try_from(bytes.len() - LOG_OVERHEAD_BYTES).ok()?;
+        let header = BatchHeader { batch_length, ..stored };
+        let bytes = [&header.to_bytes(), &bytes[HEADER_BYTES..]].concat();
+        Some(RecordBatch { header, bytes: bytes.into() })
+    }
+
     /// Compares the checksum with the bytes. Reads all of them.
     pub fn verify_crc(&self) -> Result<(), Error> {
         let computed = crc32c(&self.bytes[ATTRIBUTES_AT..]);
@@ -565,6 +576,31 @@ fn check_magic(bytes: &[u8]) -> Result<(), Error> {
 pub fn crc32c(bytes: &[u8]) -> u32 {
     let checksum = crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, bytes);
     u32::try_from(checksum).expect("a CRC of 32 bits fits")
+}
+
+/// The checksum of a batch whose records are added a few bytes at a time.
+pub struct RunningChecksum(crc_fast::Digest);
+
+impl RunningChecksum {
+    /// The checksum of a batch with this header and no records yet.
+    #[must_use]
+    pub fn after(header: &BatchHeader) -> RunningChecksum {
+        let mut checksum =
+            RunningChecksum(crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi));
+        checksum.add(&header.to_bytes()[ATTRIBUTES_AT..]);
+        checksum
+    }
+
+    /// Adds the next bytes of the records.
+    pub fn add(&mut self, bytes: &[u8]) {
+        self.0.update(bytes);
+    }
+
+    /// The checksum if the batch ends here.
+    #[must_use]
+    pub fn value(&self) -> u32 {
+        u32::try_from(self.0.finalize()).expect("a CRC of 32 bits fits")
+    }
 }
 
 fn field<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {

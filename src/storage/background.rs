@@ -19,11 +19,13 @@ use crate::compaction::{CompactionJob, CompactionOutcome};
 use crate::error::Error;
 use crate::hard_links;
 use crate::open_files::Files;
+use crate::partition_log::repair::job::{RepairJob, RepairStep};
 use crate::partition_log::seed::{SeedJob, SeedOutcome};
 use crate::partition_log::{Recovery, RecoveryOutcome};
 use crate::pending_write::PendingWrite;
 use crate::sealed_segments::{SyncJob, SyncOutcome};
 use crate::segment::Segment;
+use crate::set_aside::review::Review;
 
 /// Work that would take the writer too long.
 pub(crate) enum Job {
@@ -41,6 +43,10 @@ pub(crate) enum Job {
     Seed(Box<SeedJob>),
     /// Replace a shared file with a copy, in the log of this slot.
     Unshare(usize, Arc<Segment>, Arc<Mutex<()>>),
+    /// Prepare the next step of a repair.
+    Repair(Box<RepairJob>),
+    /// Remove the files that a log has set aside and no longer needs.
+    ReviewSetAside(Review),
     /// Write the checkpoint files.
     Checkpoint(Arc<SharedCheckpoints>),
     /// Remove a file that no log uses.
@@ -57,6 +63,7 @@ pub(crate) enum Outcome {
     Recovered(Box<RecoveryOutcome>),
     Compacted(Box<CompactionOutcome>),
     Seeded(Box<SeedOutcome>),
+    RepairPrepared(Box<RepairJob>, Result<RepairStep, Error>),
     /// The swap in the log of this slot has ended.
     Swapped(usize),
     /// Another writer's compaction has ended, and this writer is next.
@@ -89,6 +96,11 @@ impl Job {
                 }
                 return Some(Outcome::Swapped(slot));
             }
+            Job::Repair(mut job) => {
+                let step = job.prepare_step(files);
+                return Some(Outcome::RepairPrepared(job, step));
+            }
+            Job::ReviewSetAside(review) => review.run(files),
             Job::Checkpoint(checkpoints) => {
                 // Writers that publish during the first write start no job of their own.
                 let write = || checkpoints.write(&files.disk);
@@ -106,12 +118,14 @@ impl Job {
         match self {
             Job::Copy(..) => ThreadKind::Copy,
             Job::Sync(_) => ThreadKind::Sync,
-            Job::Recover(_) | Job::Unshare(..) => ThreadKind::Recover,
+            Job::Recover(_) | Job::Unshare(..) | Job::Repair(_) => ThreadKind::Recover,
             Job::Seed(_) => ThreadKind::Seed,
             Job::Compact(job) => ThreadKind::Compact(job.thread),
             Job::AwaitSwap(..) => ThreadKind::AwaitSwap,
             Job::Checkpoint(..) => ThreadKind::Checkpoint,
-            Job::RemoveFile(_) | Job::RemoveDirectory(_) => ThreadKind::Remove,
+            Job::RemoveFile(_) | Job::RemoveDirectory(_) | Job::ReviewSetAside(_) => {
+                ThreadKind::Remove
+            }
         }
     }
 }

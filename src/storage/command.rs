@@ -13,6 +13,7 @@ use crate::config::{CleanupConfig, LogConfig};
 use crate::error::Error;
 use crate::lease::{Append, Appended, Follows, Lease, Lineage, OldLogFate, Reply, Truncated};
 use crate::log_id::LogId;
+use crate::partition_log::repair::RepairPlan;
 
 /// The arguments of [`Command::Lease`].
 pub(crate) struct LeaseRequest {
@@ -37,6 +38,8 @@ pub(crate) enum Command {
     Reset { lease: Lease, start: Offset, follows: Follows, reply: Reply<Truncated> },
     /// Remove a follower's damaged segments and those after them, to copy them again.
     DropDamaged { lease: Lease, from: Offset, reply: Reply<Truncated> },
+    /// Replace a log's damaged batches.
+    Repair { lease: Lease, plan: Box<RepairPlan>, reply: Reply<()> },
     /// Raise the log's start.
     SetLogStart { lease: Lease, start: Offset, reply: Reply<Offset> },
     /// Start a new leader epoch at the log's end.
@@ -118,6 +121,7 @@ impl QueueState {
             | Command::Truncate { .. }
             | Command::Reset { .. }
             | Command::DropDamaged { .. }
+            | Command::Repair { .. }
             | Command::SetLogStart { .. }
             | Command::StartLeaderEpoch { .. }
             | Command::SetAside { .. }
@@ -194,6 +198,7 @@ impl Command {
             | Command::Truncate { .. }
             | Command::Reset { .. }
             | Command::DropDamaged { .. }
+            | Command::Repair { .. }
             | Command::SetLogStart { .. }
             | Command::StartLeaderEpoch { .. }
             | Command::Done(_)
@@ -217,6 +222,7 @@ impl Command {
             | Command::Truncate { lease, .. }
             | Command::Reset { lease, .. }
             | Command::DropDamaged { lease, .. }
+            | Command::Repair { lease, .. }
             | Command::SetLogStart { lease, .. }
             | Command::StartLeaderEpoch { lease, .. } => Some(lease),
             Command::Lease(_)
@@ -260,6 +266,7 @@ impl Command {
             Command::SetLogStart { reply, .. } | Command::Sync { reply, .. } => reply(Err(error)),
             Command::Configure { reply, .. }
             | Command::Settle { reply, .. }
+            | Command::Repair { reply, .. }
             | Command::StartLeaderEpoch { reply, .. }
             | Command::Delete { reply, .. }
             | Command::SetAside { reply, .. }

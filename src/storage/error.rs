@@ -171,6 +171,17 @@ pub enum Error {
         /// Number of bytes received.
         bytes: usize,
     },
+    /// Damaged batches cannot be given up, because one of them may have ended a transaction.
+    #[error(
+        "a damaged batch at offset {offset} may have been the marker of a transaction of producer \
+         {producer_id}, and it is not known whether that was committed or aborted"
+    )]
+    OutcomeUnknown {
+        /// The first damaged offset.
+        offset: Offset,
+        /// The transaction's producer.
+        producer_id: ProducerId,
+    },
     /// The data is not in the page cache, and the caller must not wait for the disk.
     #[error("the data is not in the page cache")]
     WouldBlock,
@@ -260,6 +271,7 @@ impl Error {
             Self::EpochAboveLeader { .. } => ErrorCode::UnknownLeaderEpoch,
             Self::BatchTooLarge { .. } => ErrorCode::MessageTooLarge,
             Self::ControlFromClient { .. } => ErrorCode::InvalidRecord,
+            Self::OutcomeUnknown { .. } => ErrorCode::InvalidTxnState,
             Self::Producer(error) => error.code(),
         }
     }

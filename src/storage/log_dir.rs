@@ -32,6 +32,7 @@ use crate::error::Error;
 use crate::lease::{Append, Appended, Follows, Lease, Lineage, OldLogFate, Reply, Truncated};
 use crate::log_id::LogId;
 use crate::open_files::OpenFiles;
+use crate::partition_log::repair::RepairPlan;
 use crate::set_aside::registry::SetAsideFiles;
 use crate::writer::assignment::writer_of;
 use crate::writer::sync_timers::RunningTimers;
@@ -287,6 +288,17 @@ impl LogDir {
     /// [`Error::Contended`] if the damage is gone, or more has turned up below `from`.
     pub fn drop_damaged(&self, lease: &Lease, from: Offset, reply: Reply<Truncated>) {
         self.push_for(lease, Command::DropDamaged { lease: lease.clone(), from, reply });
+    }
+
+    /// Carries out a plan for the log's damage, in the background. The segments that it replaces are
+    /// set aside. The offsets in [`RepairPlan::lost`] are given up, so get an operator's consent.
+    ///
+    /// # Errors
+    /// [`Error::OutcomeUnknown`] if the plan would lose a transaction's marker.
+    /// [`Error::Contended`] or [`Error::OtherEnd`] if the log has changed too much since the plan.
+    pub fn repair(&self, lease: &Lease, plan: RepairPlan, reply: Reply<()>) {
+        let plan = Box::new(plan);
+        self.push_for(lease, Command::Repair { lease: lease.clone(), plan, reply });
     }
 
     /// How many files were set aside because of damage since the directory was opened.

@@ -14,7 +14,7 @@
 //! | `leader-epoch-checkpoint` | epoch → first offset | before the epoch's first batch |
 //! | `partition.metadata` | the topic's id and incarnation | when the log is created |
 //! | `compaction-checkpoint` | how far compaction has come | when a compaction begins or ends |
-//! | `*.damaged*`, `*.truncated.log` | segments that were set aside | see `set_aside.rs` |
+//! | `*.damaged`, `*.truncated.log` and others | bytes that were set aside | see `set_aside.rs` |
 //! | `incarnation-<n>` | nothing: it marks a staging or swapped log | with the first sync |
 //! | `before-swap-<n>/` | the log that this one has replaced | see `writer/takeovers.rs` |
 //!
@@ -59,6 +59,7 @@ mod listing;
 mod open;
 mod producer_state;
 mod recover;
+pub(crate) mod repair;
 mod retention;
 pub(crate) mod seed;
 mod stop;

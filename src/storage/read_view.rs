@@ -216,6 +216,10 @@ impl ReadView {
         &self.id
     }
 
+    pub(crate) fn files(&self) -> &Files {
+        &self.files
+    }
+
     /// The first offset that can be read.
     #[must_use]
     pub fn log_start(&self) -> Offset {

@@ -202,6 +202,11 @@ impl Segment {
         Self::over(log, dir, base, bytes, TimestampMs::NONE, Some(Indexes::new(base)))
     }
 
+    /// A number that no segment of this process has had.
+    pub(crate) fn next_serial() -> u64 {
+        NEXT_SERIAL.fetch_add(1, Ordering::Relaxed)
+    }
+
     fn over(
         log: Arc<FileSlot>,
         dir: &Arc<Path>,
@@ -212,7 +217,7 @@ impl Segment {
     ) -> Arc<Self> {
         Arc::new(Self {
             base,
-            serial: NEXT_SERIAL.fetch_add(1, Ordering::Relaxed),
+            serial: Self::next_serial(),
             dir: Arc::clone(dir),
             log,
             bytes: AtomicU64::new(bytes),

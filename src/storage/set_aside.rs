@@ -1,33 +1,36 @@
-//! Names, counts and expires the segment files that were set aside because of damage, or because
-//! they have committed records that the leader lacks. The caller decides which.
+//! Keeps bytes that a log removes although they may be the last copy of some records. The caller
+//! decides which.
 //!
-//! They stay in their log's directory, and are deleted with it. A file is named `<name>.damaged`
-//! as long as the log lacks records or has known damage, and is never removed meanwhile: it may be
-//! the last copy of some records. Once the log is whole, an hourly check adds the time to the name
-//! and removes the files of earlier repairs. A week later it removes this one too.
+//! The files stay in their log's directory, and are deleted with it. Each name begins with the
+//! first offset that the file can have.
 //!
-//! The undamaged segments that a repair drops are named `<name>.replaced`. The same check removes
-//! them as soon as the log is whole.
+//! | name ends with | content |
+//! |---|---|
+//! | `.damaged` | a segment with damage, or one that a recovery has removed behind damage |
+//! | `.torn` | what a kill or a power cut has left of the last writes |
+//! | `.replaced` | an undamaged segment that a damaged log has removed |
+//! | `.truncated.log` | records that the log will not get back |
 //!
-//! Truncated committed records are named `<first offset>.truncated.log`, so that the dump tools
-//! read them. No other replica may have them, so only an operator removes them.
+//! `set_aside/review.rs` removes the first three kinds once the log has their intact batches again,
+//! and otherwise turns them into the fourth. Only an operator removes that. The dump tools read it.
 //!
 //! The same bytes are kept once. If a file of the same name has them already, no other is added,
 //! and a file that has only their beginning is replaced.
 
 pub(crate) mod registry;
+pub(crate) mod review;
 
 use std::cmp::Ordering;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, atomic};
 
-use protocol::ids::{Offset, TimestampMs};
+use protocol::ids::Offset;
 
-use self::registry::{REPLACED, SUFFIX};
+use self::registry::{DAMAGED, REPLACED, TORN};
 use crate::disk::{Disk, ReadMode};
 use crate::error::Error;
 use crate::open_files::Files;
-use crate::partition_log::PartitionLog;
 use crate::segment::{Segment, SegmentFile};
 
 const TRUNCATED: &str = ".truncated.log";
@@ -36,9 +39,6 @@ const TRUNCATED: &str = ".truncated.log";
 const SPARE_BYTES: u64 = 16 << 20;
 /// Bytes copied at a time.
 const COPY_BYTES: usize = 1 << 20;
-
-/// How long the files of a repaired log are kept, for an operator who wants to examine them.
-const KEPT_MS: i64 = 7 * 24 * 60 * 60 * 1_000;
 
 /// Keeps what `source` has from `position` on in a file whose name begins with `stem` and ends
 /// with `suffix`, and returns its path. If no such file has these bytes yet, `create` makes one at
@@ -89,10 +89,10 @@ fn compare(
     Ok(Some(kept_bytes.cmp(&source_bytes)))
 }
 
-/// Gives a file a name with this suffix, or removes it if it is kept there already.
-fn move_aside(disk: &Disk, path: &Path, suffix: &str) -> Result<PathBuf, Error> {
+/// Gives a file a name with this stem and suffix, or removes it if it is kept there already.
+fn move_aside(disk: &Disk, path: &Path, (stem, suffix): (&Path, &str)) -> Result<PathBuf, Error> {
     let mut is_renamed = false;
-    let kept = keep_once(disk, (path, 0), (path, suffix), |to| {
+    let kept = keep_once(disk, (path, 0), (stem, suffix), |to| {
         is_renamed = true;
         disk.rename(path, to).map_err(|error| Error::io("rename", path, &error))
     })?;
@@ -102,17 +102,63 @@ fn move_aside(disk: &Disk, path: &Path, suffix: &str) -> Result<PathBuf, Error> 
     Ok(kept)
 }
 
-/// Sets a file aside.
+/// Sets a file aside because of damage.
 pub(crate) fn rename(files: &Files, path: &Path) -> Result<(), Error> {
-    files.set_aside.add(&move_aside(&files.disk, path, SUFFIX)?);
+    files.set_aside.add(&move_aside(&files.disk, path, (path, DAMAGED))?);
     Ok(())
+}
+
+/// Sets a segment's file aside because a power cut has taken the end of an earlier one.
+pub(crate) fn rename_torn(files: &Files, path: &Path) -> Result<(), Error> {
+    files.set_aside.watch(&move_aside(&files.disk, path, (path, TORN))?);
+    Ok(())
+}
+
+/// Copies what an interrupted write has left from `position` on. The batches before it end at
+/// `first`. A full disk interrupts writes too, so this may use the last free space.
+pub(crate) fn copy_torn(
+    files: &Files,
+    segment: &Segment,
+    position: u64,
+    first: Offset,
+) -> Result<(), Error> {
+    if position >= segment.bytes() {
+        return Ok(());
+    }
+    let dir = directory_of(segment);
+    let stem = SegmentFile::Log.path(dir, first);
+    let create = |to: &Path| write_copy(files, segment, position, to);
+    let kept = keep_once(&files.disk, (segment.path(), position), (&stem, TORN), create)?;
+    files.set_aside.watch(&kept);
+    files.disk.sync_dir(dir).map_err(|error| Error::io("sync", dir, &error))
+}
+
+/// Gives whole segments of a damaged log a second name, durably, before they are removed or
+/// replaced.
+pub(crate) fn keep_segments(
+    files: &Files,
+    dir: &Path,
+    segments: &[Arc<Segment>],
+) -> Result<(), Error> {
+    for segment in segments.iter().filter(|segment| segment.bytes() > 0) {
+        let is_damaged = segment.is_damaged.load(atomic::Ordering::Acquire);
+        let suffix = if is_damaged { DAMAGED } else { REPLACED };
+        match keep_whole(files, segment, (segment.path(), suffix)) {
+            Ok(kept) if is_damaged => files.set_aside.add(&kept),
+            Ok(kept) => files.set_aside.watch(&kept),
+            // The damage may be that the file is missing.
+            Err(_) if files.disk.exists(segment.path()).is_ok_and(|exists| !exists) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    files.disk.sync_dir(dir).map_err(|error| Error::io("sync", dir, &error))
 }
 
 /// Copies a damaged segment before it is truncated: perhaps no other replica has its records.
 pub(crate) fn copy_damaged(files: &Files, segment: &Segment) -> Result<(), Error> {
     let (path, dir) = (segment.path(), directory_of(segment));
     let kept =
-        keep_once(&files.disk, (path, 0), (path, SUFFIX), |to| copy(files, segment, 0, to))?;
+        keep_once(&files.disk, (path, 0), (path, DAMAGED), |to| copy(files, segment, 0, to))?;
     files.set_aside.add(&kept);
     files.disk.sync_dir(dir).map_err(|error| Error::io("sync", dir, &error))
 }
@@ -131,10 +177,14 @@ pub(crate) fn copy_truncated(
 
 /// Keeps a whole segment that a truncation will remove.
 pub(crate) fn keep_truncated(files: &Files, segment: &Segment) -> Result<(), Error> {
+    keep_whole(files, segment, (&segment.path().with_extension(""), TRUNCATED)).map(drop)
+}
+
+fn keep_whole(files: &Files, segment: &Segment, name: (&Path, &str)) -> Result<PathBuf, Error> {
     let path = segment.path();
     // Not every file system has hard links.
     let create = |to: &Path| files.disk.link(path, to).or_else(|_| copy(files, segment, 0, to));
-    keep_once(&files.disk, (path, 0), (&path.with_extension(""), TRUNCATED), create).map(drop)
+    keep_once(&files.disk, (path, 0), name, create)
 }
 
 fn directory_of(segment: &Segment) -> &Path {
@@ -151,15 +201,19 @@ fn copy(files: &Files, segment: &Segment, position: u64, to: &Path) -> Result<()
         let full = io::Error::new(io::ErrorKind::StorageFull, reason);
         return Err(Error::io("copy", segment.path(), &full));
     }
-    write_copy(files, segment, position, to).inspect_err(|_| {
+    write_copy(files, segment, position, to)
+}
+
+fn write_copy(files: &Files, segment: &Segment, position: u64, to: &Path) -> Result<(), Error> {
+    try_write_copy(files, segment, position, to).inspect_err(|_| {
         // A partial copy is useless, and the disk may be full.
-        if let Err(error) = disk.remove(to) {
+        if let Err(error) = files.disk.remove(to) {
             tracing::debug!(path = %to.display(), %error, "a partial copy was not removed");
         }
     })
 }
 
-fn write_copy(files: &Files, segment: &Segment, from: u64, to: &Path) -> Result<(), Error> {
+fn try_write_copy(files: &Files, segment: &Segment, from: u64, to: &Path) -> Result<(), Error> {
     let copy = files.disk.create(to).map_err(|error| Error::io("create", to, &error))?;
     let mut buffer = vec![0; COPY_BYTES];
     let mut copied = 0;
@@ -173,61 +227,25 @@ fn write_copy(files: &Files, segment: &Segment, from: u64, to: &Path) -> Result<
     }
 }
 
-/// Keeps an undamaged file until its log has copied the records again.
-pub(crate) fn keep_until_whole(files: &Files, path: &Path) -> Result<(), Error> {
-    move_aside(&files.disk, path, REPLACED)?;
-    files.set_aside.directories.lock().extend(path.parent().map(Path::to_owned));
-    Ok(())
+/// A file whose records the log may still get back.
+pub(crate) struct PendingFile {
+    pub(crate) path: PathBuf,
+    /// The first offset that it can have.
+    pub(crate) base: Offset,
 }
 
-/// Dates the files of the logs that are whole again, and returns those that are due for removal.
-pub(crate) fn find_old<'a>(
-    files: &Files,
-    logs: impl Iterator<Item = &'a PartitionLog>,
-    now: TimestampMs,
-) -> Vec<PathBuf> {
-    let mut registered = files.set_aside.directories.lock();
-    registered.retain(|directory| files.disk.exists(directory).unwrap_or(true));
-    let directories = registered.clone();
-    drop(registered);
-    let mut old = Vec::new();
-    for log in logs.filter(|log| directories.contains(&*log.directory())) {
-        let directory = log.directory();
-        if log.closed_because().is_some()
-            || log.may_lack_records()
-            || log.view.repair_start().is_some()
-        {
-            continue;
-        }
-        match old_in(&files.disk, &directory, now) {
-            Ok(found) => old.extend(found),
-            Err(error) => {
-                tracing::warn!(log = %log.id, %error, "cannot remove old damaged files yet");
-            }
+/// The `.damaged`, `.torn` and `.replaced` files in a log's directory.
+pub(crate) fn pending_files(disk: &Disk, dir: &Path) -> Result<Vec<PendingFile>, Error> {
+    let entries = disk.list(dir).map_err(|error| Error::io("list", dir, &error))?;
+    let mut pending = Vec::new();
+    for name in entries.into_iter().map(|entry| entry.name) {
+        let is_pending = [DAMAGED, TORN, REPLACED].iter().any(|suffix| name.ends_with(suffix));
+        let base = name.split(['.', '-']).next().and_then(|digits| digits.parse().ok());
+        if is_pending && let Some(base) = base {
+            pending.push(PendingFile { path: dir.join(name), base: Offset(base) });
         }
     }
-    old
-}
-
-fn old_in(disk: &Disk, directory: &Path, now: TimestampMs) -> io::Result<Vec<PathBuf>> {
-    let entries = disk.list(directory)?;
-    let mut is_superseded = false;
-    for entry in entries.iter().filter(|entry| entry.name.ends_with(SUFFIX)) {
-        let path = directory.join(&entry.name);
-        disk.rename(&path, &extended(&path, &format!(".{}", now.0)))?;
-        is_superseded = true;
-    }
-    let is_old = |since: i64| is_superseded || now.0.saturating_sub(since) > KEPT_MS;
-    let old = entries.iter().filter(|entry| {
-        entry.name.ends_with(REPLACED) || whole_since(&entry.name).is_some_and(is_old)
-    });
-    Ok(old.map(|entry| directory.join(&entry.name)).collect())
-}
-
-/// The time in a file's name.
-fn whole_since(name: &str) -> Option<i64> {
-    let (front, time) = name.rsplit_once('.')?;
-    time.parse().ok().filter(|_| front.ends_with(SUFFIX))
+    Ok(pending)
 }
 
 fn extended(path: &Path, suffix: &str) -> PathBuf {

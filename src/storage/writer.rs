@@ -34,6 +34,7 @@ pub(crate) mod assignment;
 mod cleaners;
 mod directories;
 pub(crate) mod lifecycle;
+mod repairs;
 mod seeds;
 mod swaps;
 mod sync_requests;
@@ -259,6 +260,7 @@ impl Writer {
                 reply(self.remove_records(&lease, |log| log.reset(start, follows)));
             }
             Command::DropDamaged { lease, from, reply } => reply(self.drop_damaged(&lease, from)),
+            Command::Repair { lease, plan, reply } => self.on_repair(lease, *plan, reply),
             Command::SetLogStart { lease, start, reply } => {
                 self.on_log_start(&lease, start, reply);
             }
@@ -335,6 +337,7 @@ impl Writer {
             Outcome::Compacted(outcome) => self.on_compacted(*outcome),
             Outcome::CleanerFree => self.compact(),
             Outcome::Seeded(outcome) => self.on_seeded(*outcome),
+            Outcome::RepairPrepared(job, step) => self.on_repair_prepared(job, step),
             Outcome::Swapped(slot) => self.on_swapped(slot),
             Outcome::Panicked(panic) => std::panic::resume_unwind(panic),
         }

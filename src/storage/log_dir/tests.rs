@@ -6,6 +6,7 @@ mod compaction;
 mod contradictions;
 mod crash;
 mod damage;
+mod damaged_batches;
 mod flush;
 mod gap;
 mod hostile;

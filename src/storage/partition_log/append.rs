@@ -52,7 +52,7 @@ impl PartitionLog {
         }
     }
 
-    fn claim_space(&self, append: &Append) -> Result<SpaceClaim, Error> {
+    pub(super) fn claim_space(&self, append: &Append) -> Result<SpaceClaim, Error> {
         let is_control = || {
             let mut batches = batch::split(append.batches.clone()).map_while(Result::ok);
             batches.all(|batch| batch.header.is_control())
@@ -68,7 +68,7 @@ impl PartitionLog {
         self.files.space.claim(priority, append.batches.len() as u64)
     }
 
-    fn try_stage(&mut self, append: &Append) -> Result<Appended, Error> {
+    pub(super) fn try_stage(&mut self, append: &Append) -> Result<Appended, Error> {
         if let Some(expected) = append.log_end.filter(|end| *end != self.next_offset) {
             return Err(Error::OtherEnd { expected, log_end: self.next_offset });
         }

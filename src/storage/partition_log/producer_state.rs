@@ -91,11 +91,7 @@ impl PartitionLog {
         if end <= start || !view.has_compacted_transaction(start) {
             return Ok(false);
         }
-        let segments = view.segments();
-        let first = segments.first().expect("a log has an active segment").base;
-        let mut states =
-            snapshots(&self.files, &self.dir).load_newest(first, end, NOW_UNKNOWN, i64::MAX)?;
-        replay(&self.files, &segments, end, &mut states)
+        let mut states = states_at(&self.files, &self.dir, &view.segments(), end)
             .inspect_err(|error| view.note_damage(error))?;
         states.advance_log_start(start);
         let open_now = view.open_transactions();
@@ -117,6 +113,19 @@ impl PartitionLog {
         let bases: Vec<_> = self.view.segments().iter().map(|segment| segment.base).collect();
         snapshots(&self.files, &self.dir).remove_below(offset, &bases)
     }
+}
+
+/// The state of the producers at `end`, rebuilt from a snapshot and the batches after it.
+pub(super) fn states_at(
+    files: &Files,
+    dir: &Path,
+    segments: &[Arc<Segment>],
+    end: Offset,
+) -> Result<ProducerStates, Error> {
+    let first = segments.first().expect("a log has an active segment").base;
+    let mut states = snapshots(files, dir).load_newest(first, end, NOW_UNKNOWN, i64::MAX)?;
+    replay(files, segments, end, &mut states)?;
+    Ok(states)
 }
 
 fn snapshots(files: &Files, dir: &Path) -> ProducerSnapshots {

@@ -1,7 +1,7 @@
 //! Recovers a log from its directory. Batches below the recovery point are trusted. Above it each
 //! one is checked, and the first torn or corrupt one ends the log; indexes, epochs, aborted
 //! transactions and producer state are rebuilt. Never trusts the other files without checking
-//! them.
+//! them, and sets aside all that it removes from the log's end.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -24,6 +24,7 @@ use crate::open_files::Files;
 use crate::producers::ProducerStates;
 use crate::scan::{FoundBatch, Scan};
 use crate::segment::{Indexes, Segment, SegmentFile};
+use crate::survey::DamagedFile;
 use crate::{set_aside, summary};
 
 mod verify;
@@ -374,8 +375,9 @@ impl Walk<'_> {
             tracing::warn!(
                 path = %path.display(), kept, bytes, %error, "log truncated at a bad batch"
             );
-            // Only the write to the last segment can have been interrupted.
-            if !self.may_lack_end && (end != NO_END || !self.is_torn(&segment, kept)?) {
+            if self.is_interrupted_write(&segment, kept, end)? {
+                set_aside::copy_torn(self.files, &segment, kept, self.next_offset)?;
+            } else {
                 self.damage.get_or_insert_with(|| format!("{}: {error}", path.display()));
                 set_aside::copy_damaged(self.files, &segment)?;
             }
@@ -393,6 +395,25 @@ impl Walk<'_> {
         }
         set_aborted(&segment, Some(aborted));
         Ok((active, fault.is_none()))
+    }
+
+    /// Whether the last stop explains the bad batch at `position`, in a segment that ends at `end`.
+    fn is_interrupted_write(
+        &self,
+        segment: &Segment,
+        position: u64,
+        end: Offset,
+    ) -> Result<bool, Error> {
+        if self.may_lack_end {
+            // A power cut can leave anything in place of what was not durable.
+            return Ok(self.known_end <= Some(self.next_offset));
+        }
+        if end != NO_END {
+            // Only the write to the last segment can have been interrupted.
+            return Ok(false);
+        }
+        let mut file = DamagedFile::open(&self.files.disk, segment.path(), segment.bytes())?;
+        file.is_torn_at(position, self.next_offset)
     }
 
     /// Notes the epoch of a checked batch, and writes the batch again if a sync has failed.
@@ -566,8 +587,11 @@ impl Walk<'_> {
     fn remove_segments(&self, bases: &[Offset]) -> Result<(), Error> {
         for base in bases.iter().rev() {
             tracing::warn!(dir = %self.dir.display(), %base, "removing a truncated segment");
+            let path = SegmentFile::Log.path(self.dir, *base);
             if self.damage.is_some() {
-                set_aside::rename(self.files, &SegmentFile::Log.path(self.dir, *base))?;
+                set_aside::rename(self.files, &path)?;
+            } else if self.size_of(*base)? > 0 {
+                set_aside::rename_torn(self.files, &path)?;
             }
             for file in SegmentFile::ALL {
                 remove(self.files, &file.path(self.dir, *base))?;

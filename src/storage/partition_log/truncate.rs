@@ -78,9 +78,14 @@ impl PartitionLog {
         Ok(Truncated { log_end, records_truncated, starts_over })
     }
 
-    /// Keeps what a truncation to `to` will remove in files of their own, durably. If some of it
-    /// is committed, notes a loss, which the checkpoints record before the truncation.
-    pub(crate) fn set_aside_from(&mut self, to: Offset) -> Result<(), Error> {
+    /// Keeps what a truncation to `to` will remove in files of their own, durably, if this may be
+    /// its last copy. If an incomplete leader lacks committed records, notes a loss, which the
+    /// checkpoints record before the truncation.
+    pub(crate) fn set_aside_from(&mut self, to: Offset, follows: Follows) -> Result<(), Error> {
+        // Damage keeps other replicas from copying the records behind it.
+        if follows != Follows::IncompleteLeader && self.view.repair_start().is_none() {
+            return Ok(());
+        }
         self.flush()?;
         self.check_open()?;
         if !(self.view.log_start()..self.next_offset).contains(&to) {
@@ -102,8 +107,9 @@ impl PartitionLog {
         }
         let synced = self.files.disk.sync_dir(&self.dir);
         synced.map_err(|error| Error::io("sync", &self.dir, &error))?;
-        if point.removed_from < self.view.high_watermark() {
-            self.note_lost(self.next_offset, point.log_end, Follows::IncompleteLeader);
+        if follows == Follows::IncompleteLeader && point.removed_from < self.view.high_watermark()
+        {
+            self.note_lost(self.next_offset, point.log_end, follows);
         }
         Ok(())
     }
@@ -195,6 +201,7 @@ impl PartitionLog {
         let segments = self.view.segments();
         let kept = &segments[point.segment];
         let removed = &segments[point.segment + 1..];
+        self.set_aside_if_damaged(removed)?;
         if !removed.is_empty() {
             self.reactivate(kept)?;
         }
@@ -325,6 +332,7 @@ impl PartitionLog {
 
     fn apply_reset(&mut self, start: Offset) -> Result<(), Error> {
         let removed = self.view.segments();
+        self.set_aside_if_damaged(&removed)?;
         self.view.set_emptied(start);
         self.view.count_truncation();
         self.begin_emptying(start)?;
@@ -401,25 +409,20 @@ impl PartitionLog {
         Ok(())
     }
 
+    /// If the log has known damage, keeps segments that are about to be removed under other names.
+    /// The log that it copies next may lack their records, or be lost before they are copied.
+    fn set_aside_if_damaged(&mut self, removed: &[Arc<Segment>]) -> Result<(), Error> {
+        if self.view.repair_start().is_none() {
+            return Ok(());
+        }
+        self.active.expect_link();
+        set_aside::keep_segments(&self.files, &self.dir, removed)
+    }
+
     /// Removes segments from the log's end durably, before others take their place: a power cut
-    /// must not bring them back after newer batches. Damaged ones are set aside.
+    /// must not bring them back after newer batches.
     fn remove_segments(&mut self, removed: &[Arc<Segment>]) -> Result<(), Error> {
-        let is_damaged = |segment: &Arc<Segment>| segment.is_damaged.load(Ordering::Acquire);
-        // The leader may be lost before the others are copied again. But a full disk is worse.
-        let keeps_all = removed.iter().any(is_damaged) && {
-            let bytes: u64 = removed.iter().map(|segment| segment.bytes()).sum();
-            self.files.disk.free_bytes(&self.dir).is_ok_and(|free| free / 2 > bytes)
-        };
         for segment in removed.iter().rev() {
-            let kept = match (is_damaged(segment), keeps_all) {
-                (true, _) => set_aside::rename(&self.files, segment.path()),
-                (false, true) => set_aside::keep_until_whole(&self.files, segment.path()),
-                (false, false) => Ok(()),
-            };
-            // The damage may be that the file is missing.
-            if !matches!(kept, Err(Error::Io { kind: std::io::ErrorKind::NotFound, .. })) {
-                kept?;
-            }
             self.remove_segment_files(segment)?;
         }
         if removed.iter().any(|segment| segment.bytes() > 0) {

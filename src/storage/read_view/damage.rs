@@ -43,10 +43,15 @@ impl ReadView {
         }
         tracing::error!(
             log = %self.id, %error,
-            "a segment is damaged. It is copied again once another in-sync replica leads and can \
-             supply its records. If there is none, restore the file from a backup"
+            "a segment is damaged. It is repaired from another replica, or from a mirror's source. \
+             If neither has an intact copy, see 'heliograph repair-partition --help'"
         );
         self.was_damaged.store(true, Ordering::Release);
+        self.notify_damage_change();
+    }
+
+    /// Notifies the listener that damage has appeared, or may be gone.
+    pub(crate) fn notify_damage_change(&self) {
         self.has_damage_changed.store(true, Ordering::Release);
         self.notify();
     }
@@ -63,6 +68,14 @@ impl ReadView {
     #[must_use]
     pub fn is_unreadable_at(&self, offset: Offset) -> bool {
         self.unreadable_at.load(Ordering::Relaxed) == offset.0 && self.repair_start().is_some()
+    }
+
+    /// The first offsets of the segments in which damage is known.
+    #[must_use]
+    pub fn damaged_segments(&self) -> Vec<Offset> {
+        let segments = self.segments();
+        let damaged = segments.iter().filter(|segment| segment.is_damaged.load(Ordering::Acquire));
+        damaged.map(|segment| segment.base).collect()
     }
 
     /// The offset from which the log has to be copied again; `None` if no damage is known.

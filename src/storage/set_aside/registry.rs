@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
-pub(super) const SUFFIX: &str = ".damaged";
-
+pub(super) const DAMAGED: &str = ".damaged";
+pub(super) const TORN: &str = ".torn";
 pub(super) const REPLACED: &str = ".replaced";
 
 /// The files that were set aside in one log directory.
@@ -19,21 +19,26 @@ pub(crate) struct SetAsideFiles {
 }
 
 impl SetAsideFiles {
-    /// How many were set aside since the directory was opened.
+    /// How many were set aside because of damage since the directory was opened.
     pub(crate) fn count(&self) -> u64 {
         self.count.load(Ordering::Relaxed)
     }
 
-    /// Records a file that was just set aside.
+    /// Records a file that was just set aside because of damage.
     pub(crate) fn add(&self, path: &Path) {
         tracing::warn!(path = %path.display(), "a segment was set aside because of damage");
         self.count.fetch_add(1, Ordering::Relaxed);
+        self.watch(path);
+    }
+
+    /// Has a file that was just set aside reviewed later.
+    pub(crate) fn watch(&self, path: &Path) {
         self.directories.lock().extend(path.parent().map(Path::to_owned));
     }
 
     /// Records a file of a log that is being opened, if it was set aside earlier.
     pub(crate) fn on_listed(&self, directory: &Path, name: &str) {
-        if name.contains(SUFFIX) || name.ends_with(REPLACED) {
+        if [DAMAGED, TORN, REPLACED].iter().any(|suffix| name.contains(suffix)) {
             self.directories.lock().insert(directory.to_owned());
         }
     }

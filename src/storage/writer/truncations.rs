@@ -30,9 +30,9 @@ impl Writer {
             self.run_truncations();
         }
         // First: once the high watermark is lowered, nothing shows that they were committed.
-        if let Command::Truncate { lease, to, follows: Follows::IncompleteLeader, .. } = &command
+        if let Command::Truncate { lease, to, follows, .. } = &command
             && let Err(error) =
-                leased_log(&mut self.logs, lease).and_then(|log| log.set_aside_from(*to))
+                leased_log(&mut self.logs, lease).and_then(|log| log.set_aside_from(*to, *follows))
         {
             command.refuse(error);
             return None;
@@ -62,6 +62,7 @@ impl Writer {
             // A follower whose emptying is interrupted does lack records that it had.
             Command::Reset { follows: Follows::Leader | Follows::IncompleteLeader, .. }
             | Command::DropDamaged { .. }
+            | Command::Repair { .. }
             | Command::Lease(_)
             | Command::Configure { .. }
             | Command::Settle { .. }

@@ -17,7 +17,8 @@ use crate::disk_space::WritePriority;
 use crate::error::Error;
 use crate::lease::Reply;
 use crate::partition_log::PartitionLog;
-use crate::{set_aside, strays};
+use crate::set_aside::review;
+use crate::strays;
 
 /// How often unused indexes are dropped.
 const IDLE_MS: i64 = 60_000;
@@ -74,8 +75,9 @@ impl Writer {
                 let old = strays::find_old(&self.files.disk, &self.path, now)?;
                 old.into_iter().for_each(|directory| self.start(Job::RemoveDirectory(directory)));
             }
-            let old = set_aside::find_old(&self.files, self.logs.iter().flatten(), now);
-            old.into_iter().for_each(|file| self.start(Job::RemoveFile(file)));
+            for review in review::due(&self.files, self.logs.iter().flatten(), now) {
+                self.start(Job::ReviewSetAside(review));
+            }
         }
         let interval = self.shared.checkpoint_interval_ms;
         if is_due(&mut self.upkeep.checkpointed_at, now, interval, true) {

@@ -206,7 +206,7 @@ fn only_the_files_of_the_latest_repairs_are_kept() {
 }
 
 #[test]
-fn undamaged_segments_are_kept_until_they_are_copied_again_if_there_is_space() {
+fn undamaged_segments_are_kept_until_they_are_copied_again_even_on_a_full_disk() {
     let is_kept = |bench: &Bench| {
         let path = SegmentFile::Log.path(&directory(), Offset(18)).with_extension("log.replaced");
         bench.dir.disk().exists(&path).unwrap()
@@ -218,7 +218,7 @@ fn undamaged_segments_are_kept_until_they_are_copied_again_if_there_is_space() {
         drop_damaged(&bench, &lease, 12).unwrap();
         bench.disk.set_free_bytes(u64::MAX);
         bench.tick(HOUR);
-        assert_eq!(is_kept(&bench), free_bytes == u64::MAX);
+        assert!(is_kept(&bench));
         fill(&bench, &lease);
         bench.tick(2 * HOUR);
         assert!(!is_kept(&bench));

@@ -23,7 +23,7 @@ use crate::epochs::LEADER_EPOCH_FILE;
 use crate::error::Error;
 use crate::open_files::Files;
 use crate::partition_log::listing::Listing;
-use crate::scan::{FoundBatch, Scan, size_of_batch};
+use crate::scan::{FoundBatch, Scan};
 use crate::segment::{Indexes, Segment, SegmentFile, read_file};
 use crate::summary::{self, Summary};
 
@@ -324,33 +324,5 @@ impl Walk<'_> {
                 next.is_none() && end == NO_END && self.known_end != Some(next_offset)
             }
         })
-    }
-
-    /// Whether the file ends inside the batch at `position`, after an interrupted write.
-    pub(super) fn is_torn(&self, segment: &Segment, position: u64) -> Result<bool, Error> {
-        let mut bytes = [0; batch::HEADER_BYTES];
-        let filled = segment.read_at(self.files, position, &mut bytes, ReadMode::MayBlock)?;
-        let Ok(header) = BatchHeader::parse(&bytes[..filled]) else {
-            return Ok(filled < bytes.len());
-        };
-        let fits = |header: &BatchHeader| position + size_of_batch(header) <= segment.bytes();
-        if fits(&header) {
-            return Ok(false);
-        }
-        // A flipped bit in the length field also makes a batch seem to run past the file's end. In
-        // that case, clearing one bit of the length yields a batch with a valid checksum.
-        for bit in 0..i32::BITS {
-            let shorter =
-                BatchHeader { batch_length: header.batch_length & !(1 << bit), ..header };
-            if BatchHeader::parse(&shorter.to_bytes()).is_ok() && fits(&shorter) {
-                let mut whole = vec![0; shorter.size_in_bytes()];
-                segment.read_at(self.files, position, &mut whole, ReadMode::MayBlock)?;
-                let repaired = RecordBatch { header: shorter, bytes: whole.into() };
-                if repaired.verify_crc().is_ok() {
-                    return Ok(false);
-                }
-            }
-        }
-        Ok(true)
     }
 }

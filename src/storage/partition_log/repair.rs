@@ -1,0 +1,205 @@
+//! Plans how a log gets rid of its damaged batches, and of nothing else. Planning only reads;
+//! `repair/job.rs` carries a plan out.
+//!
+//! A damaged batch is restored if only the fields before its checksum are damaged, or if the caller
+//! supplies the same batch from elsewhere. Otherwise it is lost: its offsets become a gap, as after
+//! compaction, and all other batches keep their offsets.
+//!
+//! Damage is found in two ways, and each has its kind of plan:
+//!
+//! - A reader finds it, and the log marks the segment. The plan rewrites that segment.
+//! - A recovery finds it, ends the log there and sets the rest aside. The plan appends the rest
+//!   again (`repair/salvage.rs`).
+
+mod copies;
+pub(crate) mod job;
+mod markers;
+mod salvage;
+
+use std::collections::VecDeque;
+use std::fmt;
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use protocol::batch::{BatchBuilder, RecordBatch};
+use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
+
+use self::salvage::Salvage;
+use crate::error::Error;
+use crate::read_view::ReadView;
+use crate::segment::Segment;
+use crate::survey::{Damage, DamagedFile, Expectation, Part, Survey};
+
+/// What a repair would change. [`LogDir::repair`](crate::LogDir::repair) carries it out.
+pub struct RepairPlan {
+    /// The offsets whose batches are restored as they were.
+    pub restored: Vec<Range<Offset>>,
+    /// The offsets whose batches have no intact copy.
+    pub lost: Vec<Range<Offset>>,
+    /// Why the lost batches must not be given up, if they must not.
+    pub refusal: Option<Error>,
+    /// Where the log ends afterwards, unless it has grown since.
+    pub log_end: Offset,
+    /// How often the log had been truncated. After another truncation, the plan is void.
+    truncations: u64,
+    work: Work,
+}
+
+enum Work {
+    Rewrite(VecDeque<Rewrite>),
+    Salvage(Salvage),
+}
+
+/// The changes to one segment.
+struct Rewrite {
+    segment: Arc<Segment>,
+    /// In the order of their positions.
+    replacements: Vec<Replacement>,
+}
+
+/// What takes the place of damaged bytes.
+struct Replacement {
+    damage: Damage,
+    batches: Vec<RecordBatch>,
+    /// Whether the batches only stand in for lost ones.
+    is_lost: bool,
+}
+
+impl RepairPlan {
+    /// Plans the repair of the segments in which damage is known, and reads all of them. `copies`
+    /// are batches from another replica or cluster, of which it uses only those that prove to be the
+    /// damaged ones. They should include the batch that follows each damage.
+    ///
+    /// # Errors
+    /// [`Error::Io`] if a damaged segment cannot be read at all.
+    pub fn for_damage(view: &ReadView, copies: &[RecordBatch]) -> Result<RepairPlan, Error> {
+        let mut plan = RepairPlan::empty(view);
+        let segments = view.segments();
+        let mut rewrites = VecDeque::new();
+        for (index, segment) in segments.iter().enumerate() {
+            if !segment.is_damaged.load(Ordering::Acquire) {
+                continue;
+            }
+            let extent = SegmentExtent::of(view, segment, segments.get(index + 1));
+            let mut replacements = Vec::new();
+            let mut survey = extent.survey(view)?;
+            while let Some(part) = survey.next()? {
+                if let Part::Damaged(damage) = part {
+                    replacements.push(plan.replace(view, damage, copies));
+                }
+            }
+            if let Err(error) = markers::rewrite_lost(view, &extent, &mut replacements) {
+                plan.refusal.get_or_insert(error);
+            }
+            rewrites.push_back(Rewrite { segment: Arc::clone(segment), replacements });
+        }
+        Ok(RepairPlan { work: Work::Rewrite(rewrites), ..plan })
+    }
+
+    /// Plans to end a log's [loss](ReadView::loss) with what it has set aside, and reads all of
+    /// that. No batch has an epoch above `leader_epoch`. For `copies`, see [`Self::for_damage`].
+    ///
+    /// # Errors
+    /// [`Error::Io`] if a file cannot be read at all.
+    pub fn for_loss(
+        view: &ReadView,
+        copies: &[RecordBatch],
+        leader_epoch: LeaderEpoch,
+        now: TimestampMs,
+    ) -> Result<RepairPlan, Error> {
+        salvage::plan(view, copies, leader_epoch, now)
+    }
+
+    /// The part of the plan that loses nothing, or `None` if there is no such part. A segment is
+    /// rewritten only if all its damaged batches are restored.
+    #[must_use]
+    pub fn without_losses(self) -> Option<RepairPlan> {
+        let Work::Rewrite(mut rewrites) = self.work else {
+            return self.lost.is_empty().then_some(self);
+        };
+        rewrites.retain(|rewrite| rewrite.replacements.iter().all(|part| !part.is_lost));
+        if rewrites.is_empty() {
+            return None;
+        }
+        let replacements = rewrites.iter().flat_map(|rewrite| &rewrite.replacements);
+        let restored = replacements.map(|part| part.damage.offsets.clone()).collect();
+        let work = Work::Rewrite(rewrites);
+        Some(RepairPlan { restored, lost: Vec::new(), refusal: None, work, ..self })
+    }
+
+    fn empty(view: &ReadView) -> RepairPlan {
+        RepairPlan {
+            restored: Vec::new(),
+            lost: Vec::new(),
+            refusal: None,
+            truncations: view.truncations(),
+            log_end: view.log_end(),
+            work: Work::Rewrite(VecDeque::new()),
+        }
+    }
+
+    /// Chooses what replaces the damage, and notes its offsets as restored or lost.
+    fn replace(&mut self, view: &ReadView, damage: Damage, copies: &[RecordBatch]) -> Replacement {
+        if damage.offsets.is_empty() {
+            // No record was here.
+            return Replacement { damage, batches: Vec::new(), is_lost: false };
+        }
+        let restored = damage.with_restored_prefix().map(|batch| vec![batch]);
+        match restored.or_else(|| copies::same_batches(view, &damage, copies)) {
+            Some(batches) => {
+                self.restored.push(damage.offsets.clone());
+                Replacement { damage, batches, is_lost: false }
+            }
+            None => {
+                self.lost.push(damage.offsets.clone());
+                Replacement { batches: vec![end_of_gap(&damage)], damage, is_lost: true }
+            }
+        }
+    }
+}
+
+impl fmt::Debug for RepairPlan {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter
+            .debug_struct("RepairPlan")
+            .field("restored", &self.restored)
+            .field("lost", &self.lost)
+            .finish_non_exhaustive()
+    }
+}
+
+/// An empty batch at the last lost offset. It takes readers past the gap even at the end of a log.
+fn end_of_gap(damage: &Damage) -> RecordBatch {
+    let last_offset = Offset(damage.offsets.end.0 - 1);
+    BatchBuilder::new().base_offset(last_offset).leader_epoch(damage.leader_epoch).build_batch()
+}
+
+/// The part of a segment that a plan covers. An active segment may grow beyond it.
+struct SegmentExtent<'a> {
+    segment: &'a Segment,
+    bytes: u64,
+    end: Offset,
+}
+
+impl<'a> SegmentExtent<'a> {
+    fn of(view: &ReadView, segment: &'a Segment, next: Option<&Arc<Segment>>) -> Self {
+        // In this order, because the log may grow.
+        let bytes = segment.bytes();
+        let limit = next.map_or_else(|| view.written_end(), |next| next.base);
+        let recorded = segment.summary().map(|summary| summary.extent);
+        let recorded = recorded.filter(|extent| extent.bytes == bytes);
+        Self { segment, bytes, end: recorded.map_or(limit, |extent| extent.next_offset) }
+    }
+
+    fn survey(&self, view: &ReadView) -> Result<Survey, Error> {
+        let file = DamagedFile::open(&view.files().disk, self.segment.path(), self.bytes)?;
+        let epochs = view.with_epochs(Clone::clone);
+        Ok(Survey::new(file, self.segment.base, Expectation::Segment { end: self.end, epochs }))
+    }
+}
+
+fn directory_of(segment: &Segment) -> &Path {
+    segment.path().parent().expect("a segment is in its log's directory")
+}

@@ -1,0 +1,298 @@
+//! Carries out a repair in steps. A background thread prepares each step, and the writer applies it.
+//!
+//! A segment is rewritten under a temporary name, and renamed over the damaged one once that is set
+//! aside. If a crash follows, the summary no longer describes the segment, and the next start
+//! rebuilds its indexes. The transaction index stays valid, because no offset changes.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use protocol::batch::RecordBatch;
+use protocol::ids::Offset;
+use protocol::transaction::TransactionGuard;
+
+use super::salvage::{Piece, Salvage};
+use super::{RepairPlan, Rewrite, Work};
+use crate::active_segment::ActiveSegment;
+use crate::config::LogConfig;
+use crate::disk_space::WritePriority;
+use crate::error::Error;
+use crate::lease::{Append, Lease, Reply};
+use crate::open_files::Files;
+use crate::origin::Origin;
+use crate::partition_log::PartitionLog;
+use crate::partition_log::open::remove;
+use crate::pending_write::Chunk;
+use crate::read_view::Loss;
+use crate::scan::size_of_batch;
+use crate::segment::Segment;
+use crate::set_aside;
+use crate::summary::Order;
+use crate::survey::DamagedFile;
+
+/// Bytes written at a time.
+const WRITE_BYTES: u64 = 1 << 20;
+
+/// A repair that has begun.
+pub(crate) struct RepairJob {
+    pub(crate) lease: Lease,
+    pub(crate) reply: Reply<()>,
+    plan: RepairPlan,
+    dir: Arc<Path>,
+    config: LogConfig,
+    /// Set when the directory closes.
+    is_stopping: Arc<AtomicBool>,
+}
+
+/// What the writer has to do next.
+pub(crate) enum RepairStep {
+    Replace(Box<RewrittenSegment>),
+    Append(Bytes),
+    Finish,
+}
+
+/// A durable copy of a damaged segment, without the damage.
+pub(crate) struct RewrittenSegment {
+    old: Arc<Segment>,
+    new: ActiveSegment,
+    temporary: PathBuf,
+}
+
+impl RepairJob {
+    pub(crate) fn new(
+        log: &PartitionLog,
+        lease: Lease,
+        plan: RepairPlan,
+        is_stopping: Arc<AtomicBool>,
+        reply: Reply<()>,
+    ) -> Box<Self> {
+        let config = log.config.clone();
+        Box::new(Self { lease, reply, plan, dir: log.directory(), config, is_stopping })
+    }
+
+    /// Does the slow part of the next step.
+    pub(crate) fn prepare_step(&mut self, files: &Files) -> Result<RepairStep, Error> {
+        match &mut self.plan.work {
+            Work::Rewrite(rewrites) => match rewrites.pop_front() {
+                Some(rewrite) => self.rewrite(files, &rewrite).map(RepairStep::Replace),
+                None => Ok(RepairStep::Finish),
+            },
+            Work::Salvage(salvage) => match salvage.pieces.pop_front() {
+                Some(Piece::InMemory(batches)) => Ok(RepairStep::Append(batches)),
+                Some(Piece::InFile(path, positions)) => {
+                    let mut file = DamagedFile::open(&files.disk, &path, positions.end)?;
+                    file.read(positions).map(RepairStep::Append)
+                }
+                None => Ok(RepairStep::Finish),
+            },
+        }
+    }
+
+    fn rewrite(&self, files: &Files, rewrite: &Rewrite) -> Result<Box<RewrittenSegment>, Error> {
+        let old = Arc::clone(&rewrite.segment);
+        // The next start removes a file with this suffix.
+        let temporary = old.path().with_extension(format!("{}.tmp", Segment::next_serial()));
+        files.disk.create(&temporary).map_err(|error| Error::io("create", &temporary, &error))?;
+        let segment = Segment::replacement(&self.dir, old.base, 0, vec![temporary.clone()]);
+        let mut new = ActiveSegment::over(segment);
+        if let Err(error) = self.copy_batches(files, rewrite, &mut new) {
+            remove(files, &temporary)?;
+            return Err(error);
+        }
+        Ok(Box::new(RewrittenSegment { old, new, temporary }))
+    }
+
+    /// Copies the segment with its replacements, and checks every batch once more.
+    fn copy_batches(
+        &self,
+        files: &Files,
+        rewrite: &Rewrite,
+        new: &mut ActiveSegment,
+    ) -> Result<(), Error> {
+        let old = &rewrite.segment;
+        let segments = self.lease.view.segments();
+        let next = segments.iter().find(|segment| segment.base > old.base);
+        let mut order = Order::new(old, next.map_or(old.base, |next| next.base));
+        let mut file = DamagedFile::open(&files.disk, old.path(), old.bytes())?;
+        let mut replacements = rewrite.replacements.iter().peekable();
+        let mut position = 0;
+        while position < old.bytes() {
+            let batches =
+                match replacements.next_if(|part| part.damage.positions.start == position) {
+                    Some(replacement) => {
+                        position = replacement.damage.positions.end;
+                        replacement.batches.clone()
+                    }
+                    None => {
+                        let batch = file.batch_at(position, &(old.base..Offset(i64::MAX)))?;
+                        let batch =
+                            batch.ok_or_else(|| old.damaged("it has changed since the plan"))?;
+                        position += size_of_batch(&batch.header);
+                        vec![batch]
+                    }
+                };
+            for RecordBatch { header, bytes } in batches {
+                order.check(&header, old)?;
+                new.note(&header, &self.config);
+                new.stage(Chunk::Shared(bytes));
+            }
+            if new.bytes() - new.segment.bytes() >= WRITE_BYTES {
+                self.write_staged(files, new)?;
+            }
+        }
+        self.write_staged(files, new)?;
+        new.sync(files)
+    }
+
+    fn write_staged(&self, files: &Files, new: &mut ActiveSegment) -> Result<(), Error> {
+        if self.is_stopping.load(Ordering::Relaxed) {
+            return Err(Error::DirectoryClosed { path: self.dir.to_path_buf() });
+        }
+        let bytes = new.bytes() - new.segment.bytes();
+        let _space = files.space.claim(WritePriority::ReplicatedRecords, bytes)?;
+        new.write_staged(files)?;
+        new.publish();
+        Ok(())
+    }
+}
+
+impl RepairStep {
+    /// Removes the file of a step that will not be applied.
+    pub(crate) fn discard(self, files: &Files) {
+        if let RepairStep::Replace(rewritten) = self
+            && let Err(error) = remove(files, &rewritten.temporary)
+        {
+            tracing::warn!(%error, "cannot remove an unused segment yet");
+        }
+    }
+}
+
+impl PartitionLog {
+    /// Makes the log ready for a repair. The caller then writes the checkpoints.
+    pub(crate) fn begin_repair(&mut self, plan: &RepairPlan) -> Result<(), Error> {
+        self.check_plan(plan)?;
+        match &plan.work {
+            Work::Rewrite(rewrites) => {
+                let active = &self.active.segment;
+                if rewrites.iter().any(|rewrite| Arc::ptr_eq(&rewrite.segment, active)) {
+                    self.roll(self.next_offset)?;
+                }
+                self.make_durable()
+            }
+            Work::Salvage(Salvage { from, .. }) if *from != self.next_offset => {
+                Err(Error::OtherEnd { expected: *from, log_end: self.next_offset })
+            }
+            Work::Salvage(_) => {
+                // After a crash in between, the log must not lead with only some of the records.
+                let reason = format!("the repair of {} has not ended", self.dir.display());
+                self.view.add_loss(Loss { log_end: plan.log_end, reason: reason.into() });
+                Ok(())
+            }
+        }
+    }
+
+    /// Checks that the log can still take the next step of a plan.
+    pub(crate) fn check_plan(&mut self, plan: &RepairPlan) -> Result<(), Error> {
+        self.flush()?;
+        self.check_open()?;
+        if let Some(refusal) = &plan.refusal {
+            return Err(refusal.clone());
+        }
+        if plan.truncations != self.view.truncations() {
+            return Err(Error::Contended { truncations: self.view.truncations() });
+        }
+        Ok(())
+    }
+
+    /// Applies a step that `job` has prepared.
+    pub(crate) fn apply_repair_step(
+        &mut self,
+        job: &mut RepairJob,
+        step: RepairStep,
+    ) -> Result<(), Error> {
+        if let Err(error) = self.check_plan(&job.plan) {
+            step.discard(&self.files);
+            return Err(error);
+        }
+        match (step, &mut job.plan.work) {
+            (RepairStep::Replace(rewritten), _) => {
+                self.replace_segment(rewritten)?;
+                job.plan.truncations = self.view.truncations();
+            }
+            (RepairStep::Append(batches), Work::Salvage(salvage)) => {
+                self.append_salvaged(batches, salvage)?;
+                salvage.from = self.next_offset;
+            }
+            (RepairStep::Finish, Work::Salvage(_)) => {
+                self.make_durable()?;
+                self.view.clear_loss();
+            }
+            (RepairStep::Append(_) | RepairStep::Finish, Work::Rewrite(_)) => {}
+        }
+        self.check_in_debug();
+        Ok(())
+    }
+
+    fn make_durable(&mut self) -> Result<(), Error> {
+        let synced = self.sync_all();
+        self.or_close(synced)?;
+        self.recovery_point = self.next_offset;
+        Ok(())
+    }
+
+    fn append_salvaged(&mut self, batches: Bytes, salvage: &Salvage) -> Result<(), Error> {
+        let append = Append {
+            batches,
+            leader_epoch: salvage.leader_epoch,
+            origin: Origin::Replica,
+            log_end: Some(salvage.from),
+            now: salvage.now,
+            compacted: Vec::new(),
+            crc_verified: false,
+            guard: TransactionGuard::None,
+            reset: None,
+        };
+        let _space = self.claim_space(&append)?;
+        self.try_stage(&append)?;
+        self.flush()
+    }
+
+    fn replace_segment(&mut self, rewritten: Box<RewrittenSegment>) -> Result<(), Error> {
+        let sealed = Arc::clone(&self.sealed);
+        let _sealed = sealed.lock();
+        let old = &rewritten.old;
+        // Retention, or another repair, may have removed it.
+        let kept = if self.view.segments().iter().any(|segment| Arc::ptr_eq(segment, old)) {
+            set_aside::keep_segments(&self.files, &self.dir, std::slice::from_ref(old))
+        } else {
+            Err(Error::Contended { truncations: self.view.truncations() })
+        };
+        if let Err(error) = kept {
+            RepairStep::Replace(rewritten).discard(&self.files);
+            return Err(error);
+        }
+        let swapped = self.swap(*rewritten);
+        self.or_close(swapped)?;
+        self.view.notify_damage_change();
+        Ok(())
+    }
+
+    fn swap(&mut self, rewritten: RewrittenSegment) -> Result<(), Error> {
+        let RewrittenSegment { old, mut new, temporary } = rewritten;
+        new.segment.change_aborted(|aborted| *aborted = old.with_aborted(Clone::clone));
+        self.view.exchange_segments(std::slice::from_ref(&old), &new.segment);
+        // A reader that is still in the old segment must not blame the new one.
+        self.view.count_truncation();
+        old.set_replaced();
+        let disk = &self.files.disk;
+        disk.rename(&temporary, old.path())
+            .map_err(|error| Error::io("rename", &temporary, &error))?;
+        new.segment.set_in_place();
+        disk.sync_dir(&self.dir).map_err(|error| Error::io("sync", &self.dir, &error))?;
+        new.create_indexes(&self.files, &self.dir)?;
+        new.segment.seal();
+        Ok(())
+    }
+}
