@@ -26,6 +26,11 @@ impl PartitionImage {
         self.eligibility.faults.iter().find(|(id, _)| *id == broker).map(|(_, fault)| *fault)
     }
 
+    /// Whether the leader reports damage, which neither consumers nor followers can read past.
+    pub fn has_damaged_leader(&self) -> bool {
+        self.leader.and_then(|leader| self.fault_of(leader)) == Some(ReplicaFault::Damaged)
+    }
+
     /// Whether the broker's replica is in sync and reports no fault, except a full disk.
     pub fn is_healthy(&self, broker: NodeId) -> bool {
         self.is_in_sync(broker) && (self.fault_of(broker).is_none() || self.has_full_disk(broker))
@@ -72,11 +77,10 @@ impl PartitionImage {
     /// Whether no fault keeps the broker's replica out of the ISR. A damaged one is as good as a
     /// damaged leader.
     pub fn may_join_isr(&self, broker: NodeId) -> bool {
-        let leaders = self.leader.and_then(|leader| self.fault_of(leader));
         match self.fault_of(broker) {
             None | Some(ReplicaFault::DiskFull) => true,
             Some(ReplicaFault::Offline | ReplicaFault::Incomplete) => false,
-            Some(ReplicaFault::Damaged) => leaders == Some(ReplicaFault::Damaged),
+            Some(ReplicaFault::Damaged) => self.has_damaged_leader(),
         }
     }
 }

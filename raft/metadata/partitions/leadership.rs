@@ -15,6 +15,9 @@
 //! Unlike Kafka, step 3 passes over a replica that has lost its disk or reports lost records: the
 //! others would truncate their logs to match.
 //!
+//! An unclean election that an operator requests is step 4 without that exception. It compares all
+//! running replicas by their logs, also damaged ones and those that report lost records.
+//!
 //! Only step 4 gives up committed records. After any other, a follower that has more of them than
 //! its leader reports it, and the leader is replaced.
 
@@ -60,10 +63,12 @@ impl MetadataImage {
         draft.into_change(wanted)
     }
 
-    /// As [`Self::settle`], but elects any replica if no better one can lead.
+    /// The unclean election that an operator requests: the most complete running replica leads,
+    /// unless a clean election is possible.
     pub(super) fn settle_uncleanly(&self, wanted: PartitionChange) -> Option<PartitionChange> {
         let mut draft = Draft::new(self, &wanted, None)?;
         draft.elect();
+        draft.requester = Requester::Operator;
         draft.elect_uncleanly(|_, _| true);
         draft.into_change(wanted)
     }
@@ -76,10 +81,11 @@ impl MetadataImage {
         draft.into_change(wanted).filter(|change| change.leader.is_some())
     }
 
-    /// The brokers whose reports an unclean election still waits for.
+    /// The brokers whose reports an operator's unclean election still waits for.
     pub fn missing_log_ends(&self, at: TopicIdPartition) -> Vec<NodeId> {
         let unchanged = PartitionChange::new(at.topic_id, at.partition);
         let draft = Draft::new(self, &unchanged, None).filter(|draft| draft.next.leader.is_none());
+        let draft = draft.map(|draft| Draft { requester: Requester::Operator, ..draft });
         draft.map(|draft| draft.unreported(|_| true)).unwrap_or_default()
     }
 
@@ -162,11 +168,20 @@ impl MetadataImage {
     }
 }
 
+/// Who wants a partition to have a leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Requester {
+    Controller,
+    /// An operator has accepted that records are lost.
+    Operator,
+}
+
 /// A partition while its next state is worked out.
 struct Draft<'a> {
     image: &'a MetadataImage,
     topic: &'a TopicImage,
     status: Option<BrokerStatus>,
+    requester: Requester,
     before: &'a PartitionImage,
     next: PartitionImage,
 }
@@ -182,7 +197,8 @@ impl<'a> Draft<'a> {
         let mut next = PartitionImage::clone(before);
         next.apply(wanted);
         next.eligibility.faults.retain(|(id, _)| next.replicas.contains(id));
-        let mut draft = Draft { image, topic, status, before, next };
+        let requester = Requester::Controller;
+        let mut draft = Draft { image, topic, status, requester, before, next };
         let isr = draft.next.isr.iter().copied();
         draft.next.isr = isr.filter(|id| draft.stays_in_sync(*id)).collect();
         draft.track_former_members();
@@ -400,7 +416,8 @@ impl<'a> Draft<'a> {
 
     /// Like [`Self::best`], but by the replicas' reports: undamaged first, then the newest epoch,
     /// then the highest offset. A copy that was never finished is not preferred to a damaged log,
-    /// which may lack only one batch.
+    /// which may lack only one batch. For an operator, who can have that batch repaired or give it
+    /// up, damage only decides between logs with the same end.
     fn most_complete(&self, selects: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         let end = |id| self.next.eligibility.log_end_of(id);
         let is_empty = |id| end(id).is_none_or(|end| end.offset == Offset::ZERO);
@@ -408,8 +425,17 @@ impl<'a> Draft<'a> {
         let rank = |id: &NodeId| {
             // The records that a mirror has discarded often have the newest epoch.
             let has_discarded = self.next.truncation_cause(*id) == Some(TruncationCause::Mirror);
-            (is_empty(*id), has_discarded, Reverse(end(*id)), self.preference(*id))
+            (
+                is_empty(*id),
+                has_discarded,
+                Reverse(end(*id)),
+                is_damaged(*id),
+                self.preference(*id),
+            )
         };
+        if self.requester == Requester::Operator {
+            return self.able(selects).min_by_key(rank);
+        }
         let undamaged = self.able(|id| selects(id) && !is_damaged(id)).min_by_key(rank);
         undamaged
             .filter(|id| !is_empty(*id) && !self.has_lost_disk(*id) && !self.is_new(*id))
@@ -443,14 +469,21 @@ impl<'a> Draft<'a> {
     }
 
     /// Whether a replica must not lead, because it has lost records. A mirror copies them from its
-    /// source again, but only if no other replica here may have them.
+    /// source again, but only if no other replica here may have them. Any other replica needs an
+    /// operator's election.
     fn is_incomplete(&self, id: NodeId) -> bool {
         let has_lost = |id| self.next.fault_of(id) == Some(ReplicaFault::Incomplete);
         let last_known = self.next.eligibility.last_known_elr.iter().map(|known| known.broker);
         let mut former = last_known.chain(self.next.eligibility.elr.iter().copied());
-        has_lost(id)
-            && (!self.topic.mirror_role(&self.next).is_read_only()
-                || former.any(|other| !has_lost(other) && !self.has_lost_disk(other)))
+        if !has_lost(id) || self.requester == Requester::Operator {
+            return false;
+        }
+        if self.topic.mirror_role(&self.next).is_read_only() {
+            return former.any(|other| !has_lost(other) && !self.has_lost_disk(other));
+        }
+        // A leader that was elected in spite of its loss has yet to withdraw the report.
+        let before = self.before;
+        before.leader != Some(id) || before.fault_of(id) != Some(ReplicaFault::Incomplete)
     }
 
     /// Whether a replica's broker is no longer registered with the directory that had its log.
@@ -494,7 +527,7 @@ impl<'a> Draft<'a> {
             !self.next.isr.iter().chain(&self.next.eligibility.elr).any(|id| self.is_unclean(*id)),
             "a replica that may have lost records is neither in sync nor eligible"
         );
-        let Draft { image, topic, status, before, mut next } = self;
+        let Draft { image, topic, status, before, mut next, .. } = self;
         if image.may_commit(topic, &next) {
             next.eligibility.elr.clear();
             // After a power cut, the rest of the ISR may be dead or turn out incomplete. Those
