@@ -48,7 +48,9 @@ use configs::{alter_configs, describe_configs, list_config_resources};
 use groups::{consumer, deletion, offsets, streams, txn_offsets};
 use mirrors::locate_offsets;
 use mirrors::summary::Summary;
-use records::{delete_records, describe_log_dirs, epochs, fetch, list_offsets, produce};
+use records::{
+    delete_records, describe_log_dirs, epochs, fetch, list_offsets, produce, repair_partition,
+};
 use security::{acls, delegation_tokens, sasl, scram_credentials};
 use special::Split;
 use transactions::{add_partitions, copied_commits, listing, resolve};
@@ -273,6 +275,9 @@ apis! {
 
         DeleteRecords, Clients, Topics(Delete):
             delete_records::delete_records(&context, request).await;
+        // Our own. Like an unclean election, it gives up records to make a partition work again.
+        RepairPartition, Clients, Cluster(Alter), audit_if(repair_partition::is_change):
+            repair_partition::repair(&context.broker, request).await;
 
         CreatePartitions, Everybody, Topics(Alter):
             admin::create_partitions(context, request).await;

@@ -13,6 +13,7 @@ pub(crate) mod min_isr;
 pub(crate) mod mirror;
 pub(crate) mod pending;
 pub(crate) mod reads;
+pub(crate) mod repair;
 pub(crate) mod same_epochs;
 pub(crate) mod staging;
 pub(crate) mod waiters;
@@ -39,7 +40,7 @@ use protocol::ids::{
 use protocol::transaction::TransactionGuard;
 use ractor::{ActorRef, RpcReplyPort};
 use storage::epochs::EpochStart;
-use storage::{CompactionReach, Lease, LogConfig, Origin};
+use storage::{CompactionReach, Lease, LogConfig, Origin, RepairPlan};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -350,6 +351,8 @@ pub(crate) enum PartitionMsg {
     /// Drop the damaged part of this follower's log: the leader of the epoch has served everything
     /// from the offset on.
     DropDamaged(LeaderEpoch, Offset, RpcReplyPort<Result<FollowerPosition, Error>>),
+    /// Replace the damaged batches of this replica's log.
+    Repair(Box<RepairPlan>, RpcReplyPort<Result<(), Error>>),
     /// Input for the partition's mirror state machine.
     Mirror(MirrorInput),
 }
@@ -522,6 +525,7 @@ impl Worker for PartitionState {
             PartitionMsg::DropDamaged(epoch, from, reply) => {
                 self.on_drop_damaged(epoch, from, reply.into());
             }
+            PartitionMsg::Repair(plan, reply) => self.on_repair(*plan, reply),
             PartitionMsg::Mirror(input) => self.on_mirror(input),
         }
         self.on_forwarding(ForwardingEvent::FactsChanged);
@@ -547,12 +551,13 @@ impl PartitionState {
 
     /// Fails the actor if its log closed itself: the lease of the restarted actor reopens the log.
     /// If that fails often enough, another replica leads. Otherwise reports its damage.
-    fn check_log(&self) -> ActorResult {
+    fn check_log(&mut self) -> ActorResult {
         if self.lease.view.is_closed() {
             let log = self.lease.view.id();
             return Err(format!("the log of {log} closed itself and has to be reopened").into());
         }
         self.report_fault();
+        self.on_mirror(MirrorInput::DamageChanged);
         Ok(())
     }
 

@@ -66,6 +66,7 @@ pub const fn effect(key: ApiKey) -> Effect {
         | DeleteShareGroupState => Effect::Local,
         // Each cluster has its own nodes and replicas.
         ElectLeaders
+        | RepairPartition
         | AlterPartitionReassignments
         | AlterReplicaLogDirs
         | UnregisterBroker

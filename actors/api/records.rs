@@ -7,5 +7,6 @@ pub(crate) mod fetch;
 mod follower_rules;
 pub(crate) mod list_offsets;
 pub(crate) mod produce;
+pub(crate) mod repair_partition;
 pub(crate) mod replication_stream;
 pub(crate) mod serving_replica;

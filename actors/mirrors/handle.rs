@@ -1,6 +1,7 @@
 //! How the rest of the node uses a mirror: a handle to its actor. Callers see timeouts and typed
 //! errors, never the mailbox.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,6 +9,7 @@ use mirror::describe::Lag;
 use mirror::problem::{List, Problem};
 use mirror::truncation::CommonPrefix;
 use mirror::{SourceError, SourceFacts};
+use protocol::batch::RecordBatch;
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs, TopicIdPartition, TopicName};
 use protocol::messages::describe_mirror_details_response::SourceOutage;
 use ractor::{ActorRef, RpcReplyPort};
@@ -24,6 +26,7 @@ use super::unmirrored;
 use crate::error::Error;
 use crate::host::Host;
 use crate::partition::mirror::services::SourcePartition;
+use crate::partition::repair::CopyCollector;
 use crate::runtime::mailbox::{self, NoReply};
 
 /// How long to wait for the source's end offsets; the mirror gives up a little earlier.
@@ -80,6 +83,30 @@ impl MirrorHandle {
     ) -> Result<CommonPrefix, SourceError> {
         let query = |reply| EpochQuery { partition, epoch, log, reply };
         self.call(timeout, |reply| MirrorMsg::Query(Query::EpochEnd(query(reply)))).await
+    }
+
+    /// Fetches the source's batches at offsets that are damaged here, and the batch behind each
+    /// range. Leaves out those that the source no longer has.
+    ///
+    /// # Errors
+    /// As [`MirrorHandle::source_facts`].
+    pub(crate) async fn fetch_again(
+        &self,
+        partition: SourcePartition,
+        damaged: &[Range<Offset>],
+        timeout: Duration,
+    ) -> Result<Vec<RecordBatch>, SourceError> {
+        let query = |reply| MirrorMsg::Query(Query::Log { partition, reply });
+        let source = self.call(timeout, query).await?;
+        let mut collector = CopyCollector::new(damaged);
+        while let Some(offset) = collector.next_offset() {
+            let records = source.read(offset).await.map_err(|failure| match failure {
+                CallError::Source(error) => error,
+                CallError::Link(reason) => SourceError::Other { reason },
+            });
+            collector.add(records?);
+        }
+        Ok(collector.into_copies())
     }
 
     /// Checks that the source responds and is still the same cluster. Concurrent callers share one

@@ -1,6 +1,7 @@
 //! Gives the partitions of mirror topics access to the mirrors on this node, the mirror
 //! coordinators on any node, and the controller. Every request has a timeout.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,6 +9,7 @@ use futures_util::future::BoxFuture;
 use mirror::truncation::CommonPrefix;
 use mirror::{MirroringState, SourceError, SourceFacts, StoredState};
 use protocol::api::{Request, Response};
+use protocol::batch::RecordBatch;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TopicIdPartition, TopicPartition};
 use protocol::messages::bump_leader_epochs_request::{BumpPartition, BumpTopic};
@@ -138,6 +140,16 @@ impl MirrorServices for NodeMirrorServices {
         // Each of its requests times out if the source is silent.
         let timeout = net::SLOW_CALL_MAX;
         Box::pin(async move { mirror?.compare_logs(partition, epoch, log, timeout).await })
+    }
+
+    fn fetch_again(
+        &self,
+        mirror: &MirrorName,
+        partition: SourcePartition,
+        damaged: Vec<Range<Offset>>,
+    ) -> BoxFuture<'static, Result<Vec<RecordBatch>, SourceError>> {
+        let mirror = self.mirror(mirror);
+        Box::pin(async move { mirror?.fetch_again(partition, &damaged, SOURCE_TIMEOUT).await })
     }
 
     fn record_truncation(

@@ -262,8 +262,11 @@ impl PartitionState {
             .and_then(|()| self.check_truncation(to, divergence));
         let (image, me) = (self.host.image(), self.host.node_id());
         let partition = image.topics.partition(self.shared.id());
-        let may_be_last_copy = to < self.lease.view.log_end()
-            && partition.is_some_and(|it| it.eligibility.from_before_rebuild.contains(&me));
+        let is_from_before_rebuild = partition
+            .is_some_and(|partition| partition.eligibility.from_before_rebuild.contains(&me));
+        // No follower could copy what lies behind a damaged batch.
+        let may_be_last_copy =
+            to < self.lease.view.log_end() && (is_from_before_rebuild || self.is_damaged());
         match allowed {
             Ok(follows) if may_be_last_copy || follows == Follows::IncompleteLeader => {
                 match self.check_repetition(to) {
@@ -414,7 +417,8 @@ impl PartitionState {
                     set_aside.records.add(records);
                     tracing::warn!(
                         partition = %id, %topic, %to, records,
-                        "the leader lacks committed records: set aside in *.truncated.log"
+                        "the leader lacks committed records, or those behind damage: set aside in \
+                         *.truncated.log"
                     );
                 }
                 (Err(error), true) => set_aside.failures.admit(now, |_| {

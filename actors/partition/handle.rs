@@ -445,6 +445,17 @@ impl PartitionHandle {
         self.call(timeout, |reply| PartitionMsg::DropDamaged(leader_epoch, from, reply)).await
     }
 
+    /// Carries out a plan for the damage of this replica's log. This has no timeout, because it
+    /// copies whole segments.
+    ///
+    /// # Errors
+    /// Those of [`storage::LogDir::repair`], or the actor has ended.
+    pub(crate) async fn repair(&self, plan: storage::RepairPlan) -> Result<(), Error> {
+        let message = |reply| PartitionMsg::Repair(Box::new(plan), reply);
+        let result = mailbox::call(&self.actor, None, message).await;
+        result.unwrap_or(Err(Error::NoReply { what: WHAT }))
+    }
+
     /// Reports a follower's progress to the leader. Returns false if the actor is gone; report it
     /// again to its successor.
     pub(crate) fn report_position(&self, fetch: PositionReport) -> bool {

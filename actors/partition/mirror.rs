@@ -17,6 +17,7 @@ mod demands;
 mod effects;
 mod log_start;
 mod remote;
+mod source_repair;
 mod stop;
 mod timer;
 mod truncate;
@@ -87,6 +88,8 @@ pub enum MirrorInput {
     Discard,
     /// A producer got an error that it does not retry.
     WriteFailed(ProducerId),
+    /// Damage has appeared in the log, or may be gone.
+    DamageChanged,
     /// Request for a report on the partition.
     Describe(RpcReplyPort<MirrorReport>),
 }
@@ -199,6 +202,8 @@ pub struct MirrorRunner {
     fetching: Option<crate::runtime::runtimes::AbortOnDrop>,
     /// The comparison with the source's log, while the machine waits for it.
     comparison: Option<crate::runtime::runtimes::AbortOnDrop>,
+    /// The task that fetches damaged batches from the source again.
+    source_repair: Option<crate::runtime::runtimes::AbortOnDrop>,
     /// The task that has the stop recorded, and the leader epoch it does so in.
     recording: Option<(LeaderEpoch, crate::runtime::runtimes::AbortOnDrop)>,
 }
@@ -241,6 +246,7 @@ impl MirrorRunner {
             fetching: None,
             recording: None,
             comparison: None,
+            source_repair: None,
         }))
     }
 
@@ -423,6 +429,7 @@ impl MirrorRunner {
             MirrorInput::WriteFailed(producer_id) => {
                 partition.producer_order.forget_refusals(producer_id)
             }
+            MirrorInput::DamageChanged => self.repair_from_source(),
             MirrorInput::Describe(reply) => respond(reply, self.report(partition)),
         }
     }

@@ -12,6 +12,7 @@ use storage::{Serving, ServingRole};
 
 use super::leader::LeaderState;
 use super::min_isr::MinIsr;
+use super::mirror::MirrorInput;
 use super::{PartitionMsg, PartitionState, Role};
 use crate::error::{ActorRefusal, Error};
 
@@ -40,9 +41,8 @@ impl PartitionState {
             tracing::error!(
                 partition = %self.lease.id, reason = %loss.reason,
                 "not leading: the log lost records, and no other replica has taken over. If none \
-                 returns, stop the node and restore the file from a backup, or give up the \
-                 records: start an unclean election of another replica, or remove \
-                 lost-records-checkpoint, which lists the logs that have lost records"
+                 returns, stop the node and restore the file from a backup, or give up only the \
+                 damaged batches with 'heliograph repair-partition'"
             );
         }
         if registration.leader == Some(me) {
@@ -50,13 +50,11 @@ impl PartitionState {
                 // The end of the truncation has this called again.
                 return;
             }
-            // A mirror's copy gets lost records from the source again, so it may lead if the
-            // controller, knowing of the loss, has no better replica.
-            let mirrors =
-                image.mirror_of(id.topic_id, id.partition).is_some_and(|role| role.is_read_only());
+            // The controller elects a replica whose loss it knows only if a mirror copies the
+            // records again, or if an operator has given them up.
             let may_lead = self.lease.view.loss().is_none()
                 || self.leading_epoch().is_some()
-                || (mirrors && registration.fault_of(me) == Some(ReplicaFault::Incomplete));
+                || registration.fault_of(me) == Some(ReplicaFault::Incomplete);
             if may_lead {
                 self.lead(&image, id, registration, me);
             } else {
@@ -135,6 +133,7 @@ impl PartitionState {
         let incarnation = image.mirror_incarnation(id.topic_id);
         self.configure_forwarding(image, is_handover);
         self.on_mirror_lead(&mirror_role, incarnation, registration.leader_epoch);
+        self.on_mirror(MirrorInput::DamageChanged);
         self.check_leadership(&mirror_role);
         self.maybe_advance_high_watermark();
         self.complete_deletions();
@@ -167,14 +166,14 @@ impl PartitionState {
         );
     }
 
-    /// A mirror's copy that lost records leads while it copies them again. After a failover
-    /// nothing more is copied: accept what is still missing, and continue.
+    /// A writable leader can get lost records from nowhere. It leads after an unclean election, or
+    /// after the stop of a mirror that was still copying them: accept the loss, and continue.
     fn accept_loss(&self) {
         let view = &self.lease.view;
         if let Some(loss) = view.loss() {
             tracing::warn!(
                 partition = %self.lease.id, log_end = %view.log_end(), ended_at = %loss.log_end,
-                "failed over before the lost records were copied again"
+                "leading without the records that the log has lost"
             );
             view.clear_loss();
             self.report_fault();

@@ -18,7 +18,7 @@ const TOP_LEVEL: &[Group] = &[
     (
         "Maintain brokers and controllers",
         "kafka-storage kafka-cluster kafka-broker-api-versions kafka-leader-election rebalance \
-         kafka-metadata-quorum rebuild-quorum",
+         kafka-metadata-quorum rebuild-quorum repair-partition",
     ),
 ];
 

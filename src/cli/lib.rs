@@ -31,7 +31,7 @@ use clap::{CommandFactory, Parser, Subcommand};
 use tools::{
     acls, api_versions, cluster_tool, configs, console_consumer, console_producer,
     consumer_groups, delete_records, dump_log, features, get_offsets, leader_election,
-    metadata_quorum, mirrors, rebalance, topics,
+    metadata_quorum, mirrors, rebalance, repair_partition, topics,
 };
 
 /// A Kafka-compatible broker cluster in one binary, built for cluster mirroring (KIP-1279).
@@ -52,6 +52,7 @@ enum Command {
     Chaos(chaos::Arguments),
     Rebalance(rebalance::Arguments),
     RebuildQuorum(rebuild_quorum::Arguments),
+    RepairPartition(repair_partition::Arguments),
     KafkaMirrors(mirrors::Arguments),
     KafkaTopics(topics::Arguments),
     KafkaConsoleProducer(console_producer::Arguments),
@@ -131,6 +132,7 @@ fn dispatch(command: Command, started: Instant) -> ExitCode {
         Command::RebuildQuorum(arguments) => {
             exit_code("rebuild-quorum", rebuild_quorum::run(&arguments))
         }
+        Command::RepairPartition(arguments) => repair_partition::run(&arguments),
         Command::KafkaMirrors(arguments) => mirrors::run(&arguments),
         Command::KafkaTopics(arguments) => topics::run(&arguments),
         Command::KafkaConsoleProducer(arguments) => console_producer::run(&arguments),

@@ -1,5 +1,6 @@
-//! The `kafka-*` tools, `rebalance` and `standby`: their options, their output and their exit
-//! codes. They reach a cluster only through `client`, and most work against Apache Kafka too.
+//! The `kafka-*` tools, `rebalance`, `repair-partition` and `standby`: their options, their output
+//! and their exit codes. They reach a cluster only through `client`, and most work against Apache
+//! Kafka too.
 
 pub mod acls;
 pub mod api_versions;
@@ -16,6 +17,7 @@ pub mod leader_election;
 pub mod metadata_quorum;
 pub mod mirrors;
 pub mod rebalance;
+pub mod repair_partition;
 pub mod standby;
 pub mod topics;
 

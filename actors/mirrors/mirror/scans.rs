@@ -43,6 +43,7 @@ const WATCHED_FAILURES: u32 = 2;
 pub enum Query {
     Facts { partition: SourcePartition, reply: Reply<SourceFacts> },
     EpochEnd(EpochQuery),
+    Log { partition: SourcePartition, reply: Reply<SourceLog> },
     Probe { reply: Reply<()> },
 }
 
@@ -101,9 +102,9 @@ struct Running {
 impl Query {
     fn partition(&self) -> Option<&SourcePartition> {
         match self {
-            Query::Facts { partition, .. } | Query::EpochEnd(EpochQuery { partition, .. }) => {
-                Some(partition)
-            }
+            Query::Facts { partition, .. }
+            | Query::Log { partition, .. }
+            | Query::EpochEnd(EpochQuery { partition, .. }) => Some(partition),
             Query::Probe { .. } => None,
         }
     }
@@ -112,6 +113,7 @@ impl Query {
         match self {
             Query::Facts { reply, .. } => respond(reply, Err(error)),
             Query::EpochEnd(EpochQuery { reply, .. }) => respond(reply, Err(error)),
+            Query::Log { reply, .. } => respond(reply, Err(error)),
             Query::Probe { reply } => respond(reply, Err(error)),
         }
     }
@@ -347,17 +349,35 @@ impl MirrorState {
                 Ok(facts) => respond(reply, Ok(facts)),
                 Err(fault) => self.respond_with_fault(fault, Query::Facts { partition, reply }),
             },
-            Query::EpochEnd(mut query) => match scan.leader(&query.partition) {
-                Ok(leader) => match leader.broker {
-                    Some(broker) => {
-                        query.partition.source_id = scan.source_id(&query.partition);
-                        self.query_epoch_end(broker, query);
-                    }
-                    None => respond(query.reply, Err(SourceError::NotLeader)),
-                },
+            Query::EpochEnd(query) => match self.source_log(scan, &query.partition) {
+                Ok(Some(source)) => self.query_epoch_end(source, query),
+                Ok(None) => respond(query.reply, Err(SourceError::NotLeader)),
                 Err(fault) => self.respond_with_fault(fault, Query::EpochEnd(query)),
             },
+            Query::Log { partition, reply } => match self.source_log(scan, &partition) {
+                Ok(source) => respond(reply, source.ok_or(SourceError::NotLeader)),
+                Err(fault) => self.respond_with_fault(fault, Query::Log { partition, reply }),
+            },
         }
+    }
+
+    /// A partition's log at its leader; `None` while it has no leader.
+    fn source_log(
+        &self,
+        scan: &MetadataScan,
+        partition: &SourcePartition,
+    ) -> Result<Option<SourceLog>, TopicFault> {
+        let Some(leader) = scan.leader(partition)?.broker else { return Ok(None) };
+        Ok(Some(SourceLog {
+            client: self.context().client,
+            partition: SourcePartition {
+                source_id: scan.source_id(partition),
+                ..partition.clone()
+            },
+            leader,
+            timeout: REQUEST_TIMEOUT,
+            samples: Arc::clone(&self.host.mirror_permits.source_samples),
+        }))
     }
 
     /// A missing topic is checked again before it counts as deleted. Until then the result is
@@ -394,12 +414,10 @@ impl MirrorState {
         self.schedule_scan(Instant::now() + MISSING_PAUSE);
     }
 
-    fn query_epoch_end(&mut self, leader: i32, query: EpochQuery) {
+    fn query_epoch_end(&mut self, source: SourceLog, query: EpochQuery) {
         let EpochQuery { partition, epoch, log, reply } = query;
         let id = partition.id();
-        let MirrorContext { host, shared, client } = self.context();
-        let samples = Arc::clone(&host.mirror_permits.source_samples);
-        let source = SourceLog { client, partition, leader, timeout: REQUEST_TIMEOUT, samples };
+        let MirrorContext { host, shared, .. } = self.context();
         let stop = host.image().topics.partition(id).and_then(|state| state.stop.last().cloned());
         let backfilled =
             stop.and_then(|stop| Some(stop.backfill.as_ref()?.backfilled.source_epoch));

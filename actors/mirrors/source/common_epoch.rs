@@ -124,6 +124,18 @@ impl SourceLog {
         Ok(theirs.is_some_and(|theirs| theirs.epoch == epoch && theirs.end_offset >= end))
     }
 
+    /// Some batches from `offset` on; `None` if the source's log does not have that offset.
+    ///
+    /// # Errors
+    /// As [`SourceLog::common_prefix`].
+    pub async fn read(&self, offset: Offset) -> Result<Option<bytes::Bytes>, CallError> {
+        let SourceLog { client, partition, leader, timeout, samples } = self;
+        let _permit = samples.fetches.acquire().await.expect("the semaphore is never closed");
+        let request = source::sample_request(partition, offset);
+        let response = client.call_bulk(*leader, request, *timeout).await?;
+        Ok(source::read_sample(partition, response)?.and_then(|data| data.records))
+    }
+
     /// The high watermark at the source.
     ///
     /// # Errors

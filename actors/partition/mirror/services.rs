@@ -3,6 +3,7 @@
 //! a timeout that the implementation sets.
 
 use std::fmt;
+use std::ops::Range;
 use std::sync::{Arc, Weak};
 
 use futures_util::future::BoxFuture;
@@ -13,7 +14,7 @@ use mirror::truncation::CommonPrefix;
 use mirror::{SourceError, SourceFacts, StoredState};
 use protocol::batch::{BatchHeader, RecordBatch};
 use protocol::ids::{
-    LeaderEpoch, PartitionIndex, TopicId, TopicIdPartition, TopicName, TopicPartition,
+    LeaderEpoch, Offset, PartitionIndex, TopicId, TopicIdPartition, TopicName, TopicPartition,
 };
 use protocol::messages::record_mirror_events_request::PartitionEvent;
 use protocol::messages::record_mirror_stops_request::StoppedPartition;
@@ -143,6 +144,15 @@ pub trait MirrorServices: fmt::Debug + Send + Sync {
         epoch: LeaderEpoch,
         log: Arc<ReadView>,
     ) -> BoxFuture<'static, Result<CommonPrefix, SourceError>>;
+
+    /// The source's batches at these offsets, as far as it has them, and the batch behind each
+    /// range.
+    fn fetch_again(
+        &self,
+        mirror: &MirrorName,
+        partition: SourcePartition,
+        damaged: Vec<Range<Offset>>,
+    ) -> BoxFuture<'static, Result<Vec<RecordBatch>, SourceError>>;
 
     /// Has the controller record that the log is about to be truncated or emptied.
     fn record_truncation(

@@ -136,6 +136,7 @@ fn offsets(of: &Inputs) -> Vec<Case> {
         case(&[(Topic, Describe)], epochs(&of.topics)),
         case(&[(Cluster, ClusterAction)], epochs(&of.topics[..1])),
         case(&[(Topic, Delete)], delete),
+        case(&[(Cluster, Alter)], RepairPartitionRequest::default()),
     ]
 }
 

@@ -99,6 +99,8 @@ pub const ONLY_OURS: &[&str] = &[
     "RecordMirrorStopsResponse",
     "RecordSourceClusterIdRequest",
     "RecordSourceClusterIdResponse",
+    "RepairPartitionRequest",
+    "RepairPartitionResponse",
     "ResolveTransactionRequest",
     "ResolveTransactionResponse",
     "ResumeMirrorTopicsRequest",

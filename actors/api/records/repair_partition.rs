@@ -1,0 +1,190 @@
+//! RepairPartition (version 0, our own): an operator's last resort for damaged batches that no
+//! automatic repair can replace. It first looks for intact copies on the other replicas and at a
+//! mirror's source, and gives up only the rest.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use protocol::api::Response;
+use protocol::batch::RecordBatch;
+use protocol::error_code::ErrorCode;
+use protocol::ids::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicIdPartition};
+use protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use protocol::messages::repair_partition_response::{LostOffsets, RestoredOffsets};
+use protocol::messages::{FetchRequest, RepairPartitionRequest, RepairPartitionResponse};
+use raft::{MetadataImage, PartitionImage, ReplicaFault};
+use storage::{ReadView, RepairPlan};
+
+use crate::error::{ActorRefusal, Error};
+use crate::host::Host;
+use crate::host::peers::Plane;
+use crate::partition::mirror::services::SourcePartition;
+use crate::partition::repair::{CopyCollector, plan_off_thread};
+use crate::request::broker::Broker;
+use crate::request::context::RequestContext;
+
+/// How long another replica, or the source, may take to supply its batches.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(15);
+const FETCH_BYTES: i32 = 1 << 20;
+
+/// Handles a RepairPartition request.
+pub async fn repair(broker: &Broker, request: RepairPartitionRequest) -> RepairPartitionResponse {
+    let mut response = RepairPartitionResponse::default();
+    if let Err(error) = Box::pin(try_repair(broker, &request, &mut response)).await {
+        response.error_code = error.code().code();
+        response.error_message = Some(error.to_string());
+    }
+    response
+}
+
+/// Whether the request is more than a preview.
+pub fn is_change(_: &RequestContext, request: &RepairPartitionRequest) -> bool {
+    request.execute
+}
+
+async fn try_repair(
+    broker: &Broker,
+    request: &RepairPartitionRequest,
+    response: &mut RepairPartitionResponse,
+) -> Result<(), Error> {
+    let host = &broker.host;
+    let image = host.image();
+    let unknown = || Error::from_code(ErrorCode::UnknownTopicOrPartition);
+    let topic_id = image.topics.id_of(&request.topic_name).ok_or_else(unknown)?;
+    let id = TopicIdPartition { topic_id, partition: PartitionIndex(request.partition_index) };
+    let partition = image.topics.partition(id).ok_or_else(unknown)?;
+    let replica = broker.partitions.get(&id).filter(|replica| replica.shared().is_current(&image));
+    let replica = replica.ok_or(ActorRefusal::NotLeader)?;
+    let view = replica.shared().view().ok_or(ActorRefusal::NotLeader)?;
+    check_leadership(host, &image, partition)?;
+    response.log_end_offset = view.log_end().0;
+    response.is_damaged = view.repair_start().is_some() || view.loss().is_some();
+    if !response.is_damaged {
+        return check_not_rereading(host, partition);
+    }
+    let mut plan = plan_repair(host, &view, partition.leader_epoch, Vec::new()).await?;
+    if !plan.lost.is_empty() {
+        let mut copies = copies_from_source(broker, &image, id, &plan.lost).await;
+        for &other in partition.replicas.iter().filter(|other| **other != host.node_id()) {
+            match copies_from_replica(host, other, id, &plan.lost).await {
+                Some(more) => copies.extend(more),
+                None => response.absent_replicas.push(other.0),
+            }
+        }
+        if !copies.is_empty() {
+            plan = plan_repair(host, &view, partition.leader_epoch, copies).await?;
+        }
+    }
+    describe(&plan, response);
+    if let Some(refusal) = &plan.refusal {
+        return Err(refusal.clone().into());
+    }
+    if request.execute {
+        let image = host.image();
+        check_leadership(host, &image, image.topics.partition(id).ok_or_else(unknown)?)?;
+        let lost = plan.lost.clone();
+        replica.repair(plan).await?;
+        tracing::warn!(partition = %view.id(), ?lost, "an operator has repaired the log");
+    }
+    Ok(())
+}
+
+/// A follower copies its leader's log again instead, and a leader hands over if it can.
+fn check_leadership(
+    host: &Host,
+    image: &MetadataImage,
+    partition: &PartitionImage,
+) -> Result<(), Error> {
+    let me = host.node_id();
+    let is_active = |broker| image.cluster.is_active(broker);
+    let mut others = partition.isr.iter().filter(|member| **member != me);
+    let hands_over = partition.fault_of(me) == Some(ReplicaFault::Damaged)
+        && others.any(|other| partition.can_take_over(*other, is_active));
+    if hands_over || partition.leader.is_some_and(|leader| leader != me) {
+        return Err(ActorRefusal::NotLeader.into());
+    }
+    Ok(())
+}
+
+/// After a restart, only the controller knows of the damage until the log has been read again.
+fn check_not_rereading(host: &Host, partition: &PartitionImage) -> Result<(), Error> {
+    if partition.fault_of(host.node_id()) == Some(ReplicaFault::Damaged) {
+        let message = "the broker is still checking the log: try again in a moment";
+        return Err(Error::with_message(ErrorCode::ReplicaNotAvailable, message));
+    }
+    Ok(())
+}
+
+async fn plan_repair(
+    host: &Host,
+    view: &Arc<ReadView>,
+    leader_epoch: LeaderEpoch,
+    copies: Vec<RecordBatch>,
+) -> Result<RepairPlan, Error> {
+    let view = Arc::clone(view);
+    let now = host.clock.wall_time();
+    plan_off_thread(move || {
+        if view.repair_start().is_some() {
+            RepairPlan::for_damage(&view, &copies)
+        } else {
+            RepairPlan::for_loss(&view, &copies, leader_epoch, now)
+        }
+    })
+    .await
+}
+
+/// What a mirror's source has at these offsets, also after a stop. Empty if it does not respond.
+async fn copies_from_source(
+    broker: &Broker,
+    image: &MetadataImage,
+    id: TopicIdPartition,
+    damaged: &[Range<Offset>],
+) -> Vec<RecordBatch> {
+    let Some(topic) = image.topics.by_id(id.topic_id) else { return Vec::new() };
+    let mirror = topic.mirror.as_ref().and_then(|member| broker.mirrors.get(&member.mirror));
+    let Some(mirror) = mirror else { return Vec::new() };
+    let source = SourcePartition::of(image, topic, id.partition);
+    mirror.fetch_again(source, damaged, FETCH_TIMEOUT).await.unwrap_or_default()
+}
+
+/// What another replica has at these offsets. It is read as by a consumer, which a follower serves
+/// too. Returns `None` if the replica does not respond.
+async fn copies_from_replica(
+    host: &Host,
+    replica: NodeId,
+    id: TopicIdPartition,
+    damaged: &[Range<Offset>],
+) -> Option<Vec<RecordBatch>> {
+    if !host.image().cluster.is_active(replica) {
+        return None;
+    }
+    let mut collector = CopyCollector::new(damaged);
+    while let Some(offset) = collector.next_offset() {
+        let partitions = vec![FetchPartition {
+            partition: id.partition.0,
+            fetch_offset: offset.0,
+            partition_max_bytes: FETCH_BYTES,
+            ..FetchPartition::default()
+        }];
+        let topic = FetchTopic { topic_id: id.topic_id.0, partitions, ..FetchTopic::default() };
+        let request = FetchRequest { topics: vec![topic], ..FetchRequest::default() };
+        let link = host.peers.link(replica, Plane::Data);
+        let Ok(Response::Fetch(response)) = link.call(request.into(), FETCH_TIMEOUT).await else {
+            return None;
+        };
+        let data = response.responses.into_iter().flat_map(|topic| topic.partitions).next()?;
+        collector.add(data.records);
+    }
+    Some(collector.into_copies())
+}
+
+fn describe(plan: &RepairPlan, response: &mut RepairPartitionResponse) {
+    response.log_end_offset = plan.log_end.0;
+    for Range { start, end } in &plan.restored {
+        response.restored.push(RestoredOffsets { start: start.0, end: end.0 });
+    }
+    for Range { start, end } in &plan.lost {
+        response.lost.push(LostOffsets { start: start.0, end: end.0 });
+    }
+}

@@ -1,0 +1,93 @@
+//! Replaces the damaged batches of a replica's log in place. A mirror does that by itself with the
+//! batches of its source (`mirror/source_repair.rs`). An operator can also give up batches that
+//! nobody has (`api/records/repair_partition.rs`).
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use protocol::batch::{self, RecordBatch};
+use protocol::ids::Offset;
+use ractor::RpcReplyPort;
+use storage::RepairPlan;
+
+use super::leader::send;
+use super::{PartitionMsg, PartitionState};
+use crate::error::Error;
+use crate::runtime::mailbox::respond;
+use crate::runtime::runtimes::run_blocking;
+
+/// How many bytes one repair fetches from one place, at most.
+const COPIES_BYTES_MAX: usize = 128 << 20;
+
+impl PartitionState {
+    pub(super) fn on_repair(&self, plan: RepairPlan, reply: RpcReplyPort<Result<(), Error>>) {
+        let log_dir = match self.host.log_dir() {
+            Ok(log_dir) => log_dir,
+            Err(error) => return respond(reply, Err(error)),
+        };
+        let myself = self.myself.clone();
+        let repaired = move |result: Result<(), storage::Error>| {
+            // The log may have grown, and may no longer have a fault to report.
+            send(&myself, PartitionMsg::ImageChanged);
+            respond(reply, result.map_err(Error::from));
+        };
+        log_dir.repair(&self.lease, plan, Box::new(repaired));
+    }
+}
+
+/// Makes a plan on a thread that may wait for the disk.
+///
+/// # Errors
+/// Those of `plan`.
+pub(crate) async fn plan_off_thread(
+    plan: impl FnOnce() -> Result<RepairPlan, storage::Error> + Send + 'static,
+) -> Result<RepairPlan, Error> {
+    let planned = run_blocking(plan).await.map_err(|_| Error::NoReply { what: "the log" })?;
+    planned.map_err(|error| Error::Log(Arc::new(error)))
+}
+
+/// Collects another log's batches at damaged offsets, one fetch at a time. It also collects the
+/// batch behind each damage, with which a plan checks that the two logs agree there.
+#[derive(Debug)]
+pub(crate) struct CopyCollector {
+    /// What is still to be fetched, last range first.
+    remaining: Vec<Range<Offset>>,
+    copies: Vec<RecordBatch>,
+    bytes: usize,
+}
+
+impl CopyCollector {
+    pub(crate) fn new(damaged: &[Range<Offset>]) -> CopyCollector {
+        let with_following = damaged.iter().map(|offsets| offsets.start..offsets.end.next());
+        CopyCollector { remaining: with_following.rev().collect(), copies: Vec::new(), bytes: 0 }
+    }
+
+    /// The offset of the next fetch; `None` once there is nothing more to fetch.
+    pub(crate) fn next_offset(&self) -> Option<Offset> {
+        self.remaining
+            .last()
+            .map(|offsets| offsets.start)
+            .filter(|_| self.bytes < COPIES_BYTES_MAX)
+    }
+
+    /// Adds the response to that fetch, which is `None` if the log cannot serve the offset.
+    pub(crate) fn add(&mut self, records: Option<bytes::Bytes>) {
+        let Some(offsets) = self.remaining.pop() else { return };
+        let records = records.unwrap_or_default();
+        self.bytes += records.len();
+        let mut next = offsets.start;
+        for batch in batch::split(records).map_while(Result::ok) {
+            if batch.header.next_offset() > next && next < offsets.end {
+                next = batch.header.next_offset();
+                self.copies.push(batch);
+            }
+        }
+        if offsets.start < next && next < offsets.end {
+            self.remaining.push(next..offsets.end);
+        }
+    }
+
+    pub(crate) fn into_copies(self) -> Vec<RecordBatch> {
+        self.copies
+    }
+}
