@@ -130,23 +130,32 @@ pub fn next_step(standby: &Standby, report: &Report, servers: &str) -> String {
     }
 }
 
-/// What some applications need before they start, if records may have been lost.
-pub fn precautions(standby: &Standby, report: &Report) -> Vec<Line> {
-    if report.is_complete() {
-        return Vec::new();
-    }
-    // The election may have happened after the forecast.
-    let is_election = |problem: &Problem| matches!(problem, Problem::SurvivorLeads { .. });
-    let elections = crate::problems::selected_of_topics(&report.description.rows, is_election);
-    let shown = elections.iter().take(WARNINGS_MAX).map(|it| it.text(Clusters::STANDBY));
-    let mut lines = Vec::from_iter(shown.map(|problem| Line::Warning(format!("{problem}."))));
-    if elections.len() > WARNINGS_MAX {
+/// The first few warnings about topics with the selected problem.
+fn topic_warnings(report: &Report, is_selected: fn(&Problem) -> bool) -> Vec<Line> {
+    let notices = crate::problems::selected_of_topics(&report.description.rows, is_selected);
+    let shown = notices.iter().take(WARNINGS_MAX).map(|notice| notice.text(Clusters::STANDBY));
+    let mut lines: Vec<Line> = shown.map(|text| Line::Warning(format!("{text}."))).collect();
+    if notices.len() > WARNINGS_MAX {
         lines.push(Line::Plain(
             "The warning above also applies to other topics. See `heliograph standby status \
              --report`."
                 .to_owned(),
         ));
     }
+    lines
+}
+
+/// What some applications need before they start, if records may have been lost.
+pub fn precautions(standby: &Standby, report: &Report) -> Vec<Line> {
+    let mut lines =
+        topic_warnings(report, |problem| matches!(problem, Problem::CopyDamaged { .. }));
+    if report.is_complete() {
+        return lines;
+    }
+    // The election may have happened after the forecast.
+    lines.extend(topic_warnings(report, |problem| {
+        matches!(problem, Problem::SurvivorLeads { .. })
+    }));
     let advice = applications::before_start_on_standby(standby.topics());
     // A partition that has already failed over no longer shows whether it forwarded writes.
     let may_have_forwarded =

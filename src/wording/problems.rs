@@ -202,6 +202,7 @@ pub(crate) fn selected_of_topics(
         !matches!(
             problem,
             Problem::SurvivorLeads { .. }
+                | Problem::CopyDamaged { .. }
                 | Problem::GroupsAhead { .. }
                 | Problem::GroupsBehindStart { .. }
         )

@@ -33,6 +33,7 @@ pub(super) fn here(
         let status = mirror.syncs.topic(topic.id);
         let mut problems = group_problems(&status);
         problems.extend(missing_after_election(image, mirror, topic));
+        problems.extend(unrepaired_damage(topic));
         match status.uncopied_settings {
             Some(Ok(theirs)) => {
                 let explicit = image.configs.topic_settings(&topic.name);
@@ -113,6 +114,13 @@ fn missing_after_election(
         (complete_ms < Some(election.time.0)).then_some(place)
     });
     Some(Problem::SurvivorLeads { partitions: List::abbreviated(places).non_empty()? })
+}
+
+/// Names the partitions whose leader is damaged. One that has a healthy replica in sync hands over.
+fn unrepaired_damage(topic: &TopicImage) -> Option<Problem> {
+    let damaged = topic.partitions.iter().filter(|(_, partition)| partition.has_damaged_leader());
+    let partitions = List::abbreviated(damaged.map(|(index, _)| index.0)).non_empty()?;
+    Some(Problem::CopyDamaged { partitions })
 }
 
 /// Reports the source's settings that the deletion delay holds back.

@@ -121,6 +121,7 @@ codes! {
         TopicsAffected { cause: Box<Problem> } = "topics-affected",
         MoreTopicProblems { count: usize } = "more-topic-problems",
         SurvivorLeads { partitions: List<Item> } = "survivor-leads",
+        CopyDamaged { partitions: List<i32> } = "copy-damaged",
         MayLackTombstones = "may-lack-tombstones",
         TombstonesExpiring = "tombstones-expiring",
         SettingsEqual = "settings-equal",

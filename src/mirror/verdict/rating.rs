@@ -52,6 +52,7 @@ pub(super) fn row(problem: &Problem) -> Option<(Subject, Severity, Option<Remedy
         | P::PartitionsOffline
         | P::PartitionsBlocked { .. }
         | P::CopyLacksSpace
+        | P::CopyDamaged { .. }
         | P::FailoverInProgress
         | P::FailbackInProgress
         | P::AllStopped => (Copy, Blocker, None),

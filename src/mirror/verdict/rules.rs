@@ -30,6 +30,7 @@ pub(super) fn findings(facts: &Facts<'_>, copy: &CopyState) -> Vec<Finding> {
     findings.extend(certificates(facts).into_iter().flatten());
     findings.extend(lost_quorum(facts).cloned().map(Finding::from));
     findings.extend(full_disks(&facts.cluster));
+    findings.extend(damage(facts));
     findings.extend(missing_coordinators(facts));
     let refused = facts.refused_ids.iter().map(Item::transactional_id);
     findings.extend(Finding::about(Problem::TransactionProtocolTooOld, refused));
@@ -171,6 +172,15 @@ fn full_disks(cluster: &ClusterFacts<'_>) -> Option<Finding> {
     }))
 }
 
+/// A finding for each topic with damage that has not been repaired.
+fn damage(facts: &Facts<'_>) -> Vec<Finding> {
+    let problems = facts.topic_problems.iter();
+    let damaged = problems.filter(|(_, problem)| matches!(problem, Problem::CopyDamaged { .. }));
+    damaged
+        .filter_map(|(topic, problem)| Finding::about_topics(problem.clone(), [topic]))
+        .collect()
+}
+
 /// A stop waits for the transaction coordinators, because only they know which forwarded
 /// transactions are committing. Those without a leader must be repaired first.
 fn missing_coordinators(facts: &Facts<'_>) -> Option<Finding> {
@@ -229,8 +239,13 @@ fn topic_problems(facts: &Facts<'_>) -> Vec<Finding> {
         if super::loss::explains(facts, topic) {
             continue;
         }
-        // The comparison has findings of its own for these two.
-        if !matches!(problem, Problem::SettingsNotCopied { .. } | Problem::WritingDenied) {
+        // These have findings of their own.
+        if !matches!(
+            problem,
+            Problem::SettingsNotCopied { .. }
+                | Problem::WritingDenied
+                | Problem::CopyDamaged { .. }
+        ) {
             affected.entry(problem).or_default().push(topic);
         }
     }

@@ -78,6 +78,7 @@ const CASES: &[Case] = &[
         &["no-mirror-coordinator"],
     ),
     (|m| m.with(|f| f.cluster.topics_below_min_isr.push("t")), NotReady, &["too-few-replicas"]),
+    (|m| m.with(|f| f.topic_problems.push(("t", copy_damaged()))), NotReady, &["copy-damaged"]),
     (|m| m.full_disk(false), Ready, &["full-disks-reduce-replicas"]),
     (|m| m.full_disk(true), NotReady, &["full-disks-block-writes"]),
     (|m| m.coordinator(true), NotReady, &["transaction-coordinators-below-min-isr"]),
@@ -278,6 +279,10 @@ fn waiting() -> Problem {
     let cause = Problem::AwaitedBehind.into();
     let wait = Problem::OffsetsWait { topic: "t".to_owned(), partition: 0, cause };
     Problem::Remarks { problems: List::complete([wait, DOWN]) }
+}
+
+fn copy_damaged() -> Problem {
+    Problem::CopyDamaged { partitions: crate::problem::List::complete([0]) }
 }
 
 #[test]

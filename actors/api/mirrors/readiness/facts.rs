@@ -148,7 +148,9 @@ fn topics_below_min_isr<'a>(
             // Full disks have a finding of their own.
             let full = image.full_replicas(partition).filter(|id| !partition.is_in_sync(*id));
             let in_sync = partition.isr.len() + full.count();
-            in_sync < partition.replication_factor()
+            // So has a damaged leader, which keeps its followers from catching up.
+            !partition.has_damaged_leader()
+                && in_sync < partition.replication_factor()
                 && in_sync < settings.topic(&topic.name).min_insync_replicas
         })
     });
