@@ -1,6 +1,7 @@
 //! Disks that fail, damage records or lose them.
 
 mod damaged_batches;
+mod damaged_bytes;
 mod damaged_headers;
 mod failing_logs;
 mod full_disks;
