@@ -353,6 +353,8 @@ pub(crate) enum PartitionMsg {
     DropDamaged(LeaderEpoch, Offset, RpcReplyPort<Result<FollowerPosition, Error>>),
     /// Replace the damaged batches of this replica's log.
     Repair(Box<RepairPlan>, RpcReplyPort<Result<(), Error>>),
+    /// A mirror's log has taken back what it could of the records that it had set aside.
+    SalvageEnded,
     /// Input for the partition's mirror state machine.
     Mirror(MirrorInput),
 }
@@ -412,6 +414,7 @@ pub(crate) struct PartitionState {
     set_aside_backoff: Option<Box<SetAsideBackoff>>,
     /// Reads a log that was damaged before this actor started.
     recheck: Option<AbortOnDrop>,
+    salvage: repair::Salvage,
     /// `None` for an ordinary partition, and while the runner handles an event: its effects may
     /// call back into this partition.
     mirror: Option<Box<MirrorRunner>>,
@@ -450,6 +453,7 @@ impl Worker for PartitionState {
             reported_leader: None,
             set_aside_backoff: None,
             recheck: None,
+            salvage: repair::Salvage::NotTried,
             mirror: None,
             forwarding: None,
             producer_order: ProducerOrder::default(),
@@ -526,6 +530,7 @@ impl Worker for PartitionState {
                 self.on_drop_damaged(epoch, from, reply.into());
             }
             PartitionMsg::Repair(plan, reply) => self.on_repair(*plan, reply),
+            PartitionMsg::SalvageEnded => self.on_salvage_ended(),
             PartitionMsg::Mirror(input) => self.on_mirror(input),
         }
         self.on_forwarding(ForwardingEvent::FactsChanged);

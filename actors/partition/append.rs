@@ -7,14 +7,37 @@ use mirror::problem::Problem;
 use mirror::producer_order::ProducerOrder;
 use protocol::batch::BatchHeader;
 use protocol::ids::{LeaderEpoch, TimestampMs};
+use protocol::transaction::TransactionGuard;
+use ractor::RpcReplyPort;
 use storage::{DeferredReset, Origin};
 
 use super::leader::{AppendReply, send};
 use super::{Acks, AppendRequest, AppendResult, PartitionMsg, PartitionState, Role};
 use crate::error::{ActorRefusal, Error};
+use crate::limits::admission::AppendPermit;
 use crate::runtime::mailbox::respond;
 
+/// Receives the result of an append that the partition has made itself.
+pub(super) type PendingAppend = tokio::sync::oneshot::Receiver<Result<AppendResult, Error>>;
+
 impl PartitionState {
+    /// Appends control batches, such as transaction markers, that the partition itself has built.
+    pub(super) fn append_control(&mut self, batches: bytes::Bytes, acks: Acks) -> PendingAppend {
+        let (sender, pending) = tokio::sync::oneshot::channel();
+        let append = AppendRequest {
+            batches,
+            original: None,
+            origin: Origin::Coordinator,
+            acks,
+            expected_epoch: None,
+            guard: TransactionGuard::None,
+            permit: AppendPermit::internal(),
+            taken: None,
+        };
+        self.on_append(append, RpcReplyPort::from(sender));
+        pending
+    }
+
     /// Forwards a write if the mirror's source has to store it, and otherwise handles it here.
     pub(super) fn on_append(&mut self, append: AppendRequest, reply: AppendReply) {
         if let Some(facts) = self.forwarding_facts()

@@ -6,20 +6,56 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use protocol::batch::{self, RecordBatch};
-use protocol::ids::Offset;
+use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
 use ractor::RpcReplyPort;
-use storage::RepairPlan;
+use storage::{ReadView, RepairPlan, Unrestorable};
 
 use super::leader::send;
-use super::{PartitionMsg, PartitionState};
+use super::{PartitionHandle, PartitionMsg, PartitionState};
 use crate::error::Error;
 use crate::runtime::mailbox::respond;
-use crate::runtime::runtimes::run_blocking;
+use crate::runtime::runtimes::{AbortOnDrop, run_blocking};
 
 /// How many bytes one repair fetches from one place, at most.
 const COPIES_BYTES_MAX: usize = 128 << 20;
 
+/// A mirror's attempt to take back what a recovery has set aside behind damage.
+#[derive(Debug, Default)]
+pub(super) enum Salvage {
+    #[default]
+    NotTried,
+    Running {
+        _task: AbortOnDrop,
+    },
+    Ended,
+}
+
 impl PartitionState {
+    /// Whether a mirror's new leader must wait until its log has taken back the records that it has
+    /// set aside. Begins that if it is due. The source may be down, or may have deleted them.
+    pub(super) fn awaits_salvage(&mut self, leader_epoch: LeaderEpoch) -> bool {
+        if matches!(self.salvage, Salvage::NotTried) && self.lease.view.loss().is_some() {
+            let partition = PartitionHandle::new(self.myself.clone(), Arc::clone(&self.shared));
+            let view = Arc::clone(&self.lease.view);
+            let now = self.host.clock.wall_time();
+            let myself = self.myself.clone();
+            let task = self.host.runtimes.spawn_data(async move {
+                if let Err(error) = salvage(&partition, view, leader_epoch, now).await {
+                    let partition = partition.shared().id();
+                    tracing::warn!(%partition, %error, "the lost records are copied again instead");
+                }
+                send(&myself, PartitionMsg::SalvageEnded);
+            });
+            self.salvage = Salvage::Running { _task: AbortOnDrop::new(task) };
+        }
+        matches!(self.salvage, Salvage::Running { .. })
+    }
+
+    pub(super) fn on_salvage_ended(&mut self) {
+        self.salvage = Salvage::Ended;
+        self.on_image_changed();
+    }
+
     pub(super) fn on_repair(&self, plan: RepairPlan, reply: RpcReplyPort<Result<(), Error>>) {
         let log_dir = match self.host.log_dir() {
             Ok(log_dir) => log_dir,
@@ -33,6 +69,17 @@ impl PartitionState {
         };
         log_dir.repair(&self.lease, plan, Box::new(repaired));
     }
+}
+
+async fn salvage(
+    partition: &PartitionHandle,
+    view: Arc<ReadView>,
+    leader_epoch: LeaderEpoch,
+    now: TimestampMs,
+) -> Result<(), Error> {
+    let plan = move || RepairPlan::for_loss(&view, &[], Unrestorable::Keep, leader_epoch, now);
+    let plan = plan_off_thread(plan).await?;
+    if plan.is_empty() { Ok(()) } else { partition.repair(plan).await }
 }
 
 /// Makes a plan on a thread that may wait for the disk.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mirror::WriteAccess;
+use protocol::control::end_transaction_marker;
 use protocol::ids::{LeaderEpoch, NodeId, TopicIdPartition};
 use raft::{LogEnd, MetadataImage, MirrorRole, PartitionImage, ReplicaFault};
 use storage::{Serving, ServingRole};
@@ -13,7 +14,7 @@ use storage::{Serving, ServingRole};
 use super::leader::LeaderState;
 use super::min_isr::MinIsr;
 use super::mirror::MirrorInput;
-use super::{PartitionMsg, PartitionState, Role};
+use super::{Acks, PartitionMsg, PartitionState, Role};
 use crate::error::{ActorRefusal, Error};
 
 /// The pause after the controller has failed to raise an outdated leader epoch.
@@ -55,7 +56,13 @@ impl PartitionState {
             let may_lead = self.lease.view.loss().is_none()
                 || self.leading_epoch().is_some()
                 || registration.fault_of(me) == Some(ReplicaFault::Incomplete);
-            if may_lead {
+            let is_copy =
+                image.mirror_of(id.topic_id, id.partition).is_some_and(|role| role.is_read_only());
+            let is_new_copy_leader = may_lead && is_copy && self.leading_epoch().is_none();
+            if is_new_copy_leader && self.awaits_salvage(registration.leader_epoch) {
+                // The end of the salvage has this called again.
+                self.become_idle();
+            } else if may_lead {
                 self.lead(&image, id, registration, me);
             } else {
                 // Nobody may copy this log. The report has the controller elect another leader.
@@ -127,14 +134,14 @@ impl PartitionState {
             leader.members_may_truncate =
                 registration.isr.iter().any(|id| registration.truncation_cause(*id).is_some());
         }
-        if !mirror_role.is_read_only() {
-            self.accept_loss();
-        }
         let incarnation = image.mirror_incarnation(id.topic_id);
         self.configure_forwarding(image, is_handover);
         self.on_mirror_lead(&mirror_role, incarnation, registration.leader_epoch);
         self.on_mirror(MirrorInput::DamageChanged);
         self.check_leadership(&mirror_role);
+        if !mirror_role.is_read_only() {
+            self.accept_loss();
+        }
         self.maybe_advance_high_watermark();
         self.complete_deletions();
         self.maybe_expand_isr(None);
@@ -168,16 +175,23 @@ impl PartitionState {
 
     /// A writable leader can get lost records from nowhere. It leads after an unclean election, or
     /// after the stop of a mirror that was still copying them: accept the loss, and continue.
-    fn accept_loss(&self) {
-        let view = &self.lease.view;
-        if let Some(loss) = view.loss() {
-            tracing::warn!(
-                partition = %self.lease.id, log_end = %view.log_end(), ended_at = %loss.log_end,
-                "leading without the records that the log has lost"
-            );
-            view.clear_loss();
-            self.report_fault();
+    ///
+    /// The marker of a transaction that is still open may be among the lost records. That
+    /// transaction is aborted, because its producer's next commit would otherwise include it.
+    fn accept_loss(&mut self) {
+        let view = Arc::clone(&self.lease.view);
+        let Some(loss) = view.loss() else { return };
+        let markers = view.abort_markers(self.host.clock.wall_time());
+        tracing::warn!(
+            partition = %self.lease.id, log_end = %view.log_end(), ended_at = %loss.log_end,
+            aborted_transactions = markers.len(), "leading without the records that the log has lost"
+        );
+        for marker in &markers {
+            // The log takes it before any client's write, so nothing has to wait for it.
+            drop(self.append_control(end_transaction_marker(marker), Acks::Leader));
         }
+        view.clear_loss();
+        self.report_fault();
     }
 
     /// What is wrong with this replica.

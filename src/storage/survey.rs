@@ -23,6 +23,10 @@ const WINDOW_BYTES: u64 = 1 << 20;
 const BLOCK_BYTES: usize = 4_096;
 /// Longer damage is not loaded into memory, so it can only be given up.
 const DAMAGE_BYTES_MAX: u64 = 64 << 20;
+/// How far a survey looks for the true length of a damaged batch.
+const SEARCHED_BYTES_MAX: u64 = 16 << 20;
+/// The size of the smallest record that is not compressed.
+const RECORD_BYTES_MIN: u64 = 7;
 
 /// A file of batches that may be damaged anywhere. Blocks that the disk cannot read, and bytes
 /// that are missing at the file's end, read as zeros.
@@ -138,18 +142,32 @@ impl DamagedFile {
                 return Ok(false);
             }
         }
-        Ok(!self.has_valid_length(position, &header)?)
+        Ok(!self.has_overlong_length(position)?)
     }
 
-    /// Whether the batch at `position` has a valid checksum with any length that fits the file.
-    fn has_valid_length(&mut self, position: u64, header: &BatchHeader) -> Result<bool, Error> {
-        let mut checksum = RunningChecksum::after(header);
-        let mut from = position + HEADER_BYTES;
-        while checksum.value() != header.crc && from < self.size {
-            checksum.add(&self.read(from..from + 1)?);
-            from += 1;
+    /// Whether the batch at `position` seems to run past the file's end, but has a valid checksum
+    /// with a shorter length. No interrupted write leaves that.
+    pub(crate) fn has_overlong_length(&mut self, position: u64) -> Result<bool, Error> {
+        let header = self.header_at(position)?;
+        let is_overlong =
+            header.is_some_and(|header| position + size_of_batch(&header) > self.size);
+        Ok(is_overlong && self.end_by_checksum(position, self.size)?.is_some())
+    }
+
+    /// The first position up to `limit` at which the batch at `position` has a valid checksum.
+    fn end_by_checksum(&mut self, position: u64, limit: u64) -> Result<Option<u64>, Error> {
+        let mut end = position + HEADER_BYTES;
+        if end > limit {
+            return Ok(None);
         }
-        Ok(checksum.value() == header.crc)
+        let start = RecordBatch::parse_ignoring_prefix(&self.read(position..end)?);
+        let header = start.expect("these are the bytes of a header").header;
+        let mut checksum = RunningChecksum::after(&header);
+        while checksum.value() != header.crc && end < limit {
+            checksum.add(&self.read(end..end + 1)?);
+            end += 1;
+        }
+        Ok((checksum.value() == header.crc).then_some(end))
     }
 }
 
@@ -324,10 +342,9 @@ impl Survey {
                 (end, epochs.epoch_at(Offset(end.0 - 1)).unwrap_or(self.last_epoch))
             }
             Expectation::SetAside { .. } => {
-                let counted =
-                    own.filter(|own| own.record_count.wrapping_sub(1) == own.last_offset_delta);
-                let records = counted.map_or(1, |own| own.record_count.max(1));
-                let likely_end = Offset(start.0 + i64::from(records));
+                let offsets =
+                    countable_offsets(&bytes).unwrap_or_else(|| offsets_at_most(&positions));
+                let likely_end = Offset(start.0.saturating_add(offsets));
                 let fitting = own.filter(|own| self.has_fitting_epoch(own, following.as_ref()));
                 // With too low an epoch, a follower could keep other records at these offsets.
                 let epoch = fitting.or(following).map_or(self.last_epoch, |one| one.leader_epoch);
@@ -344,15 +361,34 @@ impl Survey {
         while first < size && self.intact_at(first)?.is_none() {
             first += 1;
         }
-        let Some(header) = self.file.header_at(self.position)? else { return Ok(first) };
-        let stated = self.position + size_of_batch(&header);
-        let is_boundary = stated == size || stated < size && self.intact_at(stated)?.is_some();
-        if stated <= first || !is_boundary {
+        let header = self.file.header_at(self.position)?;
+        let stated = header.map(|header| self.position + size_of_batch(&header));
+        if stated == Some(first) {
             return Ok(first);
         }
-        // Either the length is damaged, or the first batch found is only the value of a record.
-        let shorter = RecordBatch::parse_ignoring_prefix(&self.file.read(self.position..first)?);
-        let is_length_damaged = shorter.is_some_and(|batch| batch.verify_crc().is_ok());
-        Ok(if is_length_damaged { first } else { stated })
+        // The first batch found may be only the value of a record, so prefer the batch's own end.
+        let limit = size.min(self.position + SEARCHED_BYTES_MAX);
+        for end in [self.file.end_by_checksum(self.position, limit)?, stated].into_iter().flatten()
+        {
+            if end >= first && (end == size || end < size && self.intact_at(end)?.is_some()) {
+                return Ok(end);
+            }
+        }
+        Ok(first)
     }
+}
+
+/// How many offsets damaged bytes had, if they are one batch whose header still shows that.
+pub(crate) fn countable_offsets(bytes: &Bytes) -> Option<i64> {
+    let batch = RecordBatch::parse_ignoring_prefix(bytes)?;
+    let offsets = i64::from(batch.header.last_offset_delta) + 1;
+    let is_confirmed = RecordBatch::parse(bytes.clone()).is_ok()
+        && offsets == i64::from(batch.header.record_count);
+    (offsets > 0 && (is_confirmed || batch.verify_crc().is_ok())).then_some(offsets)
+}
+
+/// How many records fit into these bytes without compression.
+fn offsets_at_most(positions: &Range<u64>) -> i64 {
+    let record_bytes = (positions.end - positions.start).saturating_sub(HEADER_BYTES);
+    (record_bytes / RECORD_BYTES_MIN).max(1).cast_signed()
 }

@@ -17,6 +17,15 @@ use crate::{cluster, say};
 /// A broker may have to read and copy several segments.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(3_600);
 
+const ELECTION_CHECKS: u32 = 25;
+const ELECTION_CHECK_PAUSE: Duration = Duration::from_millis(200);
+
+const STILL_NO_LEADER: &str = "\
+The partition has no leader yet, because it waits for a broker that is down.
+If that broker is gone for good, run this to elect the repaired replica:
+  heliograph kafka-leader-election --election-type unclean …
+";
+
 const EXAMPLES: &str = "\
 Examples:
   heliograph repair-partition --bootstrap-server localhost:9092 \\
@@ -51,6 +60,9 @@ pub struct Arguments {
     /// Carry the repair out, instead of only showing what it would lose
     #[arg(long)]
     execute: bool,
+    /// Give batches up although a broker or source that is down may have them
+    #[arg(long, requires = "execute")]
+    force: bool,
 }
 
 /// Runs the tool.
@@ -61,6 +73,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
             topic_name: arguments.topic.clone(),
             partition_index: arguments.partition,
             execute: arguments.execute,
+            force: arguments.force,
         };
         say(&with_spinner("Reading the damaged log", Box::pin(repair(&admin, &request))).await?);
         Ok(())
@@ -91,6 +104,9 @@ pub async fn repair(admin: &Admin, request: &RepairPartitionRequest) -> Result<S
     if code == ErrorCode::NotLeaderOrFollower {
         bail!("the leader or the log of {name} has just changed. Run this command again.");
     }
+    if code == ErrorCode::NotEnoughReplicas {
+        bail!("{name} was not repaired.\n{}", unsearched(&response).join("\n"));
+    }
     client::check(&name, response.error_code, response.error_message.as_deref())?;
     if partition.leader.is_none() && !response.is_damaged {
         bail!(
@@ -99,7 +115,23 @@ pub async fn repair(admin: &Admin, request: &RepairPartitionRequest) -> Result<S
              'heliograph kafka-leader-election --election-type unclean'."
         );
     }
-    Ok(report(&name, broker, &response, request.execute))
+    let mut text = report(&name, broker, &response, request.execute);
+    if request.execute && partition.leader.is_none() && !gets_leader(&admin, request).await? {
+        text.push_str(STILL_NO_LEADER);
+    }
+    Ok(text)
+}
+
+/// Waits a moment for the election that usually follows the repair of a partition without a leader.
+async fn gets_leader(admin: &Admin, request: &RepairPartitionRequest) -> Result<bool> {
+    for _ in 0..ELECTION_CHECKS {
+        let topics = admin.topics(std::slice::from_ref(&request.topic_name)).await?;
+        if topics.iter().any(|topic| topic.leader(request.partition_index).is_some()) {
+            return Ok(true);
+        }
+        tokio::time::sleep(ELECTION_CHECK_PAUSE).await;
+    }
+    Ok(false)
 }
 
 /// The running replica whose log would reach furthest after its repair.
@@ -115,9 +147,10 @@ async fn most_complete_replica(
         let response: RepairPartitionResponse = admin.call(broker, preview.clone()).await?;
         let lost: i64 = response.lost.iter().map(|lost| lost.end - lost.start).sum();
         let is_repairable = response.is_damaged && response.error_code == 0;
-        ranked.push((response.log_end_offset - lost, is_repairable, broker));
+        // As in an election, the epoch counts before the offset.
+        ranked.push((response.last_epoch, response.log_end_offset - lost, is_repairable, broker));
     }
-    let best = ranked.into_iter().max().map(|(_, _, broker)| broker);
+    let best = ranked.into_iter().max().map(|(_, _, _, broker)| broker);
     best.context("no broker with a replica of this partition is running. Start one first.")
 }
 
@@ -146,15 +179,39 @@ fn report(name: &str, broker: i32, response: &RepairPartitionResponse, is_done: 
         let end = response.log_end_offset;
         format!("All other records keep their offsets, and the log ends at offset {end}.")
     });
+    if response.is_end_estimated && !response.lost.is_empty() {
+        lines.push(
+            "The damage reaches the log's end, so the last offset is an estimate.".to_owned(),
+        );
+    }
     if !is_done {
-        for absent in response.absent_replicas.iter().filter(|_| !response.lost.is_empty()) {
-            lines.push(format!(
-                "Broker {absent} is down, and may have an intact copy. Start it first."
-            ));
-        }
+        lines.extend(unsearched(response));
         lines.push("Nothing was changed. To carry the repair out, add --execute.".to_owned());
     }
     lines.join("\n") + "\n"
+}
+
+/// Names the places that may have an intact copy of the lost batches, and says what to do.
+fn unsearched(response: &RepairPartitionResponse) -> Vec<String> {
+    if response.lost.is_empty() {
+        return Vec::new();
+    }
+    let mut lines = Vec::new();
+    if response.is_source_unsearched {
+        lines
+            .push("The mirror's source does not respond, and may have an intact copy.".to_owned());
+    }
+    for broker in &response.unsearched_replicas {
+        lines.push(format!(
+            "Broker {broker} is down or has lost records, and may have an intact copy."
+        ));
+    }
+    if !lines.is_empty() {
+        lines.push(
+            "Start what is down. To give the batches up anyway, add --execute --force.".to_owned(),
+        );
+    }
+    lines
 }
 
 /// Describes the offsets from `start` up to, but without, `end`.

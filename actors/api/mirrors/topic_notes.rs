@@ -7,7 +7,7 @@ use chrono::{DateTime, SecondsFormat};
 use mirror::problem::{Item, List, Problem};
 use protocol::ids::TimestampMs;
 use protocol::messages::describe_mirror_details_response::DescribedMirrorTopic;
-use raft::{ExplicitSettings, MetadataImage, ResourceKind, TopicImage};
+use raft::{ExplicitSettings, MetadataImage, ReplicaFault, ResourceKind, TopicImage};
 
 use crate::host::Host;
 use crate::mirrors::settings::delayed_settings::DelayedSettings;
@@ -116,9 +116,13 @@ fn missing_after_election(
     Some(Problem::SurvivorLeads { partitions: List::abbreviated(places).non_empty()? })
 }
 
-/// Names the partitions whose leader is damaged. One that has a healthy replica in sync hands over.
+/// Names the partitions whose leader is damaged, or has lost records and not copied them again. One
+/// that has a healthy replica in sync hands over.
 fn unrepaired_damage(topic: &TopicImage) -> Option<Problem> {
-    let damaged = topic.partitions.iter().filter(|(_, partition)| partition.has_damaged_leader());
+    let damaged = topic.partitions.iter().filter(|(_, partition)| {
+        let fault = partition.leader.and_then(|leader| partition.fault_of(leader));
+        matches!(fault, Some(ReplicaFault::Damaged | ReplicaFault::Incomplete))
+    });
     let partitions = List::abbreviated(damaged.map(|(index, _)| index.0)).non_empty()?;
     Some(Problem::CopyDamaged { partitions })
 }

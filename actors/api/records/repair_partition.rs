@@ -6,15 +6,16 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mirror::SourceError;
 use protocol::api::Response;
 use protocol::batch::RecordBatch;
 use protocol::error_code::ErrorCode;
-use protocol::ids::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicIdPartition};
+use protocol::ids::{NodeId, Offset, PartitionIndex, TopicIdPartition};
 use protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use protocol::messages::repair_partition_response::{LostOffsets, RestoredOffsets};
 use protocol::messages::{FetchRequest, RepairPartitionRequest, RepairPartitionResponse};
 use raft::{MetadataImage, PartitionImage, ReplicaFault};
-use storage::{ReadView, RepairPlan};
+use storage::{ReadView, RepairPlan, Unrestorable};
 
 use crate::error::{ActorRefusal, Error};
 use crate::host::Host;
@@ -59,33 +60,68 @@ async fn try_repair(
     let view = replica.shared().view().ok_or(ActorRefusal::NotLeader)?;
     check_leadership(host, &image, partition)?;
     response.log_end_offset = view.log_end().0;
+    response.last_epoch = view.last_epoch().0;
     response.is_damaged = view.repair_start().is_some() || view.loss().is_some();
     if !response.is_damaged {
         return check_not_rereading(host, partition);
     }
-    let mut plan = plan_repair(host, &view, partition.leader_epoch, Vec::new()).await?;
+    let mut plan = plan_repair(host, id, &view, Vec::new()).await?;
     if !plan.lost.is_empty() {
-        let mut copies = copies_from_source(broker, &image, id, &plan.lost).await;
-        for &other in partition.replicas.iter().filter(|other| **other != host.node_id()) {
-            match copies_from_replica(host, other, id, &plan.lost).await {
-                Some(more) => copies.extend(more),
-                None => response.absent_replicas.push(other.0),
-            }
-        }
+        let copies = find_copies(broker, id, partition, &plan.lost, response).await;
         if !copies.is_empty() {
-            plan = plan_repair(host, &view, partition.leader_epoch, copies).await?;
+            plan = plan_repair(host, id, &view, copies).await?;
         }
     }
     describe(&plan, response);
-    if let Some(refusal) = &plan.refusal {
-        return Err(refusal.clone().into());
-    }
+    check_plan(&plan, request, response)?;
     if request.execute {
         let image = host.image();
         check_leadership(host, &image, image.topics.partition(id).ok_or_else(unknown)?)?;
         let lost = plan.lost.clone();
         replica.repair(plan).await?;
         tracing::warn!(partition = %view.id(), ?lost, "an operator has repaired the log");
+    }
+    Ok(())
+}
+
+/// Searches a mirror's source and the other replicas, and notes those that may have more.
+async fn find_copies(
+    broker: &Broker,
+    id: TopicIdPartition,
+    partition: &PartitionImage,
+    damaged: &[Range<Offset>],
+    response: &mut RepairPartitionResponse,
+) -> Vec<RecordBatch> {
+    let from_source = copies_from_source(broker, id, damaged).await;
+    response.is_source_unsearched = from_source.is_none();
+    let mut copies = from_source.unwrap_or_default();
+    for &other in partition.replicas.iter().filter(|other| **other != broker.host.node_id()) {
+        let found = copies_from_replica(&broker.host, other, id, damaged).await;
+        // A replica does not serve what it has set aside.
+        if found.is_none() || partition.fault_of(other) == Some(ReplicaFault::Incomplete) {
+            response.unsearched_replicas.push(other.0);
+        }
+        copies.extend(found.unwrap_or_default());
+    }
+    copies
+}
+
+fn check_plan(
+    plan: &RepairPlan,
+    request: &RepairPartitionRequest,
+    response: &RepairPartitionResponse,
+) -> Result<(), Error> {
+    if let Some(refusal) = &plan.refusal {
+        return Err(refusal.clone().into());
+    }
+    if plan.is_empty() {
+        let message = "nothing can be repaired: the mirror copies the lost records again";
+        return Err(Error::with_message(ErrorCode::InvalidRequest, message));
+    }
+    let may_have_copy = response.is_source_unsearched || !response.unsearched_replicas.is_empty();
+    if request.execute && !request.force && may_have_copy && !plan.lost.is_empty() {
+        let message = "an intact copy may exist in a place that could not be searched";
+        return Err(Error::with_message(ErrorCode::NotEnoughReplicas, message));
     }
     Ok(())
 }
@@ -118,34 +154,44 @@ fn check_not_rereading(host: &Host, partition: &PartitionImage) -> Result<(), Er
 
 async fn plan_repair(
     host: &Host,
+    id: TopicIdPartition,
     view: &Arc<ReadView>,
-    leader_epoch: LeaderEpoch,
     copies: Vec<RecordBatch>,
 ) -> Result<RepairPlan, Error> {
+    let image = host.image();
+    let leader_epoch = image.topics.partition(id).ok_or(ActorRefusal::NotLeader)?.leader_epoch;
+    let is_copy =
+        image.mirror_of(id.topic_id, id.partition).is_some_and(|role| role.is_read_only());
+    let unrestorable =
+        if is_copy { Unrestorable::GiveUpExceptAtEnd } else { Unrestorable::GiveUp };
     let view = Arc::clone(view);
     let now = host.clock.wall_time();
     plan_off_thread(move || {
         if view.repair_start().is_some() {
             RepairPlan::for_damage(&view, &copies)
         } else {
-            RepairPlan::for_loss(&view, &copies, leader_epoch, now)
+            RepairPlan::for_loss(&view, &copies, unrestorable, leader_epoch, now)
         }
     })
     .await
 }
 
-/// What a mirror's source has at these offsets, also after a stop. Empty if it does not respond.
+/// What a mirror's source has at these offsets, also after a stop. Returns `None` if the topic has
+/// a source that does not respond.
 async fn copies_from_source(
     broker: &Broker,
-    image: &MetadataImage,
     id: TopicIdPartition,
     damaged: &[Range<Offset>],
-) -> Vec<RecordBatch> {
-    let Some(topic) = image.topics.by_id(id.topic_id) else { return Vec::new() };
+) -> Option<Vec<RecordBatch>> {
+    let image = broker.host.image();
+    let topic = image.topics.by_id(id.topic_id)?;
     let mirror = topic.mirror.as_ref().and_then(|member| broker.mirrors.get(&member.mirror));
-    let Some(mirror) = mirror else { return Vec::new() };
-    let source = SourcePartition::of(image, topic, id.partition);
-    mirror.fetch_again(source, damaged, FETCH_TIMEOUT).await.unwrap_or_default()
+    let Some(mirror) = mirror else { return Some(Vec::new()) };
+    let source = SourcePartition::of(&image, topic, id.partition);
+    match mirror.fetch_again(source, damaged, FETCH_TIMEOUT).await {
+        Err(SourceError::TopicDeleted) => Some(Vec::new()),
+        fetched => fetched.ok(),
+    }
 }
 
 /// What another replica has at these offsets. It is read as by a consumer, which a follower serves
@@ -181,6 +227,8 @@ async fn copies_from_replica(
 
 fn describe(plan: &RepairPlan, response: &mut RepairPartitionResponse) {
     response.log_end_offset = plan.log_end.0;
+    response.last_epoch = plan.last_epoch.0;
+    response.is_end_estimated = plan.is_end_estimated;
     for Range { start, end } in &plan.restored {
         response.restored.push(RestoredOffsets { start: start.0, end: end.0 });
     }

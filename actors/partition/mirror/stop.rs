@@ -15,16 +15,14 @@ use protocol::control::{
     ControlRecord, EndTransactionMarker, TransactionEnd, end_transaction_marker, mirror_pid_reset,
 };
 use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, TopicPartition};
-use protocol::transaction::TransactionGuard;
-use ractor::RpcReplyPort;
 use raft::ResourceKind;
-use storage::{Origin, ReadView};
+use storage::ReadView;
 use tokio::time::Instant;
 
 use super::{MirrorRunner, Outcome, own_log};
 use crate::error::Error;
-use crate::limits::admission::AppendPermit;
-use crate::partition::{Acks, AppendRequest, AppendResult, PartitionState};
+use crate::partition::append::PendingAppend;
+use crate::partition::{Acks, PartitionState};
 use crate::runtime::crash_point::crash_point_of;
 use crate::runtime::retries::Retries;
 use crate::runtime::runtimes::run_blocking;
@@ -103,7 +101,7 @@ impl MirrorRunner {
             let end = TransactionEnd::Commit;
             let commit = EndTransactionMarker { end, producer_epoch, ..abort };
             // The coordinator repeats its request until it finds the marker in the log.
-            drop(append_control(partition, end_transaction_marker(&commit)));
+            drop(partition.append_control(end_transaction_marker(&commit), Acks::All));
         }
     }
 
@@ -125,7 +123,7 @@ impl MirrorRunner {
         }
         let appends: Vec<_> = markers
             .iter()
-            .map(|marker| append_control(partition, end_transaction_marker(marker)))
+            .map(|marker| partition.append_control(end_transaction_marker(marker), Acks::All))
             .collect();
         crash_point_of("mirror-stop-aborts-appended", &self.shared.topic);
         self.report_after(appends, StopEvent::AbortsAppended);
@@ -174,28 +172,10 @@ impl MirrorRunner {
         }
         let source = image.mirrors.source_cluster_id(&self.mirror).unwrap_or_default();
         let batch = mirror_pid_reset(source, self.host.clock.wall_time());
-        let append = append_control(partition, batch);
+        let append = partition.append_control(batch, Acks::All);
         crash_point_of("mirror-stop-reset-appended", &self.shared.topic);
         self.report_after(vec![append], StopEvent::ResetAppended);
     }
-}
-
-type PendingAppend = tokio::sync::oneshot::Receiver<Result<AppendResult, Error>>;
-
-fn append_control(partition: &mut PartitionState, batches: bytes::Bytes) -> PendingAppend {
-    let (sender, pending) = tokio::sync::oneshot::channel();
-    let append = AppendRequest {
-        batches,
-        original: None,
-        origin: Origin::Coordinator,
-        acks: Acks::All,
-        expected_epoch: None,
-        guard: TransactionGuard::None,
-        permit: AppendPermit::internal(),
-        taken: None,
-    };
-    partition.on_append(append, RpcReplyPort::from(sender));
-    pending
 }
 
 async fn committed(pending: PendingAppend) -> Result<(), Error> {

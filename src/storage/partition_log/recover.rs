@@ -404,15 +404,16 @@ impl Walk<'_> {
         position: u64,
         end: Offset,
     ) -> Result<bool, Error> {
+        let mut file = DamagedFile::open(&self.files.disk, segment.path(), segment.bytes())?;
         if self.may_lack_end {
-            // A power cut can leave anything in place of what was not durable.
-            return Ok(self.known_end <= Some(self.next_offset));
+            // A power cut can leave holes in what was not durable, also before intact batches.
+            let was_durable = self.known_end > Some(self.next_offset);
+            return Ok(!was_durable && !file.has_overlong_length(position)?);
         }
         if end != NO_END {
             // Only the write to the last segment can have been interrupted.
             return Ok(false);
         }
-        let mut file = DamagedFile::open(&self.files.disk, segment.path(), segment.bytes())?;
         file.is_torn_at(position, self.next_offset)
     }
 

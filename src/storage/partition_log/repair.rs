@@ -27,6 +27,7 @@ use protocol::batch::{BatchBuilder, RecordBatch};
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
 
 use self::salvage::Salvage;
+pub use self::salvage::Unrestorable;
 use crate::error::Error;
 use crate::read_view::ReadView;
 use crate::segment::Segment;
@@ -38,10 +39,14 @@ pub struct RepairPlan {
     pub restored: Vec<Range<Offset>>,
     /// The offsets whose batches have no intact copy.
     pub lost: Vec<Range<Offset>>,
+    /// Whether the damage reaches the log's end, so that the last lost offset is an estimate.
+    pub is_end_estimated: bool,
     /// Why the lost batches must not be given up, if they must not.
     pub refusal: Option<Error>,
     /// Where the log ends afterwards, unless it has grown since.
     pub log_end: Offset,
+    /// The leader epoch at that end.
+    pub last_epoch: LeaderEpoch,
     /// How often the log had been truncated. After another truncation, the plan is void.
     truncations: u64,
     work: Work,
@@ -98,7 +103,7 @@ impl RepairPlan {
         Ok(RepairPlan { work: Work::Rewrite(rewrites), ..plan })
     }
 
-    /// Plans to end a log's [loss](ReadView::loss) with what it has set aside, and reads all of
+    /// Plans to make up a log's [loss](ReadView::loss) with what it has set aside, and reads all of
     /// that. No batch has an epoch above `leader_epoch`. For `copies`, see [`Self::for_damage`].
     ///
     /// # Errors
@@ -106,10 +111,20 @@ impl RepairPlan {
     pub fn for_loss(
         view: &ReadView,
         copies: &[RecordBatch],
+        unrestorable: Unrestorable,
         leader_epoch: LeaderEpoch,
         now: TimestampMs,
     ) -> Result<RepairPlan, Error> {
-        salvage::plan(view, copies, leader_epoch, now)
+        salvage::plan(view, copies, unrestorable, leader_epoch, now)
+    }
+
+    /// Whether the plan changes nothing.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        match &self.work {
+            Work::Rewrite(rewrites) => rewrites.is_empty(),
+            Work::Salvage(salvage) => salvage.pieces.is_empty(),
+        }
     }
 
     /// The part of the plan that loses nothing, or `None` if there is no such part. A segment is
@@ -133,7 +148,9 @@ impl RepairPlan {
         RepairPlan {
             restored: Vec::new(),
             lost: Vec::new(),
+            is_end_estimated: false,
             refusal: None,
+            last_epoch: view.last_epoch(),
             truncations: view.truncations(),
             log_end: view.log_end(),
             work: Work::Rewrite(VecDeque::new()),

@@ -3,7 +3,7 @@ mirror fetches a damaged batch again, and an operator can give up one that nobod
 
 import harness
 import pytest
-from confluent_kafka import Consumer, TopicPartition
+from confluent_kafka import Consumer, Producer, TopicPartition
 from harness.clients import load
 from harness.clusters import segments, servers
 from harness.clusters.metrics import Scrape
@@ -84,6 +84,15 @@ def repair_when_ready(cluster, topic, *options):
         return result.stdout
 
     return harness.eventually(repaired, what="the repair")
+
+
+def elect(cluster, topic):
+    def is_elected():
+        return servers.run("kafka-leader-election", "--bootstrap-server", cluster.bootstrap,
+                           "--election-type", "unclean", "--topic", topic,
+                           "--partition", "0").returncode == 0
+
+    harness.eventually(is_elected, what="the election")
 
 
 def mirror(source, destination, name):
@@ -175,6 +184,67 @@ def test_stop_names_damage_and_the_repair_works_afterwards(source, node):
     assert offsets(node, topic) == list(range(lost[0]))
 
 
+def test_mirror_keeps_its_copy_if_it_finds_the_damage_after_a_kill(source, node):
+    topic, mirrors = mirror(source, node, "killed")
+    delete_records(source, topic, RECORDS - BATCH_RECORDS)
+    node.kill(1)
+    lost = damage(directory_of(node, 1, topic), 5, VALUE)
+    node.start(1)
+    harness.eventually(
+        lambda: "copy-damaged" in mirrors.must("--mirror", "killed", "--describe", "--json"))
+    mirrors.wait_state("killed", topic, "MIRRORING", partitions=1, lag=0)
+    assert f"Lost offsets {lost[0]} to {lost[-1]}" in repair_when_ready(node, topic, "--execute")
+    assert offsets(node, topic) == [at for at in range(RECORDS) if at not in lost]
+
+
+@pytest.mark.long
+def test_election_after_a_lost_marker_does_not_commit_the_aborted_record(node):
+    topic = harness.create_topic(node, "marker", 1)
+    producer = Producer({"bootstrap.servers": node.bootstrap, "transactional.id": "marker",
+                         "log_level": 0})
+    producer.init_transactions(30)
+    producer.begin_transaction()
+    producer.produce(topic, "aborted")
+    producer.flush(30)
+    producer.abort_transaction(30)
+    directory = directory_of(node, 1, topic)
+    harness.eventually(lambda: len(segments.read(directory)) == 2, what="the marker")
+    node.kill(1)
+    damage(directory, 1, VALUE)
+    node.start(1, wait=False)
+
+    harness.eventually(lambda: "committed or aborted" in repair(node, topic, "--execute").stderr)
+    elect(node, topic)
+    node.wait_in_sync()
+    producer = Producer({"bootstrap.servers": node.bootstrap, "transactional.id": "marker",
+                         "log_level": 0})
+    producer.init_transactions(30)
+    producer.begin_transaction()
+    producer.produce(topic, "committed")
+    producer.commit_transaction(30)
+    harness.eventually(lambda: len(segments.read(directory)) == 4, what="the markers")
+    values = harness.eventually(
+        lambda: [value for _, _, _, value in load.read_all(node.bootstrap, topic, 1)])
+    assert values == [b"committed"]
+
+
+@pytest.mark.long
+def test_batch_is_not_given_up_while_a_broker_that_may_have_it_is_down():
+    roles = (servers.CONTROLLER, *[servers.BROKER] * 2)
+    with servers.Cluster(roles) as cluster:
+        topic = fill(cluster, "absent", **{"min.insync.replicas": "2"})
+        damaged, intact = cluster.having(servers.BROKER)
+        cluster.kill(damaged, intact)
+        damage(directory_of(cluster, damaged, topic), 5, VALUE)
+        cluster.start(damaged, wait=False)
+        harness.eventually(
+            lambda: f"Broker {intact} is down" in repair(cluster, topic, "--execute").stderr)
+        cluster.start(intact)
+        cluster.wait_in_sync()
+        cluster.stop(intact)
+        assert offsets(cluster, topic) == list(range(RECORDS))
+
+
 @pytest.mark.long
 def test_followers_of_a_mirror_get_a_damaged_batch_that_only_the_leader_had(source):
     roles = (servers.CONTROLLER, *[servers.BROKER] * 3)
@@ -206,12 +276,6 @@ def test_unclean_election_prefers_the_longer_log_although_it_has_lost_a_batch():
         lost = damage(directory_of(cluster, leader, topic), -1, VALUE)
         cluster.start(leader, behind, wait=False)
         harness.eventually(lambda: harness.lists_brokers(cluster.bootstrap, 2))
-
-        def is_elected():
-            return servers.run("kafka-leader-election", "--bootstrap-server", cluster.bootstrap,
-                               "--election-type", "unclean", "--topic", topic,
-                               "--partition", "0").returncode == 0
-
-        harness.eventually(is_elected, what="the election")
+        elect(cluster, topic)
         cluster.wait_in_sync()
         assert offsets(cluster, topic) == list(range(lost[0]))

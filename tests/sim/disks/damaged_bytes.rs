@@ -177,7 +177,8 @@ impl Story {
     async fn repair_as_an_operator(&self) {
         let admin = Admin::new(self.site.client.clone(), WAIT_TIMEOUT);
         let topic_name = TOPIC.to_owned();
-        let request = RepairPartitionRequest { topic_name, partition_index: 0, execute: true };
+        let request =
+            RepairPartitionRequest { topic_name, partition_index: 0, execute: true, force: true };
         retry("the operator's repair", async || {
             for _ in 0..10 {
                 if self.check_repaired().is_ok() {
@@ -188,7 +189,8 @@ impl Story {
             self.check_nothing_is_erased();
             let report = Box::pin(tools::repair_partition::repair(&admin, &request)).await;
             self.site.cluster.trace.note(&format!("repair-partition: {report:?}"));
-            if report.is_err_and(|error| error.to_string().contains("--election-type unclean")) {
+            let advice = report.unwrap_or_else(|error| error.to_string());
+            if advice.contains("--election-type unclean") {
                 let election = ElectLeadersRequest {
                     election_type: 1,
                     topic_partitions: None,

@@ -10,6 +10,7 @@ use protocol::control::TransactionEnd::{Abort, Commit};
 use super::transaction::{aborted, marker, transactional};
 use super::{Bench, DIR, advance, batch_at, call, read, read_all, records, replica, small};
 use crate::log_dir::*;
+use crate::partition_log::repair::Unrestorable;
 use crate::segment::SegmentFile;
 
 const HOUR: i64 = 3_600_000;
@@ -69,7 +70,12 @@ fn plan(lease: &Lease, copies: &[RecordBatch]) -> RepairPlan {
     if lease.view.repair_start().is_some() {
         return RepairPlan::for_damage(&lease.view, copies).unwrap();
     }
-    RepairPlan::for_loss(&lease.view, copies, LeaderEpoch(5), TimestampMs(1_000)).unwrap()
+    plan_for_loss(lease, copies, Unrestorable::GiveUp)
+}
+
+fn plan_for_loss(lease: &Lease, copies: &[RecordBatch], unrestorable: Unrestorable) -> RepairPlan {
+    RepairPlan::for_loss(&lease.view, copies, unrestorable, LeaderEpoch(5), TimestampMs(1_000))
+        .unwrap()
 }
 
 /// Returns the offsets that were given up.
@@ -172,6 +178,7 @@ fn any_damaged_byte_costs_at_most_its_batch() {
                 expected[1] = expected[1].at(Offset(3), LeaderEpoch(2));
             }
             assert_eq!(lost.is_empty(), byte < CHECKSUM, "{case}");
+            assert!(lease.view.log_end() >= Offset(15), "{case}: no offset is used again");
             assert_eq!(with_records(&lease), expected, "{case}");
             bench.cut_power();
             let lease = bench.lease_with(config);
@@ -216,15 +223,76 @@ fn other_records_at_the_same_offsets_are_no_copy() {
 
 #[test]
 fn batch_in_the_value_of_a_damaged_record_is_not_taken_for_an_intact_one() {
-    let bench = Bench::new();
+    for (byte, lost) in [(RECORDS, vec![(0, 2)]), (LENGTH.start + 1, Vec::new())] {
+        let bench = Bench::new();
+        let lease = bench.lease_with(unlimited());
+        let forged = batch_at(1, 1, 0);
+        let carrier = records(1, 500).record(TimestampMs(500), None, Some(&forged));
+        bench.produce(&lease, carrier.build()).unwrap();
+        bench.produce(&lease, records(1, 500).build()).unwrap();
+        damage(&bench, 0, |bytes| bytes[byte] ^= 0x7f);
+        find_damage(&lease);
+        assert_eq!(repair(&bench, &lease, &[]), Ok(lost));
+    }
+}
+
+#[test]
+fn overlong_length_is_damage_even_after_a_power_cut() {
+    let (mut bench, _, batches) = filled(unlimited());
+    bench.dir.disk().sync_dir(Path::new(DIR)).unwrap();
+    bench.dir.disk().sync_dir(&directory()).unwrap();
+    damage(&bench, 3, |bytes| bytes[LENGTH.start + 1] = 0x33);
+    bench.cut_power();
     let lease = bench.lease_with(unlimited());
-    let forged = batch_at(1, 1, 0);
-    let carrier = records(1, 500).record(TimestampMs(500), None, Some(&forged));
-    bench.produce(&lease, carrier.build()).unwrap();
-    bench.produce(&lease, records(1, 500).build()).unwrap();
+    assert!(lease.view.loss().is_some());
+    assert_eq!(repair(&bench, &lease, &[]), Ok(Vec::new()));
+    assert_eq!(read_all(&lease), batches);
+}
+
+#[test]
+fn damage_below_the_log_start_loses_no_part_of_the_first_batch() {
+    let (mut bench, lease, batches) = filled(unlimited());
+    bench.set_log_start(&lease, 7).unwrap();
     damage(&bench, 0, |bytes| bytes[RECORDS] ^= 0xff);
+    bench.kill();
+    let lease = bench.lease_with(unlimited());
+    assert_eq!(repair(&bench, &lease, &[]), Ok(Vec::new()));
+    assert_eq!(read_all(&lease), batches[2..]);
+}
+
+#[test]
+fn copies_restore_damage_that_reaches_the_end_of_the_log() {
+    let (bench, lease, batches) = filled(unlimited());
+    damage(&bench, 9, |bytes| bytes.fill(0));
     find_damage(&lease);
-    assert_eq!(repair(&bench, &lease, &[]), Ok(vec![(0, 2)]));
+    assert_eq!(repair(&bench, &lease, &batches), Ok(Vec::new()));
+    assert_eq!(read_all(&lease), batches);
+}
+
+#[test]
+fn mirror_takes_its_records_back_with_the_damage_and_restores_that_later() {
+    for byte in [CHECKSUM, 23, 40, RECORDS] {
+        let (mut bench, _, batches) = filled(unlimited());
+        damage(&bench, 3, |bytes| bytes[byte] ^= 0x5a);
+        bench.kill();
+        let lease = bench.lease_with(unlimited());
+        let kept = plan_for_loss(&lease, &[], Unrestorable::Keep);
+        call(&bench.dir, |reply| bench.dir.repair(&lease, kept, reply)).unwrap();
+        assert_eq!((lease.view.log_end(), lease.view.loss()), (Offset(15), None));
+        assert!(lease.view.repair_start().is_some() && read(&lease, 3).is_err());
+        assert_eq!(repair(&bench, &lease, &batches), Ok(Vec::new()), "byte {byte}");
+        assert_eq!(read_all(&lease), batches);
+    }
+}
+
+#[test]
+fn damage_does_not_return_to_a_log_with_transactions() {
+    let mut bench = Bench::new();
+    interleaved_transactions(&bench);
+    damage(&bench, 0, |bytes| bytes[CHECKSUM + 5] = 0);
+    bench.kill();
+    let lease = bench.lease_with(unlimited());
+    assert!(plan_for_loss(&lease, &[], Unrestorable::Keep).is_empty());
 }
 
 #[test]

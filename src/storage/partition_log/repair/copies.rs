@@ -25,9 +25,12 @@ pub(super) fn same_batches(
         return Some(recognised);
     }
     // Nothing is left of some batch. Then the copies must fill the damage exactly, and come from a
-    // log that goes on like this one.
+    // log that goes on like this one, if this one goes on.
     let bytes: usize = candidates.iter().map(|copy| copy.bytes.len()).sum();
-    let is_same = bytes == damage.bytes.len() && has_following_batch(view, damage, copies);
+    let ends_log = damage.offsets.end == view.log_end()
+        && candidates.last().is_some_and(|last| last.header.next_offset() == damage.offsets.end);
+    let is_same =
+        bytes == damage.bytes.len() && (ends_log || has_following_batch(view, damage, copies));
     is_same.then_some(candidates)
 }
 

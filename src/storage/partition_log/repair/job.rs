@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use protocol::batch::RecordBatch;
+use protocol::batch::{self, RecordBatch};
 use protocol::ids::Offset;
 use protocol::transaction::TransactionGuard;
 
@@ -17,6 +17,7 @@ use super::salvage::{Piece, Salvage};
 use super::{RepairPlan, Rewrite, Work};
 use crate::active_segment::ActiveSegment;
 use crate::config::LogConfig;
+use crate::disk::ReadMode;
 use crate::disk_space::WritePriority;
 use crate::error::Error;
 use crate::lease::{Append, Lease, Reply};
@@ -25,7 +26,7 @@ use crate::origin::Origin;
 use crate::partition_log::PartitionLog;
 use crate::partition_log::open::remove;
 use crate::pending_write::Chunk;
-use crate::read_view::Loss;
+use crate::read_view::{Loss, ReadUpTo};
 use crate::scan::size_of_batch;
 use crate::segment::Segment;
 use crate::set_aside;
@@ -83,7 +84,11 @@ impl RepairJob {
                 Some(Piece::InMemory(batches)) => Ok(RepairStep::Append(batches)),
                 Some(Piece::InFile(path, positions)) => {
                     let mut file = DamagedFile::open(&files.disk, &path, positions.end)?;
-                    file.read(positions).map(RepairStep::Append)
+                    let batches = file.read(positions)?;
+                    for batch in batch::split(batches.clone()) {
+                        batch.and_then(|batch| batch.verify_crc()).map_err(Error::corrupt)?;
+                    }
+                    Ok(RepairStep::Append(batches))
                 }
                 None => Ok(RepairStep::Finish),
             },
@@ -225,13 +230,22 @@ impl PartitionLog {
                 self.append_salvaged(batches, salvage)?;
                 salvage.from = self.next_offset;
             }
-            (RepairStep::Finish, Work::Salvage(_)) => {
-                self.make_durable()?;
-                self.view.clear_loss();
-            }
+            (RepairStep::Finish, Work::Salvage(salvage)) => self.finish_salvage(salvage)?,
             (RepairStep::Append(_) | RepairStep::Finish, Work::Rewrite(_)) => {}
         }
         self.check_in_debug();
+        Ok(())
+    }
+
+    fn finish_salvage(&mut self, salvage: &Salvage) -> Result<(), Error> {
+        self.make_durable()?;
+        for &offset in &salvage.kept_damaged {
+            // The read fails, and so marks the segment.
+            let _ = self.view.read(offset, 1, ReadUpTo::LogEnd, true, ReadMode::MayBlock);
+        }
+        if self.view.loss().is_some_and(|loss| loss.log_end <= self.next_offset) {
+            self.view.clear_loss();
+        }
         Ok(())
     }
 
@@ -250,7 +264,8 @@ impl PartitionLog {
             log_end: Some(salvage.from),
             now: salvage.now,
             compacted: Vec::new(),
-            crc_verified: false,
+            // A batch that returns as damage has a wrong checksum on purpose.
+            crc_verified: true,
             guard: TransactionGuard::None,
             reset: None,
         };

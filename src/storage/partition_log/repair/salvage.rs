@@ -9,25 +9,39 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use protocol::batch::RecordBatch;
-use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
+use protocol::batch::{BatchHeader, RecordBatch};
+use protocol::ids::{LeaderEpoch, Offset, ProducerId, TimestampMs};
 
-use super::{RepairPlan, Work, directory_of, markers};
+use super::{RepairPlan, Replacement, Work, directory_of, markers};
 use crate::error::Error;
 use crate::partition_log::producer_state::replay_batch;
 use crate::producers::ProducerStates;
 use crate::read_view::ReadView;
-use crate::set_aside::pending_files;
-use crate::survey::{Damage, DamagedFile, Expectation, Part, Survey};
+use crate::set_aside::{PendingFile, pending_files};
+use crate::survey::{Damage, DamagedFile, Expectation, Part, Survey, countable_offsets};
 
 /// Bytes to append at a time, so that other logs do not wait long.
 const PIECE_BYTES: u64 = 4 << 20;
+
+/// What becomes of damaged batches that cannot be restored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Unrestorable {
+    /// They are given up.
+    GiveUp,
+    /// The same, except behind the last intact batch, from where a mirror goes on copying.
+    GiveUpExceptAtEnd,
+    /// They return to the log as damage, for a mirror to fetch them again. The plan ends before
+    /// damage at the end, and before any in a log with transactions.
+    Keep,
+}
 
 /// What remains to be appended.
 pub(super) struct Salvage {
     pub(super) pieces: VecDeque<Piece>,
     /// Where the log must end before the first piece.
     pub(super) from: Offset,
+    /// The first offsets of the batches that return as damage.
+    pub(super) kept_damaged: Vec<Offset>,
     pub(super) leader_epoch: LeaderEpoch,
     pub(super) now: TimestampMs,
 }
@@ -42,70 +56,99 @@ pub(super) enum Piece {
 pub(super) fn plan(
     view: &ReadView,
     copies: &[RecordBatch],
+    unrestorable: Unrestorable,
     leader_epoch: LeaderEpoch,
     now: TimestampMs,
 ) -> Result<RepairPlan, Error> {
-    let disk = &view.files().disk;
+    let from = view.log_end();
+    let lost_end = view.loss().map_or(from, |loss| loss.log_end);
+    let producers = view.with_producers(ProducerStates::clone);
     let mut planner = Planner {
         view,
         copies,
+        unrestorable,
         plan: RepairPlan::empty(view),
-        pieces: VecDeque::new(),
-        producers: view.with_producers(Clone::clone),
-        last_epoch: view.last_epoch(),
+        salvage: Salvage {
+            pieces: VecDeque::new(),
+            from,
+            kept_damaged: Vec::new(),
+            leader_epoch,
+            now,
+        },
+        may_keep_damage: !producers.has_markers() && producers.open_transactions().len() == 0,
+        producers,
+        last_timestamp: now,
         damage: None,
+        first_kept: None,
     };
-    let from = planner.plan.log_end;
-    let lost_end = view.loss().map_or(from, |loss| loss.log_end);
-    let mut files = pending_files(disk, directory_of(&view.segments()[0]))?;
-    // Of two files with the same offsets, the older one is left from an earlier repair.
-    files.sort_by_cached_key(|file| (file.base, Reverse(disk.modified(&file.path).ok())));
+    let files = files_behind(view)?;
     let likely_ends: Vec<Offset> = files.iter().map(|file| file.base).chain([lost_end]).collect();
     for file in &files {
         let continues_log = file.base >= planner.plan.log_end;
         let expectation = Expectation::SetAside {
             likely_ends: likely_ends.clone(),
-            epoch_min: if continues_log { planner.last_epoch } else { LeaderEpoch::NONE },
+            epoch_min: if continues_log { planner.plan.last_epoch } else { LeaderEpoch::NONE },
             epoch_max: leader_epoch,
         };
-        let content = DamagedFile::open_whole(disk, &file.path)?;
-        planner.add_file(&file.path, file.base, Survey::new(content, file.base, expectation))?;
+        let content = DamagedFile::open_whole(&view.files().disk, &file.path)?;
+        planner.add_file(file, Survey::new(content, file.base, expectation))?;
     }
-    // The log knows only a lower bound of where it ended.
-    let likely_end = planner.damage.as_ref().map_or(lost_end, |damage| damage.offsets.end);
-    planner.skip_to(lost_end.max(likely_end));
-    let salvage = Salvage { pieces: planner.pieces, from, leader_epoch, now };
-    Ok(RepairPlan { work: Work::Salvage(salvage), ..planner.plan })
+    if unrestorable == Unrestorable::GiveUp {
+        planner.give_up_end(lost_end);
+    }
+    Ok(planner.finish())
+}
+
+/// The files that can continue a log, in their order. Of several that begin at the same offset, or
+/// within the log, the older ones are left from earlier repairs and may have another history.
+fn files_behind(view: &ReadView) -> Result<Vec<PendingFile>, Error> {
+    let disk = &view.files().disk;
+    let mut files = pending_files(disk, directory_of(&view.segments()[0]))?;
+    let first_new_offset = |file: &PendingFile| file.base.max(view.log_end());
+    files.sort_by_cached_key(|file| {
+        (first_new_offset(file), Reverse(disk.modified(&file.path).ok()), Reverse(file.base))
+    });
+    files.dedup_by_key(|file| first_new_offset(file));
+    Ok(files)
 }
 
 /// The state of the log after the pieces so far.
 struct Planner<'a> {
     view: &'a ReadView,
     copies: &'a [RecordBatch],
+    unrestorable: Unrestorable,
     plan: RepairPlan,
-    pieces: VecDeque<Piece>,
+    salvage: Salvage,
     producers: ProducerStates,
-    last_epoch: LeaderEpoch,
+    /// False in a log with transactions, which would record their outcomes without the damaged
+    /// batch, and if nothing is left by which to recognise that batch.
+    may_keep_damage: bool,
+    last_timestamp: TimestampMs,
     /// The damage at the log's end, until the next intact batch shows how far it reaches.
     damage: Option<Damage>,
+    /// The number of pieces before the first damage that is kept, and where the log ends there.
+    first_kept: Option<(usize, Offset)>,
 }
 
 impl Planner<'_> {
     /// Adds the batches of a file that continue the log.
-    fn add_file(&mut self, path: &Path, base: Offset, mut survey: Survey) -> Result<(), Error> {
-        if base > self.plan.log_end {
-            self.skip_to(base);
-        }
+    fn add_file(&mut self, file: &PendingFile, mut survey: Survey) -> Result<(), Error> {
+        let mut follows_missing_offsets = file.base > self.plan.log_end;
         while let Some(part) = survey.next()? {
             match part {
-                Part::Damaged(damage) if damage.offsets.start == self.plan.log_end => {
-                    self.damage.get_or_insert(damage);
+                Part::Damaged(damage) if damage.offsets.end > self.plan.log_end => {
+                    // A second one continues the damage that has ended the previous file.
+                    self.damage = Some(match self.damage.take() {
+                        None => damage,
+                        Some(_) => Damage::missing(damage.offsets, damage.leader_epoch),
+                    });
                 }
                 Part::Intact(position, batch) if self.is_continued_by(&batch) => {
-                    if self.damage.is_some() {
+                    if self.damage.is_some() || follows_missing_offsets {
                         self.skip_to(batch.header.base_offset);
                     }
-                    self.add_stored(path, position, &batch);
+                    follows_missing_offsets = false;
+                    self.add_stored(&file.path, position, &batch);
                 }
                 Part::Damaged(_) | Part::Intact(..) => {}
             }
@@ -114,13 +157,26 @@ impl Planner<'_> {
     }
 
     fn is_continued_by(&self, batch: &RecordBatch) -> bool {
-        let epoch = batch.header.leader_epoch;
-        batch.header.base_offset >= self.plan.log_end
-            && (epoch >= self.last_epoch || epoch == LeaderEpoch::NONE)
+        let header = &batch.header;
+        let log_end = self.plan.log_end;
+        // An empty log may start inside a batch.
+        let is_next = header.base_offset >= log_end
+            || (log_end == self.view.log_start() && header.next_offset() > log_end);
+        let epoch = header.leader_epoch;
+        is_next && (epoch >= self.plan.last_epoch || epoch == LeaderEpoch::NONE)
     }
 
-    /// Restores or gives up the offsets from the log's end up to `end`, for which no file has an
-    /// intact batch.
+    /// Deals with what follows the last intact batch. The log has reached at least `lost_end`.
+    fn give_up_end(&mut self, lost_end: Offset) {
+        let damage = self.damage.as_ref();
+        let likely_end = damage.map_or(lost_end, |damage| damage.offsets.end);
+        let is_counted = damage.is_some_and(|damage| countable_offsets(&damage.bytes).is_some());
+        let end = lost_end.max(likely_end);
+        self.plan.is_end_estimated = end > self.plan.log_end && !(is_counted && end == likely_end);
+        self.skip_to(end);
+    }
+
+    /// Deals with the offsets from the log's end up to `end`, for which no file has an intact batch.
     fn skip_to(&mut self, end: Offset) {
         let offsets = self.plan.log_end..end;
         let found = self.damage.take();
@@ -129,18 +185,20 @@ impl Planner<'_> {
         }
         let damage = match found {
             Some(found) => {
-                let leader_epoch = found.leader_epoch.max(self.last_epoch);
+                let leader_epoch = found.leader_epoch.max(self.plan.last_epoch);
                 Damage { offsets, leader_epoch, ..found }
             }
-            None => Damage::missing(offsets, self.last_epoch),
+            None => Damage::missing(offsets, self.plan.last_epoch),
         };
-        let replacement = self.plan.replace(self.view, damage, self.copies);
-        if replacement.is_lost {
+        let mut replacement = self.plan.replace(self.view, damage, self.copies);
+        if replacement.is_lost && self.unrestorable == Unrestorable::Keep {
+            self.keep_damaged(&mut replacement);
+        } else if replacement.is_lost {
             self.refuse_if_marker_is_lost(&replacement.damage);
         }
         for batch in replacement.batches {
             self.note(&batch);
-            self.pieces.push_back(Piece::InMemory(batch.bytes));
+            self.salvage.pieces.push_back(Piece::InMemory(batch.bytes));
         }
         if self.plan.log_end < end
             && let Some(restored) = self.plan.restored.last_mut()
@@ -149,6 +207,47 @@ impl Planner<'_> {
             restored.end = self.plan.log_end;
             self.skip_to(end);
         }
+    }
+
+    /// Puts the damaged bytes back as one batch. Its header is made plausible, so that the log can
+    /// hold it, but keeps the checksum, so that no reader gets it.
+    fn keep_damaged(&mut self, replacement: &mut Replacement) {
+        let Damage { offsets, leader_epoch, bytes, .. } = &replacement.damage;
+        self.first_kept.get_or_insert((self.salvage.pieces.len(), offsets.start));
+        let records = i32::try_from(offsets.end.since(offsets.start)).ok();
+        let Some((damaged, records)) = RecordBatch::parse_ignoring_prefix(bytes).zip(records)
+        else {
+            self.may_keep_damage = false;
+            return;
+        };
+        self.may_keep_damage &= !damaged.header.is_transactional();
+        let header = BatchHeader {
+            base_offset: offsets.start,
+            leader_epoch: *leader_epoch,
+            attributes: 0,
+            last_offset_delta: records - 1,
+            base_timestamp: self.last_timestamp,
+            max_timestamp: self.last_timestamp,
+            producer_id: ProducerId::NONE,
+            record_count: records,
+            ..damaged.header
+        };
+        let bytes = [&header.to_bytes(), &damaged.payload()[..]].concat().into();
+        replacement.batches = vec![RecordBatch { header, bytes }];
+        self.salvage.kept_damaged.push(offsets.start);
+    }
+
+    fn finish(mut self) -> RepairPlan {
+        if let Some((pieces, log_end)) = self.first_kept {
+            self.plan.lost.clear();
+            if !self.may_keep_damage {
+                self.salvage.pieces.truncate(pieces);
+                self.salvage.kept_damaged.clear();
+                self.plan.restored.retain(|restored| restored.end <= log_end);
+                self.plan.log_end = log_end;
+            }
+        }
+        RepairPlan { work: Work::Salvage(self.salvage), ..self.plan }
     }
 
     fn refuse_if_marker_is_lost(&mut self, damage: &Damage) {
@@ -164,7 +263,7 @@ impl Planner<'_> {
     fn add_stored(&mut self, path: &Path, position: u64, batch: &RecordBatch) {
         self.note(batch);
         let end = position + batch.bytes.len() as u64;
-        match self.pieces.back_mut() {
+        match self.salvage.pieces.back_mut() {
             Some(Piece::InFile(last_path, positions))
                 if last_path == path
                     && positions.end == position
@@ -172,13 +271,17 @@ impl Planner<'_> {
             {
                 positions.end = end;
             }
-            Some(_) | None => self.pieces.push_back(Piece::InFile(path.to_owned(), position..end)),
+            Some(_) | None => {
+                self.salvage.pieces.push_back(Piece::InFile(path.to_owned(), position..end))
+            }
         }
     }
 
     fn note(&mut self, batch: &RecordBatch) {
         replay_batch(&mut self.producers, &batch.header, batch.bytes.clone());
         self.plan.log_end = batch.header.next_offset();
-        self.last_epoch = self.last_epoch.max(batch.header.leader_epoch);
+        self.plan.last_epoch = self.plan.last_epoch.max(batch.header.leader_epoch);
+        self.last_timestamp = batch.header.max_timestamp;
+        self.may_keep_damage &= !batch.header.is_transactional();
     }
 }
