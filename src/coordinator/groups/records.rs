@@ -27,6 +27,9 @@ const GROUP: i16 = 2;
 
 const KEY_VERSION: i16 = 0;
 
+/// The version that Kafka writes. Version 4 adds no field, and readers such as Burrow refuse it.
+const GROUP_VALUE_VERSION: i16 = 3;
+
 /// A record of `__consumer_offsets`; without a value, it deletes.
 #[derive(Clone, Debug, PartialEq)]
 pub enum GroupRecord {
@@ -128,10 +131,9 @@ pub(super) fn group(group: &Group, assignments: &BTreeMap<String, Bytes>) -> Coo
         current_state_timestamp: group.state_since.0,
         members,
     };
-    let version = *GroupMetadataValue::VERSIONS.end();
     CoordinatorRecord {
         key: group_key(&group.id),
-        value: Some(record_form::value(version, &value)),
+        value: Some(record_form::value(GROUP_VALUE_VERSION, &value)),
     }
 }
 
@@ -253,5 +255,16 @@ fn loaded(member: MemberMetadata, protocol: Option<&String>) -> Member {
         assignment: member.assignment,
         is_new: false,
         waiting: Waiting::Nothing,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn classic_group_is_written_in_the_version_that_kafka_writes() {
+        let record = group(&Group::new("g", TimestampMs(1)), &BTreeMap::new());
+        assert_eq!(record_form::split(&record.value.unwrap()).0, 3);
     }
 }
