@@ -141,6 +141,8 @@ async fn find(
     let lacks_tail = handle.shared().awaits_lost_tail(&image, &view);
     // During a truncation, the last stable offset falls to the log's start for a moment.
     let is_unstable = up_to == ReadUpTo::LastStable && handle.shared().is_truncating();
+    // The high watermark may catch up right after the lookup has read an older one.
+    let was_behind = view.is_behind_its_takeover();
     let broker = &context.broker;
     let found = lookup(context, &view, partition.timestamp, up_to).await;
     let found = found.map_err(|error| {
@@ -153,7 +155,7 @@ async fn find(
         return Err(ErrorCode::NotLeaderOrFollower);
     }
     let near_end = found.is_none() || partition.timestamp == LATEST;
-    let is_end_unknown = lacks_tail || is_unstable || view.is_behind_its_takeover();
+    let is_end_unknown = lacks_tail || is_unstable || was_behind || view.is_behind_its_takeover();
     if near_end && up_to != ReadUpTo::LogEnd && is_end_unknown {
         return Err(if context.version >= NOT_AVAILABLE_FROM {
             ErrorCode::OffsetNotAvailable
