@@ -90,9 +90,8 @@ pub fn state(protection: &Protection) -> String {
         return format!("{verdict}{}; {recovery_point}", reason(":"));
     }
     match verdict {
-        Verdict::Ready if protection.lag == Some(0) => {
-            format!("{verdict}: no record is known to be missing")
-        }
+        // A copy that has caught up can still have gaps.
+        Verdict::Ready if protection.lag == Some(0) => format!("{verdict}: it has caught up"),
         Verdict::Ready => match protection.behind_ms {
             Some(ms) => format!("{verdict}: records of the last {} may be missing", span(ms)),
             None => verdict.to_string(),
@@ -218,5 +217,27 @@ fn span(ms: i64) -> String {
         seconds @ ..120 => format!("{seconds} s"),
         seconds @ 120..7_200 => format!("{} min", seconds.div_ceil(60)),
         seconds => format!("{} h", seconds.div_ceil(3_600)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The verdict knows nothing of gaps, which the same report may list below it.
+    #[test]
+    fn state_without_lag_does_not_claim_that_no_record_is_missing() {
+        let protection = Protection {
+            state: Verdict::Ready,
+            cause: None,
+            reason: None,
+            since_ms: None,
+            behind_ms: Some(0),
+            lag: Some(0),
+            topics: 1,
+            forwarding: None,
+            automatic_failover: None,
+        };
+        assert_eq!(state_line("m", &protection), "Mirror m is READY: it has caught up.");
     }
 }

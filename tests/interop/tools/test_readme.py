@@ -30,7 +30,7 @@ OFFLINE = (f"PYTHONPATH={shlex.quote(sysconfig.get_path('purelib'))} PIP_NO_INDE
 # lost, and whether a new mirror has finished its first comparison.
 VARYING = (r"\d+\.\d+s\b|[\d:.]+Z\b|http://127\.0\.0\.1:\d+|node/\d"
            r"|\d+ records? w\w+ lost|orders-\d@\d+"
-           r"|NOT READY: users, ACLs and quotas have never .*|READY: no record is known .*")
+           r"|NOT READY: users, ACLs and quotas have never .*|READY: it has caught up.*")
 
 
 @pytest.fixture
