@@ -39,7 +39,12 @@ pub fn describe_group(own: &BTreeMap<String, String>, broker: &DynamicConfig) ->
         let own = own.get(key.name).map(|raw| synonym(key.name, raw, Source::DynamicGroup));
         let defaults = key.synonyms.iter().filter_map(|name| table::find(name));
         let defaults = defaults.flat_map(|key| broker_synonyms(key, broker.layers()));
-        Described::new(key, false, own.into_iter().chain(defaults).collect())
+        let mut described = Described::new(key, false, own.into_iter().chain(defaults).collect());
+        if described.synonyms.is_empty() {
+            // No setting of the broker supplies the default.
+            described.value = key.default.map(str::to_owned);
+        }
+        described
     };
     let is_shown =
         |name: &str| own.contains_key(name) || !streams_groups::INTERNAL.contains(&name);

@@ -52,6 +52,20 @@ fn contradictory_broker_settings_are_refused() {
 }
 
 #[test]
+fn group_setting_without_a_broker_setting_is_described_with_its_own_default() {
+    let described =
+        describe_group(&Properties::new(), &DynamicConfig::at_start(&broker("").unwrap()));
+    for (name, default) in [
+        ("share.auto.offset.reset", "latest"),
+        ("share.isolation.level", "read_uncommitted"),
+        ("share.renew.acknowledge.enable", "true"),
+    ] {
+        let setting = described.iter().find(|setting| setting.name == name).unwrap();
+        assert_eq!((setting.value.as_deref(), setting.source), (Some(default), Source::Default));
+    }
+}
+
+#[test]
 fn group_value_outside_the_bounds_is_refused_and_capped() {
     let config = consumer("");
     let valid = settings("consumer.session.timeout.ms=50000");
