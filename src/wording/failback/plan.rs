@@ -150,7 +150,7 @@ fn conflict_line(preview: &Report, preferred: Option<Cluster>) -> Option<String>
     let owner = if cluster == Cluster::Source { "Kafka's" } else { "the standby's" };
     (!costs.is_empty()).then(|| {
         format!(
-            "- Groups that have worked on both clusters resume at {owner} offsets: {}.",
+            "- Groups with new commits on both clusters resume at {owner} offsets: {}.",
             some_phrases(&costs)
         )
     })

@@ -182,6 +182,25 @@ fn commit_that_kafka_took_just_before_the_failover_needs_no_choice() {
     });
 }
 
+#[test]
+fn forwarded_commit_that_reaches_kafka_after_the_failover_is_not_called_work_there() {
+    story::run(1, forwarding(), async |story| {
+        for _ in 0..4 {
+            story.applications.write(&input()).await;
+        }
+        story.standby.commit(&input(), SPLIT, 1).await;
+        Box::pin(fail_over_in_vain(story)).await;
+        story.standby.commit(&input(), SPLIT, 3).await;
+        // Kafka stores a forwarded commit exactly like this one, without a member or an epoch.
+        story.kafka.commit(&input(), SPLIT, 2).await;
+        let refused = story.command("failback").await;
+        let text = refused["errors"][0]["text"].as_str().unwrap_or_default();
+        assert!(text.contains("has reached Kafka late"), "{refused}");
+        Box::pin(story.fail_back("--offsets standby")).await;
+        assert_eq!(story.kafka.position(&input(), SPLIT).await, 3);
+    });
+}
+
 /// A group reads a part of each cluster's log. The plan must predict what the choice costs.
 async fn work_on_both(story: &mut Story, choice: &str) {
     story.write_only_to_kafka(&input()).await;
