@@ -93,5 +93,5 @@ pub use syntax::throttled_replicas::ThrottledReplicas;
 pub use topic::{
     CleanupPolicy, CompressionType, DECISIVE_TOPIC_KEYS, MIRROR_NAME, MessageTimestampType,
     TopicConfig, check_topic_setting, check_topic_settings, describe_topic, in_topic_units,
-    is_never_mirrored, topic_keys,
+    is_never_mirrored, mirrored_topic_keys, topic_keys,
 };

@@ -255,6 +255,11 @@ pub const DECISIVE_TOPIC_KEYS: [&str; 12] = [
     "retention.ms",
 ];
 
+/// The names of the topic settings that a mirror copies, unless it excludes them.
+pub fn mirrored_topic_keys() -> impl Iterator<Item = &'static str> {
+    topic_keys().iter().map(|key| key.name).filter(|name| !is_never_mirrored(name))
+}
+
 /// Whether a topic setting names a mirror or brokers, and so means nothing in another cluster.
 /// Mirrors neither copy such a setting from their source nor remove it here.
 pub fn is_never_mirrored(name: &str) -> bool {

@@ -402,7 +402,10 @@ impl MirrorState {
     fn on_topic_configs(&mut self, topics: Vec<TopicName>, reply: Reply<TopicSettings>) {
         let MirrorContext { host, shared, client } = self.context();
         self.spawn(async move {
-            let configs = source::topic_configs(client, topics, None, REQUEST_TIMEOUT).await;
+            let image = host.image();
+            let configs =
+                source::mirrored_configs(client, &image, &shared.name, topics, REQUEST_TIMEOUT)
+                    .await;
             respond(reply, configs.map_err(|failure| source_error(&host, &shared, failure)));
         });
     }

@@ -49,7 +49,9 @@ pub(super) async fn sync(
     if names.is_empty() {
         return Ok(());
     }
-    let found = source::topic_configs(context.client.clone(), names, None, SOURCE_TIMEOUT).await;
+    let client = context.client.clone();
+    let found =
+        source::mirrored_configs(client, &image, context.mirror(), names, SOURCE_TIMEOUT).await;
     let (mut resources, mut errors) = (Vec::new(), Vec::new());
     let found = found.map_err(Error::from).inspect_err(|error| note_unread(context, error))?;
     let has_changed = context.shared.syncs.settings_cache.lock().replace(&image, &found);

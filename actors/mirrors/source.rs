@@ -32,7 +32,7 @@ use protocol::queries::{EARLIEST, LATEST};
 use storage::epochs::EpochStart;
 
 use self::scan::{MetadataScan, SourceLeader, SourceMirrors, metadata_request, mirrors_of_ours};
-pub use self::topic_settings::{SourceSettings, TopicSettings, topic_configs};
+pub use self::topic_settings::{SourceSettings, TopicSettings, mirrored_configs, topic_configs};
 use crate::host::Host;
 use crate::host::faults::Party;
 use crate::limits::sizes;

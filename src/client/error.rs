@@ -76,6 +76,12 @@ impl Error {
         self.code().map(ErrorCode::code)
     }
 
+    /// Whether the cluster does not serve the request's API at all.
+    pub fn is_unsupported(&self) -> bool {
+        matches!(self, Error::Net(net::Error::Unsupported { .. }))
+            || self.code() == Some(ErrorCode::UnsupportedVersion)
+    }
+
     /// Whether the same request may succeed later.
     pub fn is_retriable(&self) -> bool {
         let Error::Net(error) = self else {

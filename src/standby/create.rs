@@ -22,7 +22,7 @@ use operations::wait::WaitOptions;
 
 use self::permissions::{MissingPermissions, Needs};
 use super::applications::Application;
-use super::inventory::has_authorizer;
+use super::inventory::{has_authorizer, source_has_authorizer};
 use super::settings::{
     ACL_INCLUDE, Difference, EXCLUDE, INTERNAL_TOPICS, PROPERTIES_EXCLUDE, StoredSettings, alter,
 };
@@ -91,6 +91,8 @@ pub struct Plan {
     /// Whether the request's topics are ignored, because the standby has failed over.
     pub ignores_topics: bool,
     pub exposures: Vec<Exposure>,
+    /// Whether the source cannot describe its ACLs, so that it may have any.
+    pub are_source_acls_unknown: bool,
     /// The start that the plan ends with.
     start: TopicSelector,
 }
@@ -111,7 +113,9 @@ pub async fn plan(admin: &MirrorAdmin, source: &Admin, request: Request) -> Resu
     let Request { mirror, mut settings, topics, standby_has_login } = request;
     let available = source.all_topics().await.map_err(Error::Source)?;
     let available = Vec::from_iter(available.into_iter().map(|topic| topic.name));
-    let source_has_acls = has_authorizer(source).await.map_err(Error::Source)?;
+    let acl_rules = split_list(settings.get(ACL_INCLUDE).map_or("", String::as_str));
+    let authorizer = source_has_authorizer(source, &acl_rules).await.map_err(Error::Source)?;
+    let source_has_acls = authorizer == Some(true);
     let standby_has_acls = has_authorizer(&admin.admin).await?;
     let is_new = !admin.list().await?.iter().any(|row| row.mirror == mirror);
     let mut stored = StoredSettings::default();
@@ -146,6 +150,7 @@ pub async fn plan(admin: &MirrorAdmin, source: &Admin, request: Request) -> Resu
         settings: stored.readable().into_iter().chain(settings).collect(),
         tool_topics,
         exposures,
+        are_source_acls_unknown: authorizer.is_none(),
         ..Plan::default()
     };
     plan.remove_default_ids();

@@ -68,3 +68,12 @@ pub async fn has_authorizer(admin: &Admin) -> Result<bool> {
         Ok(_) | Err(_) => Ok(true),
     }
 }
+
+/// Like [`has_authorizer`], for a mirror with these `acl_rules`. Returns `None` if the source does
+/// not support DescribeAcls, which is an error only if the mirror is to copy ACLs.
+pub async fn source_has_authorizer(source: &Admin, acl_rules: &[String]) -> Result<Option<bool>> {
+    match has_authorizer(source).await {
+        Err(error) if error.is_unsupported() && acl_rules.is_empty() => Ok(None),
+        result => result.map(Some),
+    }
+}

@@ -173,8 +173,7 @@ impl Comparer<'_> {
         let settings = if absent.is_empty() {
             BTreeMap::new()
         } else {
-            let client = self.context.client.clone();
-            source::topic_configs(client, absent, None, SOURCE_TIMEOUT).await.unwrap_or_default()
+            self.source_settings(absent).await.unwrap_or_default()
         };
         let topics = missing.into_iter().map(|name| MissingTopic {
             name: name.to_string(),
@@ -245,13 +244,20 @@ impl Comparer<'_> {
         {
             return Ok(differences);
         }
-        let found =
-            source::topic_configs(self.context.client.clone(), names, None, SOURCE_TIMEOUT)
-                .await?;
+        let found = self.source_settings(names).await?;
         let errors = found.values().filter_map(|result| result.as_ref().err());
         join_errors(errors.map(|error| error.clone().into()).collect())?;
         let topics = found.iter().filter_map(|(name, result)| Some((name, result.as_ref().ok()?)));
         Ok(self.compare_topics(topics))
+    }
+
+    async fn source_settings(
+        &self,
+        topics: Vec<TopicName>,
+    ) -> Result<source::TopicSettings, Error> {
+        let client = self.context.client.clone();
+        let mirror = self.context.mirror();
+        Ok(source::mirrored_configs(client, self.image, mirror, topics, SOURCE_TIMEOUT).await?)
     }
 
     /// Compares the settings that the last sync has read. Returns the result only if it confirms

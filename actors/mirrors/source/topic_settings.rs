@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use mirror::SourceError;
+use mirror::patterns::PatternSet;
 use net::Client;
+use protocol::api::ApiKey;
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicName;
 use protocol::messages::describe_configs_response::DescribeConfigsResult;
 use protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
-use raft::ExplicitSettings;
+use raft::{ExplicitSettings, MetadataImage};
 
 use super::allowance::Allowance;
 use super::temporary::source_error;
@@ -35,8 +37,60 @@ pub struct SourceSettings {
     pub effective: ExplicitSettings,
 }
 
+impl SourceSettings {
+    /// Whether the source has not described the topic; see [`mirrored_configs`].
+    pub(crate) fn is_unknown(&self) -> bool {
+        self.effective.is_empty()
+    }
+}
+
 /// For each topic, its settings or the error that the source returned for it.
 pub type TopicSettings = BTreeMap<TopicName, Result<SourceSettings, SourceError>>;
+
+/// Reads all settings of topics for a mirror. A mirror that excludes every setting uses them only
+/// for warnings, so it gets empty settings where the source cannot or may not describe them.
+///
+/// # Errors
+/// The source did not respond, or it lacks DescribeConfigs although the mirror copies settings.
+pub async fn mirrored_configs(
+    client: Client,
+    image: &MetadataImage,
+    mirror: &str,
+    topics: Vec<TopicName>,
+    timeout: Duration,
+) -> Result<TopicSettings, CallError> {
+    let are_needed = !excludes_all_settings(image, mirror);
+    let mut found = match topic_configs(client.clone(), topics.clone(), None, timeout).await {
+        Err(CallError::Source(_)) if lacks_describe_configs(&client, timeout).await => {
+            if are_needed {
+                return Err(CallError::Source(SourceError::SettingsNotDescribed));
+            }
+            topics.into_iter().map(|name| (name, Ok(SourceSettings::default()))).collect()
+        }
+        found => found?,
+    };
+    if !are_needed {
+        for settings in found.values_mut() {
+            if let Err(SourceError::NotAuthorized { .. } | SourceError::SettingsNotDescribed) =
+                settings
+            {
+                *settings = Ok(SourceSettings::default());
+            }
+        }
+    }
+    Ok(found)
+}
+
+fn excludes_all_settings(image: &MetadataImage, mirror: &str) -> bool {
+    let Ok(config) = image.mirror_config(mirror) else { return false };
+    let Ok(excluded) = PatternSet::new(&config.topic_properties_exclude) else { return false };
+    config::mirrored_topic_keys().all(|name| excluded.matches(name))
+}
+
+async fn lacks_describe_configs(client: &Client, timeout: Duration) -> bool {
+    let versions = client.versions(timeout).await;
+    versions.is_ok_and(|versions| versions.pick(ApiKey::DescribeConfigs).is_none())
+}
 
 /// Reads the settings of topics: those in `keys`, or all if `None`. The source does not reveal
 /// sensitive ones, so they are missing.
@@ -132,6 +186,7 @@ fn settings_of(
             let permission = format!("DESCRIBE_CONFIGS on topic {name}");
             return Err(SourceError::NotAuthorized { permission });
         }
+        ErrorCode::UnsupportedVersion => return Err(SourceError::SettingsNotDescribed),
         code => {
             let subject = format!("DescribeConfigs of topic {name} at the source");
             return Err(source_error(subject, code.code()));

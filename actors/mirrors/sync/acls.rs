@@ -116,10 +116,13 @@ pub(in crate::mirrors) async fn describe(
         permission_type: ANY,
         copied_by_mirror: None,
     };
-    let response: DescribeAclsResponse =
-        expect(context.client.call_any(all, SOURCE_TIMEOUT).await)?;
+    let response: DescribeAclsResponse = match context.client.call_any(all, SOURCE_TIMEOUT).await {
+        Err(net::Error::Unsupported { .. }) => return Err(Problem::SourceAclsUnknown.into()),
+        response => expect(response)?,
+    };
     match ErrorCode::from_code(response.error_code) {
         ErrorCode::None => Ok(response),
+        ErrorCode::UnsupportedVersion => Err(Problem::SourceAclsUnknown.into()),
         ErrorCode::SecurityDisabled => Err(Problem::NoSourceAuthorizer.into()),
         ErrorCode::ClusterAuthorizationFailed => Err(Problem::ClusterDenied.into()),
         code => Err(Problem::AclsNotListed { code }.into()),

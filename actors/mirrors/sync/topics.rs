@@ -66,7 +66,9 @@ pub(super) async fn start(
     }
     tracing::info!(mirror = context.mirror(), topics = new.len(), "new topics at the source");
     let names = new.iter().map(|(name, _)| (*name).clone()).collect();
-    let found = source::topic_configs(context.client.clone(), names, None, SOURCE_TIMEOUT).await?;
+    let client = context.client.clone();
+    let found =
+        source::mirrored_configs(client, &image, context.mirror(), names, SOURCE_TIMEOUT).await?;
     let (mut topics, mut errors) = (Vec::new(), Vec::new());
     for (name, listed) in new {
         match found.get(name) {

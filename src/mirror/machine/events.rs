@@ -220,6 +220,8 @@ pub enum SourceError {
     },
     /// The source holds batches of format v0 or v1.
     OldFormat,
+    /// The source does not support DescribeConfigs, and the mirror is to copy settings.
+    SettingsNotDescribed,
     /// Anything else: an error code, a corrupt batch.
     Other {
         /// One line for the operator.
@@ -249,6 +251,7 @@ impl SourceError {
                 Problem::ClusterChanged { expected, found }
             }
             SourceError::OldFormat => Problem::OldFormat,
+            SourceError::SettingsNotDescribed => Problem::SettingsNotDescribed,
             SourceError::Temporary { reason } | SourceError::Other { reason } => {
                 Problem::Other { message: reason }
             }

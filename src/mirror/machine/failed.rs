@@ -77,9 +77,9 @@ pub(super) fn judge(
         SourceError::TopicDeleted | SourceError::TopicRecreated { .. } => {
             (PartitionFailure::TopicMissing { probes: 0 }, TOPIC_MISSING)
         }
-        SourceError::ClusterChanged { .. } | SourceError::OldFormat => {
-            (PartitionFailure::ForGood, NOT_RETRIED)
-        }
+        SourceError::ClusterChanged { .. }
+        | SourceError::OldFormat
+        | SourceError::SettingsNotDescribed => (PartitionFailure::ForGood, NOT_RETRIED),
         SourceError::Other { .. } => return on_error(context, attempt, error.problem()),
     };
     let row = row(&context, stored_attempt, error.problem());

@@ -175,6 +175,7 @@ codes! {
         UsersNotListable { mechanism: String } = "users-not-listable",
         AclsComplete = "acls-complete",
         NoSourceAuthorizer = "no-source-authorizer",
+        SourceAclsUnknown = "source-acls-unknown",
         /// `locked`: the destination has no ACL at all, and denies what no ACL allows.
         AclsNeeded { locked: bool } = "acls-needed",
         NoAuthorizer = "no-authorizer",
@@ -300,6 +301,7 @@ codes! {
         FormatNotChecked = "format-not-checked",
         SettingsInvalid { errors: List<String> } = "settings-invalid",
         SettingsWillDiffer { settings: List<Item> } = "settings-will-differ",
+        SourceSettingsUnknown = "source-settings-unknown",
         SourceKeepsLess { settings: List<Item> } = "source-keeps-less",
         StopEndsBackfill = "stop-ends-backfill",
 
@@ -329,6 +331,7 @@ codes! {
         PermissionsNotReported = "permissions-not-reported",
         TopicSettingsRefused { topic: String, cause: Box<Problem> } = "topic-settings-refused",
         TopicSettingsMissing { topic: String } = "topic-settings-missing",
+        SettingsNotDescribed = "settings-not-described",
         TooManyAcls = "too-many-acls",
         TooManyQuotas = "too-many-quotas",
         TooManyOffsets { group: String } = "too-many-offsets",

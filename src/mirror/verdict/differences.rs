@@ -17,6 +17,8 @@ pub enum Differences {
     Users(Vec<Item>),
     /// The destination's authorizer, if any, while the source has none.
     NoSourceAuthorizer(Option<Authorizer>),
+    /// The source does not support DescribeAcls.
+    SourceAclsUnknown,
     /// Only the source has an authorizer.
     NoDestinationAuthorizer,
     Acls(AclFacts),
@@ -133,6 +135,7 @@ impl Differences {
             Self::NoSourceAuthorizer(Some(Authorizer { allows_by_default, has_acls })) => {
                 vec![Problem::AclsNeeded { locked: !allows_by_default && !has_acls }.into()]
             }
+            Self::SourceAclsUnknown => vec![Problem::SourceAclsUnknown.into()],
             Self::NoDestinationAuthorizer => vec![Problem::NoAuthorizer.into()],
             Self::Acls(facts) => acls(facts),
             Self::Quotas { missing, overridden } => {

@@ -123,7 +123,7 @@ pub(super) fn row(problem: &Problem) -> Option<(Subject, Severity, Option<Remedy
         P::AclsComplete | P::NoSourceAuthorizer => (Acls, Ok, None),
         P::RevocationsWaiting => (Acls, Blocker, None),
         P::AclsNeeded { locked: true } => (Acls, Blocker, None),
-        P::AclsNeeded { locked: false } => (Acls, Warning, None),
+        P::AclsNeeded { locked: false } | P::SourceAclsUnknown => (Acls, Warning, None),
         P::AclsNotCopied { denied } => (Acls, Blocker, denied.then_some(Remedy::AllowCluster)),
         // The remedy copies all ACLs, which must not replace a narrower choice of the operator.
         P::AllowAclsMissing { filtered } => {

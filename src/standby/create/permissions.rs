@@ -25,6 +25,8 @@ use protocol::messages::{
 use serde::Serialize;
 use tokio::time::timeout;
 
+use crate::settings::PROPERTIES_EXCLUDE;
+
 /// The name that the brokers' check uses too, so that `mirror.check.exclude` applies to both.
 const PROBE: &str = "heliograph-check";
 
@@ -36,7 +38,6 @@ const GROUP_PROBES_MAX: usize = 100;
 /// Stands for a set of authorized operations that the source has not reported.
 const UNKNOWN: i32 = i32::MIN;
 
-const COPYING: [Operation; 2] = [Operation::Read, Operation::DescribeConfigs];
 const FORWARDING: [Operation; 3] = [Operation::Write, Operation::Delete, Operation::Alter];
 /// What commits and deletions of offsets need on a group. Each implies Describe.
 const FORWARDING_OFFSETS: [Operation; 2] = [Operation::Read, Operation::Delete];
@@ -112,9 +113,19 @@ impl Needs<'_> {
         split_list(value.or(default()).unwrap_or_default())
     }
 
+    /// What the mirror needs on a topic to copy it.
+    fn copying_operations(&self) -> Result<Vec<Operation>> {
+        let excluded = PatternSet::new(&self.list(PROPERTIES_EXCLUDE))?;
+        if config::mirrored_topic_keys().all(|name| excluded.matches(name)) {
+            return Ok(vec![Operation::Read]);
+        }
+        Ok(vec![Operation::Read, Operation::DescribeConfigs])
+    }
+
     async fn check_topics(&self, missing: &mut MissingPermissions) -> Result<()> {
         let forwards = config::forwards_writes(self.settings);
-        let needed = [&COPYING[..], if forwards { &FORWARDING[..] } else { &[] }].concat();
+        let copying = self.copying_operations()?;
+        let needed = [&copying[..], if forwards { &FORWARDING[..] } else { &[] }].concat();
         let named = self.authorized_operations(&self.topics.literals).await?;
         let mut existing = named.clone();
         let mut granted_by_name = named.clone();
@@ -143,8 +154,8 @@ impl Needs<'_> {
                 missing.add(Resource::Topic(topic.clone()), *operation);
             }
         }
-        let is_closed = |bits: &i32| COPYING.iter().any(|it| it.is_denied_by(*bits));
-        let lacks_reading = missing.operations.values().flatten().any(|it| COPYING.contains(it));
+        let is_closed = |bits: &i32| copying.iter().any(|it| it.is_denied_by(*bits));
+        let lacks_reading = missing.operations.values().flatten().any(|it| copying.contains(it));
         missing.prevents_copying = lacks_reading
             && (existing.values().all(is_closed) || named.values().any(|bits| *bits == 0));
         Ok(())

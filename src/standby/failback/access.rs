@@ -13,7 +13,7 @@ use protocol::error_code::ErrorCode;
 use super::blocker::{Blocker, Permission};
 use super::error::Error;
 use super::options::{AclChoice, Options};
-use crate::inventory::{self, has_authorizer};
+use crate::inventory::{self, has_authorizer, source_has_authorizer};
 use crate::settings::{ACL_INCLUDE, StoredSettings};
 
 /// What the source lacks for the applications to use it.
@@ -57,9 +57,10 @@ impl Access {
         if !has_authorizer(&standby).await? {
             return Ok(access);
         }
-        if !has_authorizer(source).await? {
+        let acl_rules = settings.list(ACL_INCLUDE);
+        if source_has_authorizer(source, &acl_rules).await? == Some(false) {
             access.is_source_open = !standby.acls(ANY, None, ANY).await?.is_empty();
-        } else if !settings.list(ACL_INCLUDE).is_empty() {
+        } else if !acl_rules.is_empty() {
             let own_principal = source.client().username().map(|name| format!("User:{name}"));
             access.acls = AclDifferences::of(
                 &standby.copied_acls(mirror).await?,

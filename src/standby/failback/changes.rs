@@ -100,14 +100,16 @@ impl Clusters {
         mirror: &str,
         own_principal: Option<&str>,
     ) -> Result<Vec<Change>> {
-        if !inventory::has_authorizer(&self.standby).await?
-            || !inventory::has_authorizer(&self.source).await?
-        {
+        if !inventory::has_authorizer(&self.standby).await? {
+            return Ok(Vec::new());
+        }
+        let acl_rules = StoredSettings::of(admin, mirror).await?.list(ACL_INCLUDE);
+        if inventory::source_has_authorizer(&self.source, &acl_rules).await? != Some(true) {
             return Ok(Vec::new());
         }
         let on_standby = self.standby.acls(ANY, None, ANY).await?;
         let at_source = self.source.acls(ANY, None, ANY).await?;
-        let are_copied = !StoredSettings::of(admin, mirror).await?.list(ACL_INCLUDE).is_empty();
+        let are_copied = !acl_rules.is_empty();
         Ok(acl_changes(&on_standby, &at_source, own_principal, are_copied))
     }
 

@@ -343,6 +343,12 @@ fn show_missing_permissions(dialog: &Dialog, connection: &Connection, kafka: &Ka
         dialog.say(&Notice::PermissionsMissing { fatal: false }.text(Clusters::STANDBY));
         dialog.say_all(permissions::lines(dialog, connection, kafka, &plan.missing_permissions));
     }
+    if plan.are_source_acls_unknown {
+        dialog.say(
+            "Kafka cannot describe its ACLs, so none are copied. It may restrict access in ways \
+             that the standby does not. Create the ACLs that you need on the standby yourself.",
+        );
+    }
     if plan.missing_permissions.are_groups_unchecked {
         dialog.say(
             "The login's permissions on groups could not be checked, because a broker of Kafka \

@@ -239,6 +239,59 @@ async fn kafka_that_reuses_the_mirroring_keys_is_an_ordinary_source() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn source_without_describe_configs_is_mirrored_once_all_settings_are_excluded() {
+    let (mut source, mut destination) = clusters(1).await;
+    let hosted = Disguise::start(&source, Implementation::Hosted).await;
+    let servers = destination.cluster.bootstrap();
+    destination.create_mirror(&hosted.bootstrap()).await;
+    let refusal = tool(&servers, "--start --topics orders", 1).await;
+    assert!(refusal.contains("mirror.topic.properties.exclude=.*"), "{refusal}");
+    assert!(refusal.contains("set compaction and retention"), "{refusal}");
+
+    destination.set(MIRROR_CONFIG, MIRROR, "mirror.topic.properties.exclude", Some(".*")).await;
+    let started = tool(&servers, "--start --topics orders,new-.*", 0).await;
+    assert!(started.contains("Set compaction and retention"), "{started}");
+    wait_for_copy(&destination).await;
+    source.create("new-1", 1, 1).await;
+    destination.wait_for_mirror_state("new-1", 0, "MIRRORING").await;
+    eventually("no sync fails", async || destination.syncs().await.values().all(Option::is_none))
+        .await;
+    destination.cluster.stop().await;
+    source.cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn standby_of_a_source_without_describe_acls_warns_and_copies_none() {
+    let (mut source, mut destination) = clusters(1).await;
+    let hosted = Disguise::start(&source, Implementation::Hosted).await;
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("kafka.properties");
+    let settings =
+        format!("bootstrap.servers={}\nmirror.topic.properties.exclude=.*\n", hosted.bootstrap());
+    std::fs::write(&file, settings).unwrap();
+    let standby = |action: &str| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_heliograph"));
+        command.args(["standby", action, "--on", &destination.cluster.bootstrap()]);
+        command
+    };
+    let create = |copy_acls: &str| {
+        let mut command = standby("create");
+        command.args(["--yes", copy_acls, "--from"]).arg(&file);
+        command
+    };
+    let refusal = output_of(create("--copy-acls=true"), 1).await;
+    assert!(refusal.contains("does not support DescribeAcls"), "{refusal}");
+    let created = output_of(create("--copy-acls=false"), 0).await;
+    assert!(created.contains("It may restrict access"), "{created}");
+    let mut status = standby("status");
+    status.arg("--all");
+    let status = output_of(status, 0).await;
+    assert!(status.contains("cannot describe its ACLs"), "{status}");
+    destination.cluster.stop().await;
+    source.cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn stopped_pattern_discovers_no_more_topics() {
     let (mut source, mut destination) = clusters(1).await;
     let servers = destination.cluster.bootstrap();

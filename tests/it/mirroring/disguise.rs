@@ -23,6 +23,8 @@ pub enum Implementation {
     Reference,
     /// A Kafka that uses keys 94 to 107 and Fetch 19 for other things than mirroring.
     FutureKafka,
+    /// A hosted broker that serves neither DescribeAcls nor DescribeConfigs.
+    Hosted,
 }
 
 /// One proxy for each broker. They end with the test's runtime.
@@ -105,6 +107,10 @@ impl Disguise {
         versions.supported_features.retain(|feature| feature.name != "heliograph.version");
         versions.finalized_features.retain(|feature| feature.name != "heliograph.version");
         versions.api_keys.retain(|api| api.api_key <= 105);
+        if self.implementation == Implementation::Hosted {
+            let missing = [ApiKey::DescribeAcls as i16, ApiKey::DescribeConfigs as i16];
+            versions.api_keys.retain(|api| api.api_key < 94 && !missing.contains(&api.api_key));
+        }
         if self.implementation == Implementation::FutureKafka {
             versions.api_keys.retain(|api| api.api_key < 94);
             let api = |api_key| ApiVersion { api_key, min_version: 0, max_version: 0 };

@@ -79,6 +79,10 @@ impl StartSettings {
                     let differences = differences(&ours, &not_copied(&theirs, &excluded), is_copy);
                     read.compacted.extend(is_compacted(&theirs).then(|| name.to_string()));
                     read.add(&name, is_new, to_copy(&theirs, &defaults), &differences);
+                    if theirs.is_unknown() {
+                        let warnings = read.warnings.entry(name.to_string()).or_default();
+                        warnings.push(Problem::SourceSettingsUnknown);
+                    }
                     if !is_new {
                         read.warn_of_deletions(&name, &ours, &theirs.effective);
                     }

@@ -149,6 +149,9 @@ impl Comparer<'_> {
                 });
                 return Ok(Differences::NoSourceAuthorizer(local));
             }
+            Err(Error::Problem(Problem::SourceAclsUnknown)) => {
+                return Ok(Differences::SourceAclsUnknown);
+            }
             response => response?,
         };
         let Some(authorizer) = authorizer else {
