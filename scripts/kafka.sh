@@ -10,6 +10,7 @@
 #   scripts/kafka.sh spring           the same for Spring Kafka
 #   scripts/kafka.sh jdbc             the same for Spring Kafka with a client of PostgreSQL
 #   scripts/kafka.sh reactor          the same for Reactor Kafka
+#   scripts/kafka.sh parallel         the same for Confluent's Parallel Consumer
 #   scripts/kafka.sh registry         the same for Spring's client of a schema registry
 #   scripts/kafka.sh testcontainers   the same for Testcontainers
 #   scripts/kafka.sh mirrormaker      the same for MirrorMaker 2, for benchmarks
@@ -99,6 +100,11 @@ jdbc() {
 reactor() {
   artifact io.projectreactor.kafka reactor-kafka 1.3.25
   artifact org.apache.logging.log4j log4j-slf4j-impl "$log4j"
+}
+
+parallel() {
+  artifact io.confluent.parallelconsumer parallel-consumer-core 0.5.3.3
+  artifact org.apache.logging.log4j log4j-slf4j2-impl "$log4j"
 }
 
 registry() {
@@ -205,7 +211,8 @@ case "${1:-}" in
     is_complete old_broker "$root/.kafka/libs/$old" || resolve old_broker
     copy old_broker "$root/.kafka/libs/$old"
     ;;
-  flink | debezium | jdbc | mirrormaker | msk | reactor | registry | spring | testcontainers)
+  flink | debezium | jdbc | mirrormaker | msk | parallel | reactor | registry | spring | \
+    testcontainers)
     is_complete "$1" "$root/.kafka/libs/$1" || resolve "$1"
     copy "$1" "$root/.kafka/libs/$1"
     ;;
@@ -215,7 +222,7 @@ case "${1:-}" in
     exec java -Xmx256m -cp "$libs/*" "$@"
     ;;
   *)
-    sed -n '2,18s/^# \{0,1\}//p' "${BASH_SOURCE[0]}" >&2
+    sed -n '2,19s/^# \{0,1\}//p' "${BASH_SOURCE[0]}" >&2
     exit 1
     ;;
 esac

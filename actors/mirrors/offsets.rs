@@ -13,6 +13,7 @@ pub(super) mod expiry_state;
 pub(super) mod group_parts;
 pub(super) mod group_settings;
 pub(super) mod groups;
+mod metadata;
 mod origins;
 pub(crate) mod rewinds;
 pub(super) mod round_state;

@@ -93,6 +93,14 @@ impl Translation {
         exception.map_or_else(|| self.by_points(offset), |point| point.new)
     }
 
+    /// Whether [`Translation::translate`] is known to return the offset of the same record.
+    #[must_use]
+    pub fn keeps_record(&self, group: &str, offset: i64) -> bool {
+        let has_point = self.points.binary_search_by_key(&offset, |point| point.old).is_ok();
+        (offset <= self.equal_end || has_point)
+            && self.translate(group, offset) == self.by_points(offset)
+    }
+
     /// The groups that have an offset of their own.
     pub fn named_groups(&self) -> impl Iterator<Item = &str> {
         self.exceptions.keys().map(String::as_str)

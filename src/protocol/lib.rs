@@ -6,6 +6,7 @@
 pub mod api;
 pub mod backoff;
 pub mod batch;
+pub mod commit_metadata;
 pub mod compression;
 pub mod control;
 mod decode;

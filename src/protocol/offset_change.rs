@@ -1,6 +1,7 @@
 //! What a mirror's truncations and swaps have made of a group's offset since it was stored. The
 //! cluster's metadata computes it, and coordinators apply it whenever they read the offset.
 
+use crate::commit_metadata::CommitMove;
 use crate::ids::LeaderEpoch;
 
 /// The combined effect of the truncations and swaps after a commit.
@@ -14,6 +15,8 @@ pub struct OffsetChange {
     pub leader_epoch: Option<LeaderEpoch>,
     /// The records below this offset have kept their offsets.
     pub equal_end: i64,
+    /// What has happened to the records that the commit refers to.
+    pub moved: CommitMove,
     /// The result of the last swap, if there was one.
     pub swapped: Option<SwappedOffset>,
 }

@@ -3,8 +3,9 @@
 //!
 //! Records and messages carry the origin in a tagged field: the author (1 byte), the copied offset
 //! (8 bytes), the time of the stop (8 bytes), the missing time (8 bytes), the transaction's offset
-//! (8 bytes), and four flags (1 byte each). All offsets in ordinary topics have the default
-//! origin, which is encoded as an empty field.
+//! (8 bytes), and four flags (1 byte each). If there is anything to say about the commit's
+//! metadata, its end (8 bytes) and a fifth flag follow. All offsets in ordinary topics have the
+//! default origin, which is encoded as an empty field.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
@@ -45,6 +46,12 @@ pub struct OffsetOrigin {
     /// Whether the group has made progress here during mirroring that the source knows nothing of:
     /// it is a share group, or the mirror did not forward writes.
     pub has_local_progress: bool,
+    /// For a copy whose metadata may describe records that were not copied yet, the end of the
+    /// source's log at that time; otherwise -1. If the copy ends earlier, the metadata is invalid.
+    pub metadata_end: i64,
+    /// Whether a client has committed `copied_offset` again, with metadata that may list more
+    /// finished records.
+    pub has_new_metadata: bool,
 }
 
 impl Default for OffsetOrigin {
@@ -59,6 +66,8 @@ impl Default for OffsetOrigin {
             is_swapped: false,
             is_forwarded: false,
             has_local_progress: false,
+            metadata_end: -1,
+            has_new_metadata: false,
         }
     }
 }
@@ -91,7 +100,7 @@ impl OffsetOrigin {
     /// The origin after a client's commit in a writable partition.
     #[must_use]
     pub fn after_commit_while_writable(self) -> Self {
-        Self { author: OffsetAuthor::Client, missing_ms: 0, ..self }
+        Self { author: OffsetAuthor::Client, missing_ms: 0, metadata_end: -1, ..self }
     }
 
     /// Whether the group has committed here during mirroring, since the sync's last copy.
@@ -121,6 +130,10 @@ impl OffsetOrigin {
             bytes.put_u8(self.is_forwarded.into());
             bytes.put_u8(self.has_local_progress.into());
         }
+        if self.metadata_end >= 0 || self.has_new_metadata {
+            bytes.put_i64(self.metadata_end);
+            bytes.put_u8(self.has_new_metadata.into());
+        }
         bytes.freeze()
     }
 
@@ -143,6 +156,8 @@ impl OffsetOrigin {
             is_swapped: bytes.try_get_u8().ok()? != 0,
             is_forwarded: bytes.try_get_u8().ok()? != 0,
             has_local_progress: bytes.try_get_u8().ok()? != 0,
+            metadata_end: bytes.try_get_i64().unwrap_or(-1),
+            has_new_metadata: bytes.try_get_u8().is_ok_and(|flag| flag != 0),
         })
     }
 }
@@ -158,6 +173,15 @@ mod tests {
         assert_eq!((moved.has_local_progress, moved.copied_offset), (true, 10));
         assert_eq!(copy.after_commit_while_writable().author, OffsetAuthor::Client);
         assert_eq!(OffsetOrigin::decode(&moved.encode()), moved);
+    }
+
+    #[test]
+    fn end_of_copied_metadata_is_stored_until_a_client_commits() {
+        let copy = OffsetOrigin { metadata_end: 0, ..OffsetOrigin::of_copy(0, TimestampMs::NONE) };
+        assert_eq!(OffsetOrigin::decode(&copy.encode()), copy);
+        let commit = OffsetOrigin { has_new_metadata: true, ..copy.after_commit_while_writable() };
+        assert_eq!(commit.metadata_end, -1);
+        assert_eq!(OffsetOrigin::decode(&commit.encode()), commit);
     }
 
     #[test]

@@ -271,6 +271,8 @@ async fn raise_to_log_starts(
             if let Some(start) = starts.get(&id).filter(|at| **at > committed.committed_offset) {
                 committed.committed_offset = *start;
                 committed.committed_leader_epoch = LeaderEpoch::NONE.0;
+                // The metadata may count records from the offset that was committed.
+                committed.metadata = Some(String::new());
             }
         }
     }

@@ -100,6 +100,7 @@ fn plain_topic(topic: TxnOffsetCommitRequestTopic) -> OffsetCommitRequestTopic {
         committed_leader_epoch: it.committed_leader_epoch,
         committed_metadata: it.committed_metadata,
         is_raised: false,
+        metadata_end: -1,
         local_version: 0,
     });
     let partitions = partitions.collect();

@@ -1,10 +1,12 @@
 //! Decides when a copied offset may move backwards: at the first copy after a start, which undoes
-//! what a drill has left behind, and when the source's offset changes. An idle source never
-//! rewinds consumers that have moved here.
+//! what a drill has left behind, and when the source's commit changes, in its offset or its
+//! metadata. An idle source never rewinds consumers that have moved here.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::ids::{TimestampMs, TopicId, TopicIdPartition};
+
+use super::groups::SourceOffset;
 
 /// How long an offset is remembered that the source no longer shows. Groups are missing while
 /// their coordinator is down, and their return is not a change.
@@ -23,8 +25,8 @@ struct PartitionOffsets {
     /// Whether a group that is not listed may move backwards. Not if this broker has only taken
     /// over from another one, which may have copied the same offset long ago.
     rewinds_new_groups: bool,
-    /// Each group's offset, and when it was last seen.
-    groups: BTreeMap<String, (i64, TimestampMs)>,
+    /// Each group's commit, and when it was last seen.
+    groups: BTreeMap<String, (SourceOffset, TimestampMs)>,
     /// Whether the current copy is the first one since the start.
     is_first: bool,
     /// The groups whose members kept a copy from rewinding them, and their offsets here then.
@@ -54,27 +56,27 @@ impl OffsetChanges {
         }
     }
 
-    /// Whether this offset of the source replaces a higher one here.
+    /// Whether this commit of the source replaces one here that has got further.
     pub(in crate::mirrors) fn may_rewind(
         &self,
         id: TopicIdPartition,
         group: &str,
-        offset: i64,
+        commit: &SourceOffset,
     ) -> bool {
         self.partitions.get(&id).is_some_and(|known| {
-            known.groups.get(group).map_or(known.rewinds_new_groups, |(last, _)| *last != offset)
+            known.groups.get(group).map_or(known.rewinds_new_groups, |(last, _)| last != commit)
         })
     }
 
-    /// Whether this broker has seen another offset of the group at the source since the start.
+    /// Whether this broker has seen another commit of the group at the source since the start.
     pub(in crate::mirrors) fn has_changed(
         &self,
         id: TopicIdPartition,
         group: &str,
-        offset: i64,
+        commit: &SourceOffset,
     ) -> bool {
         let last = self.partitions.get(&id).and_then(|known| known.groups.get(group));
-        last.is_some_and(|(last, _)| *last != offset)
+        last.is_some_and(|(last, _)| last != commit)
     }
 
     /// Members kept a group at `at_destination`, above the source's `offset`, which is yet to be
@@ -88,7 +90,8 @@ impl OffsetChanges {
         at_destination: i64,
     ) {
         if let Some(known) = self.partitions.get_mut(&id)
-            && (known.is_first || known.groups.get(group).is_some_and(|(last, _)| offset < *last))
+            && (known.is_first
+                || known.groups.get(group).is_some_and(|(last, _)| offset < last.offset))
         {
             known.deferred.entry(group.to_owned()).or_insert(at_destination);
         }
@@ -122,11 +125,11 @@ impl OffsetChanges {
         &mut self,
         id: TopicIdPartition,
         group: &str,
-        offset: i64,
+        commit: &SourceOffset,
         now: TimestampMs,
     ) {
         if let Some(known) = self.partitions.get_mut(&id) {
-            known.groups.insert(group.to_owned(), (offset, now));
+            known.groups.insert(group.to_owned(), (commit.clone(), now));
         }
     }
 
@@ -192,13 +195,17 @@ mod tests {
     const ID: TopicIdPartition =
         TopicIdPartition { topic_id: TopicId::ZERO, partition: PartitionIndex(0) };
 
+    fn at(offset: i64) -> SourceOffset {
+        SourceOffset::new(offset, String::new())
+    }
+
     #[test]
     fn a_start_or_a_reset_defers_a_rewind_until_the_group_advances() {
         let mut changes = OffsetChanges::default();
         changes.begin(ID, TimestampMs(1), true);
         changes.defer(ID, "drill", 5, 10);
         for group in ["drill", "moved", "reset"] {
-            changes.note(ID, group, 5, TimestampMs(2));
+            changes.note(ID, group, &at(5), TimestampMs(2));
         }
         changes.complete(&BTreeSet::from([ID]), TimestampMs(2));
         changes.defer(ID, "moved", 6, 10);
@@ -214,7 +221,7 @@ mod tests {
     fn vanished_group_is_remembered_for_longer_than_its_offset() {
         let mut changes = OffsetChanges::default();
         changes.begin(ID, TimestampMs::NONE, false);
-        changes.note(ID, "g", 5, TimestampMs(1));
+        changes.note(ID, "g", &at(5), TimestampMs(1));
         changes.set_vanished(ID, changes.vanished(ID, |_| false));
         changes.complete(&BTreeSet::from([ID]), TimestampMs(1 + MEMORY_MS));
         assert_eq!(Vec::from_iter(changes.vanished(ID, |_| false)), ["g"]);
@@ -225,17 +232,18 @@ mod tests {
     fn offsets_rewind_after_a_start_or_a_change_but_not_after_a_takeover() {
         let (mut changes, now) = (OffsetChanges::default(), TimestampMs(1));
         changes.begin(ID, TimestampMs::NONE, false);
-        assert!(!changes.may_rewind(ID, "g", 5));
-        changes.note(ID, "g", 5, now);
+        assert!(!changes.may_rewind(ID, "g", &at(5)));
+        changes.note(ID, "g", &at(5), now);
         changes.complete(&BTreeSet::from([ID]), now);
-        assert!(!changes.may_rewind(ID, "g", 5));
-        assert!(changes.may_rewind(ID, "g", 6) && changes.may_rewind(ID, "new", 5));
+        assert!(!changes.may_rewind(ID, "g", &at(5)));
+        assert!(changes.may_rewind(ID, "g", &SourceOffset::new(5, "more".to_owned())));
+        assert!(changes.may_rewind(ID, "g", &at(6)) && changes.may_rewind(ID, "new", &at(5)));
 
         changes.begin(ID, now, true);
-        assert!(changes.may_rewind(ID, "g", 5));
-        changes.note(ID, "g", 5, now);
+        assert!(changes.may_rewind(ID, "g", &at(5)));
+        changes.note(ID, "g", &at(5), now);
         // The first copy is repeated because another group failed.
         changes.begin(ID, now, true);
-        assert!(!changes.may_rewind(ID, "g", 5) && changes.may_rewind(ID, "failed", 5));
+        assert!(!changes.may_rewind(ID, "g", &at(5)) && changes.may_rewind(ID, "failed", &at(5)));
     }
 }

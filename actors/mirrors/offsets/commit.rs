@@ -1,10 +1,12 @@
 //! Commits the offsets of the source's groups here. An offset is clamped to the part of the log
-//! that has been copied, and gets the epoch of the record before it. It is rewound only when
-//! `offsets/changes.rs` allows that, and a group with members here is left alone. Neither applies
-//! to offsets that the source owns, because their commits are forwarded.
+//! that has been copied, and gets the epoch of the record before it. A clamped offset loses its
+//! metadata. A commit is rewound only when `offsets/changes.rs` allows that, and a group with
+//! members here is left alone. Neither applies to offsets that the source owns, because their
+//! commits are forwarded.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use protocol::commit_metadata::CommitMove;
 use protocol::ids::{TopicId, TopicIdPartition};
 use protocol::messages::OffsetCommitRequest;
 use protocol::messages::locate_offsets_response::LocatedOffset;
@@ -15,7 +17,7 @@ use raft::MetadataImage;
 
 use super::expiry;
 use super::groups::{GroupOffsets, SourceOffset};
-use super::origins::Origins;
+use super::metadata;
 use super::rounds::Release;
 use super::stored::{Committed, GroupQuery, LocalOffsets, StoredOffsets, load_stored, send_all};
 use crate::mirrors::context::MirrorContext;
@@ -37,18 +39,19 @@ pub(super) async fn commit(
     }
     let names: Vec<_> =
         groups.keys().map(|name| GroupQuery { name, is_share: shares.contains(name) }).collect();
-    let StoredOffsets { offsets: known, origins, mut versions } =
-        load_stored(context, &names, &mut committed.errors).await;
+    let mut stored = load_stored(context, &names, &mut committed.errors).await;
     // Once forwarding is off, copies have no versions, and would all look older than any commit.
     if !context.host.image().is_forwarding(context.mirror()) {
-        versions.clear();
+        stored.versions.clear();
     }
-    let groups = &without_overtaken(groups.clone(), &versions);
-    Box::pin(expiry::reset_returned(context, groups, &origins)).await;
-    let mut due = due_offsets(context, groups, shares, &known, &origins);
+    let known = &stored.offsets;
+    let groups = &without_overtaken(groups.clone(), &stored.versions);
+    Box::pin(expiry::reset_returned(context, groups, &stored.origins)).await;
+    let mut due = due_offsets(context, groups, shares, &stored);
     if let Some(release) = release {
-        committed.at_log_start = hold_back(&mut due, &known, release);
+        committed.at_log_start = hold_back(&mut due, &stored, release);
     }
+    committed.errors.extend(metadata::remove_oversized(context, &mut due));
     let mut wanted: BTreeMap<TopicIdPartition, Vec<i64>> = BTreeMap::new();
     for (id, found) in due.values().flatten() {
         wanted.entry(*id).or_default().push(found.offset);
@@ -56,7 +59,10 @@ pub(super) async fn commit(
     let located = locate_offsets(context, wanted).await;
     committed.errors.extend(located.errors);
     let mut ready = due.clone();
-    Box::pin(guard_rewinds(context, &mut ready, &known)).await;
+    remove_moved_metadata(&mut ready, &located.offsets);
+    let ends_set = Box::pin(metadata::set_ends(context, &mut ready, release)).await;
+    committed.errors.extend(ends_set.err());
+    Box::pin(guard_rewinds(context, &mut ready, known)).await;
     let image = context.host.image();
     for offsets in ready.values_mut() {
         // An offset that was read before a stop or a swap would undo what has happened since.
@@ -69,14 +75,14 @@ pub(super) async fn commit(
     let commits = ready
         .iter()
         .filter_map(|(group, offsets)| {
-            let request = commit_request(group, offsets, &known[group], &located.offsets);
+            let request = commit_request(group, offsets, &stored, &located.offsets);
             (!request.topics.is_empty()).then_some((group, request))
         })
         .collect();
     let failed = send_all(context, commits, shares, &mut committed).await;
     let failed: BTreeSet<String> = failed.into_iter().cloned().collect();
     ready.retain(|group, _| !failed.contains(group));
-    note_results(context, groups, &known, (&due, &ready), &mut committed);
+    note_results(context, groups, known, (&due, &ready), &mut committed);
     committed
 }
 
@@ -93,6 +99,20 @@ fn without_overtaken(
         });
     }
     groups
+}
+
+/// Removes the metadata of the commits that lie outside the copied range.
+fn remove_moved_metadata(
+    groups: &mut GroupOffsets,
+    located: &BTreeMap<(TopicIdPartition, i64), LocatedOffset>,
+) {
+    for (id, found) in groups.values_mut().flatten() {
+        let moved = match located.get(&(*id, found.offset)) {
+            Some(local) if local.offset == found.offset => CommitMove::SameDistances,
+            Some(_) | None => CommitMove::OtherRecord,
+        };
+        found.metadata = moved.kept_metadata(&found.metadata).to_owned();
+    }
 }
 
 /// Removes the offsets that would move a group back, if the source may have lost data.
@@ -136,7 +156,7 @@ fn note_results(
                     Some(here) => changes.defer(*id, group, found.offset, *here),
                     None => changes.end_deferral(*id, group),
                 }
-                changes.note(*id, group, found.offset, now);
+                changes.note(*id, group, found, now);
                 if higher_here.is_some() && !is_due {
                     committed.ahead.entry(id.topic_id).or_default().insert(group.clone());
                 }
@@ -147,14 +167,14 @@ fn note_results(
     }
 }
 
-/// The source's offsets that replace those here, for each group whose offsets here are known.
+/// The source's commits that replace those here, for each group whose offsets here are known.
 fn due_offsets(
     context: &MirrorContext,
     groups: &GroupOffsets,
     shares: &BTreeSet<String>,
-    known: &LocalOffsets,
-    origins: &Origins,
+    stored: &StoredOffsets,
 ) -> GroupOffsets {
+    let StoredOffsets { offsets: known, origins, .. } = stored;
     let image = context.host.image();
     // Once results of the outage are truncated, groups must go back to produce them again.
     let has_all_results = !image.has_truncated_swap(context.mirror());
@@ -171,8 +191,8 @@ fn due_offsets(
                     && !origin.may_be_raised
                     && found.offset >= origin.transaction_offset;
                 let may_rewind = match is_forwarded && origin.has_local_progress {
-                    true => changes.has_changed(*id, group, found.offset),
-                    false => follows_source || changes.may_rewind(*id, group, found.offset),
+                    true => changes.has_changed(*id, group, found),
+                    false => follows_source || changes.may_rewind(*id, group, found),
                 };
                 let floor = origins.swapped_offset(&image, group, *id);
                 if floor.is_some_and(|floor| found.offset < floor && floor <= *at_destination) {
@@ -181,7 +201,13 @@ fn due_offsets(
                 }
                 may_rewind || changes.is_deferred(*id, group, *at_destination)
             }
-            at_destination => at_destination != Some(&found.offset),
+            Some(at_destination) if found.offset == *at_destination => {
+                // A group that has moved here may have finished more records than at the source.
+                !stored.has(group, *id, found)
+                    && (!origins.has_local_progress(group, *id)
+                        || changes.may_rewind(*id, group, found))
+            }
+            Some(_) | None => true,
         });
         Some((group.clone(), offsets))
     });
@@ -193,19 +219,19 @@ fn due_offsets(
 /// the groups that have nothing better than that.
 fn hold_back(
     due: &mut GroupOffsets,
-    known: &LocalOffsets,
+    stored: &StoredOffsets,
     release: &Release,
 ) -> BTreeMap<TopicId, BTreeSet<String>> {
     let mut at_log_start: BTreeMap<TopicId, BTreeSet<String>> = BTreeMap::new();
     for (group, offsets) in due {
         offsets.retain(|id, found| {
-            let at_destination = known[group].get(id).copied();
+            let at_destination = stored.offsets[group].get(id).copied();
             if at_destination.is_some_and(|at_destination| found.offset < at_destination) {
                 return true;
             }
             if let Some(released) = release.offset(group, *id) {
                 found.clone_from(released);
-                return at_destination.is_none_or(|at_destination| at_destination < found.offset);
+                return at_destination <= Some(found.offset) && !stored.has(group, *id, found);
             }
             let start = release.log_starts.get(id).map_or(START, |start| start.0);
             if at_destination.is_none_or(|at_destination| at_destination <= start)
@@ -223,17 +249,18 @@ fn hold_back(
 fn commit_request(
     group: &str,
     offsets: &BTreeMap<TopicIdPartition, SourceOffset>,
-    known: &BTreeMap<TopicIdPartition, i64>,
+    stored: &StoredOffsets,
     located: &BTreeMap<(TopicIdPartition, i64), LocatedOffset>,
 ) -> OffsetCommitRequest {
     let mut topics: BTreeMap<TopicId, Vec<OffsetCommitRequestPartition>> = BTreeMap::new();
     for (id, found) in offsets {
         let Some(at_destination) = located.get(&(*id, found.offset)) else { continue };
         // A lagging copy is no reason to rewind.
-        if known
-            .get(id)
-            .is_some_and(|known| (at_destination.offset..=found.offset).contains(known))
-        {
+        let is_ahead_of_copy = at_destination.offset < found.offset
+            && stored.offsets[group]
+                .get(id)
+                .is_some_and(|known| (at_destination.offset..=found.offset).contains(known));
+        if is_ahead_of_copy || stored.has(group, *id, found) {
             continue;
         }
         topics.entry(id.topic_id).or_default().push(OffsetCommitRequestPartition {
@@ -243,6 +270,7 @@ fn commit_request(
             committed_metadata: Some(found.metadata.clone()),
             is_raised: at_destination.offset > found.offset,
             local_version: found.local_version,
+            metadata_end: found.metadata_end,
         });
     }
     let topics = topics.into_iter().map(|(topic_id, partitions)| OffsetCommitRequestTopic {
@@ -277,10 +305,17 @@ mod tests {
         // Partition 1 has only been copied up to what is committed, and 2 has no leader.
         let located =
             BTreeMap::from([((id(0), 9), at_destination(8)), ((id(1), 9), at_destination(7))]);
-        let request = commit_request("g", &offsets, &known, &located);
+        let stored = StoredOffsets {
+            offsets: BTreeMap::from([("g".to_owned(), known)]),
+            ..StoredOffsets::default()
+        };
+        let mut groups = BTreeMap::from([("g".to_owned(), offsets)]);
+        remove_moved_metadata(&mut groups, &located);
+        let request = commit_request("g", &groups["g"], &stored, &located);
         let partitions = &request.topics[0].partitions;
         assert_eq!((request.topics.len(), partitions.len()), (1, 1));
         let committed = &partitions[0];
         assert_eq!((committed.committed_offset, committed.committed_leader_epoch), (8, 2));
+        assert_eq!(committed.committed_metadata.as_deref(), Some(""));
     }
 }

@@ -55,11 +55,13 @@ pub(in crate::mirrors) struct SourceOffset {
     pub metadata: String,
     /// The version of the group's coordinator here, from before the offset was read.
     pub local_version: i64,
+    /// See [`protocol::offset_origin::OffsetOrigin::metadata_end`].
+    pub metadata_end: i64,
 }
 
 impl SourceOffset {
     pub(super) fn new(offset: i64, metadata: String) -> SourceOffset {
-        SourceOffset { offset, metadata, local_version: 0 }
+        SourceOffset { offset, metadata, local_version: 0, metadata_end: -1 }
     }
 }
 

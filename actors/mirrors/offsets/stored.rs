@@ -16,6 +16,7 @@ use protocol::offset_origin::OffsetOrigin;
 use raft::MetadataImage;
 use tokio::time::Instant;
 
+use super::groups::SourceOffset;
 use super::origins::Origins;
 use super::share_groups;
 use crate::coordinators::{ShardId, ShardKind, locate};
@@ -52,9 +53,20 @@ impl GroupQuery<'_> {
 #[derive(Default)]
 pub(super) struct StoredOffsets {
     pub(super) offsets: LocalOffsets,
+    /// The metadata of the commits that have any.
+    pub(super) metadata: BTreeMap<String, BTreeMap<TopicIdPartition, String>>,
     pub(super) origins: Origins,
     /// The versions of the last changes that were forwarded to the source.
     pub(super) versions: BTreeMap<String, BTreeMap<TopicIdPartition, i64>>,
+}
+
+impl StoredOffsets {
+    /// Whether the group's commit here has this offset and this metadata.
+    pub(super) fn has(&self, group: &str, id: TopicIdPartition, commit: &SourceOffset) -> bool {
+        let offset = self.offsets.get(group).and_then(|offsets| offsets.get(&id));
+        let metadata = self.metadata.get(group).and_then(|metadata| metadata.get(&id));
+        offset == Some(&commit.offset) && metadata.map_or("", String::as_str) == commit.metadata
+    }
 }
 
 /// The result of the commits.
@@ -211,12 +223,16 @@ async fn known_offsets(
             }
             let origins = known.origins.0.entry(group.group_id.clone()).or_default();
             let versions = known.versions.entry(group.group_id.clone()).or_default();
+            let metadata = known.metadata.entry(group.group_id.clone()).or_default();
             let offsets = known.offsets.entry(group.group_id).or_default();
             for topic in &group.topics {
                 for found in &topic.partitions {
                     let partition = PartitionIndex(found.partition_index);
                     let id = TopicIdPartition { topic_id: TopicId(topic.topic_id), partition };
                     offsets.insert(id, found.committed_offset);
+                    if let Some(text) = found.metadata.as_ref().filter(|text| !text.is_empty()) {
+                        metadata.insert(id, text.clone());
+                    }
                     versions.insert(id, found.local_version);
                     origins.insert(id, OffsetOrigin::decode(&found.origin));
                 }
@@ -271,6 +287,7 @@ fn refusal(group: &str, code: ErrorCode) -> Error {
     Error::from(match code {
         ErrorCode::UnsupportedVersion => Problem::ShareGroupsDisabled { group },
         ErrorCode::GroupIdNotFound => Problem::GroupIdTaken { group },
+        ErrorCode::OffsetMetadataTooLarge => Problem::CommitMetadataTooLarge { group },
         code => Problem::GroupRefused { group, code },
     })
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use mirror::epochs::STOP_INCREMENT;
 use mirror::positions::{TRANSLATION_BYTES_MAX, Translation};
+use protocol::commit_metadata::CommitMove;
 use protocol::ids::{
     LeaderEpoch, NodeId, Offset, PartitionIndex, TimestampMs, TopicId, TopicIdPartition,
 };
@@ -37,6 +38,7 @@ impl Truncation {
         let before = change.offset;
         change.equal_end = change.equal_end.min(self.equal_end().0);
         change.offset = before.min(self.offset.0);
+        change.moved = change.moved.max(self.commit_move(group, before));
         if let Some(LogSwap { translation, leader_epoch }) = &self.swap {
             let offset = translation.translate(group, before);
             change.offset = offset;
@@ -48,6 +50,20 @@ impl Truncation {
             let is_known = change.offset == self.offset.0;
             change.leader_epoch =
                 Some(if is_known { self.leader_epoch } else { LeaderEpoch::NONE });
+        }
+    }
+
+    /// What this truncation does to the records that a commit of `offset` refers to. A translation
+    /// does not say how the later records have shifted. The failback knows that, and the mirror
+    /// copies the metadata that it has left at the source.
+    fn commit_move(&self, group: &str, offset: i64) -> CommitMove {
+        let is_stop = self.time == TimestampMs::NONE;
+        match &self.swap {
+            Some(swap) if swap.translation.keeps_record(group, offset) => CommitMove::SameRecord,
+            Some(_) => CommitMove::OtherRecord,
+            None if offset > self.offset.0 => CommitMove::OtherRecord,
+            None if is_stop => CommitMove::SameDistances,
+            None => CommitMove::SameRecord,
         }
     }
 
@@ -118,6 +134,7 @@ impl MirrorHistory {
             offset,
             leader_epoch: None,
             equal_end: i64::MAX,
+            moved: CommitMove::SameDistances,
             swapped: None,
         };
         for truncation in self.truncations.iter().filter(|truncation| truncation.number > number) {
@@ -385,6 +402,20 @@ mod tests {
         let change = history.after_stop(Offset(31), TimestampMs(3)).change_after(3, "g", 30);
         let OffsetChange { offset, equal_end, swapped, .. } = change.unwrap();
         assert_eq!((offset, equal_end, swapped.unwrap().offset), (31, 25, 33));
+    }
+
+    #[test]
+    fn only_a_stop_behind_a_commit_keeps_the_distances_of_its_later_records() {
+        use CommitMove::{OtherRecord, SameDistances, SameRecord};
+        let moves = |history: &MirrorHistory, number| {
+            [10, 15, 21].map(|offset| history.change_after(number, "g", offset).unwrap().moved)
+        };
+        let mut history = truncated_at([15]);
+        assert_eq!(moves(&history, 0), [SameDistances, SameDistances, OtherRecord]);
+        history.add_truncation(&PartitionEvent { offset: 12, time_ms: 50, ..Default::default() });
+        assert_eq!(moves(&history, 0), [SameRecord, OtherRecord, OtherRecord]);
+        let swapped = round_trip(&MirrorHistory::default(), 10, 10, 5);
+        assert_eq!(moves(&swapped, 1), [SameRecord, SameRecord, OtherRecord]);
     }
 
     #[test]

@@ -9,6 +9,7 @@
 
 use std::fmt::Debug;
 
+use protocol::commit_metadata::CommitMove;
 use protocol::ids::{LeaderEpoch, PartitionIndex, TimestampMs, TopicId, TopicIdPartition};
 use protocol::offset_change::OffsetChange;
 use protocol::offset_origin::OffsetOrigin;
@@ -203,12 +204,18 @@ impl CommittedOffset {
         else {
             return self.clone();
         };
+        let mut moved = change.moved;
+        if change.equal_end < self.origin.metadata_end {
+            // Other records take the place of those that the mirror has never copied.
+            moved = moved.max(CommitMove::SameRecord);
+        }
         CommittedOffset {
             offset: change.offset,
+            metadata: moved.kept_metadata(&self.metadata).to_owned(),
             leader_epoch: change.leader_epoch.map_or(self.leader_epoch, |epoch| epoch.0),
             truncation: change.truncation,
             origin: mirrored.origin_after_change(id, self.origin, &change),
-            ..self.clone()
+            ..*self
         }
     }
 
@@ -272,6 +279,7 @@ impl MirroredPartitions for FakeMirror {
             offset: offset.min(end.0),
             leader_epoch: (end.0 < offset).then_some(epoch),
             equal_end: end.0,
+            moved: if end.0 < offset { CommitMove::OtherRecord } else { CommitMove::SameRecord },
             swapped: None,
         })
     }

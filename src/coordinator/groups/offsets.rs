@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use protocol::commit_metadata::may_count_offsets;
 use protocol::control::{EndTransactionMarker, TransactionEnd};
 use protocol::error_code::ErrorCode;
 use protocol::ids::{LeaderEpoch, ProducerId, TimestampMs, TopicId, TopicIdPartition};
@@ -239,10 +240,14 @@ fn take(cx: &Context<'_>, request: OffsetCommitRequest, sender: Sender) -> Commi
                 let offset = partition.committed_offset;
                 let origin = next_origin(cx, sender, &request.group_id, id, offset, previous);
                 let Some(mut origin) = origin else { continue };
+                origin.has_new_metadata = !origin.is_copy()
+                    && offset == origin.copied_offset
+                    && has_new_metadata(&metadata, previous);
                 let mut truncation = cx.mirrored.last_truncation(id);
                 let epoch = LeaderEpoch(partition.committed_leader_epoch);
                 if matches!(sender, Sender::Mirror) {
                     origin.may_be_raised = partition.is_raised;
+                    origin.metadata_end = partition.metadata_end;
                 } else if let Some(number) = cx.mirrored.truncation_of_epoch(id, epoch, cx.now) {
                     // The consumer has stayed connected, and its offset refers to the old log.
                     truncation = number - 1;
@@ -267,6 +272,12 @@ fn take(cx: &Context<'_>, request: OffsetCommitRequest, sender: Sender) -> Commi
         }
     }
     Commit { response, offsets, producer_id: sender.producer().map(|producer| producer.id) }
+}
+
+/// Whether a client's metadata may list records that it has finished since the mirror's last copy.
+fn has_new_metadata(metadata: &str, previous: Option<&CommittedOffset>) -> bool {
+    previous.is_some_and(|stored| stored.origin.has_new_metadata || stored.metadata != metadata)
+        && may_count_offsets(metadata)
 }
 
 /// The partitions for which a transaction has an offset of this group, or is appending one.

@@ -342,6 +342,7 @@ codes! {
         GroupRefused { group: String, code: ErrorCode } = "group-refused",
         ShareGroupsDisabled { group: String } = "share-groups-disabled",
         GroupIdTaken { group: String } = "group-id-taken",
+        CommitMetadataTooLarge { group: String } = "commit-metadata-too-large",
         GroupSettingDiffers { group: String, difference: Box<Item> } = "group-setting-differs",
         NoLocalCoordinator { group: String } = "no-local-coordinator",
         LocalCoordinatorsOffline = "local-coordinators-offline",

@@ -14,6 +14,7 @@ pub(super) mod translate;
 use std::collections::{BTreeMap, BTreeSet};
 
 use client::admin::group::commits::{CommitMetadata, Commits};
+use protocol::commit_metadata::CommitMove;
 use protocol::ids::TopicPartition;
 
 use super::rules::placement::Placement;
@@ -28,6 +29,8 @@ pub struct Group {
     /// Its offsets on the standby, in the backfilled partitions.
     pub commits: Commits,
     pub(crate) metadata: CommitMetadata,
+    /// The part of `metadata` that is still valid at its placements.
+    pub(crate) placed_metadata: CommitMetadata,
     pub obstacle: Option<Obstacle>,
     /// The offsets that it had at the source when the run chose between the two clusters.
     pub(crate) compared_with: Commits,
@@ -70,6 +73,12 @@ impl Group {
     /// Its offset on the standby in this partition, if it has one.
     pub(crate) fn offset_in(&self, id: &TopicPartition) -> Option<StandbyOffset> {
         self.commits.get(id).map(|commit| StandbyOffset::new(commit.offset))
+    }
+
+    /// Decides which metadata is committed with its placement in a partition.
+    fn place_metadata(&mut self, id: &TopicPartition, moved: CommitMove) {
+        let metadata = self.metadata.get(id).map_or("", |text| moved.kept_metadata(text));
+        self.placed_metadata.insert(id.clone(), metadata.to_owned());
     }
 
     /// Whether its move sets its offset in this partition.
@@ -144,11 +153,11 @@ fn source_offset_in(commits: &Commits, id: &TopicPartition) -> Option<SourceOffs
     commits.get(id).map(|commit| SourceOffset::new(commit.offset))
 }
 
-/// The offsets of the groups that are not left out. A change in them is the only sign of a
+/// The commits of the groups that are not left out. A change in them is the only sign of a
 /// consumer that joins no group, such as Flink's.
-pub fn commits_to_move(groups: &[Group]) -> Vec<Commits> {
+pub fn commits_to_move(groups: &[Group]) -> Vec<(Commits, CommitMetadata)> {
     let included = groups.iter().filter(|group| !group.is_left_out());
-    included.map(|group| group.commits.clone()).collect()
+    included.map(|group| (group.commits.clone(), group.metadata.clone())).collect()
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@
 //! their group reveals neither their own topics nor those that their connectors write to.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
 
 use bytes::{Buf, Bytes};
 use futures_util::future::try_join_all;
@@ -16,7 +17,9 @@ use protocol::messages::check_mirror_source_response::SourceGroupStatus;
 use protocol::messages::consumer_group_describe_response::DescribedGroup as ConsumerGroup;
 use protocol::messages::describe_groups_response::DescribedGroup;
 use protocol::messages::list_groups_response::ListedGroup;
-use protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
+use protocol::messages::offset_fetch_response::{
+    OffsetFetchResponseGroup, OffsetFetchResponseTopics,
+};
 use protocol::messages::share_group_describe_response::DescribedGroup as ShareGroup;
 use protocol::messages::streams_group_describe_response::DescribedGroup as StreamsGroup;
 use protocol::messages::{
@@ -154,6 +157,7 @@ impl SourceChecker<'_> {
             group_id: group.group_id,
             has_members: true,
             offset_sum: -1,
+            commits_hash: 0,
             has_pending_offsets: false,
             is_connect: true,
         });
@@ -319,6 +323,7 @@ fn status(
         topics.contains_key(&TopicName::from(topic.name.as_str()))
             || ids.contains(&TopicId(topic.topic_id))
     });
+    let commits_hash = selected.clone().map(hash_commits).fold(0, i64::wrapping_add);
     let offsets =
         selected.flat_map(|topic| &topic.partitions).map(|partition| partition.committed_offset);
     let offset_sum = offsets.reduce(i64::wrapping_add);
@@ -327,14 +332,47 @@ fn status(
         group_id: group.group_id,
         has_members,
         offset_sum: offset_sum.unwrap_or(-1),
+        commits_hash,
         has_pending_offsets,
         is_connect: false,
     })
 }
 
+/// A hash of a group's commits in one topic, which does not depend on the order of partitions.
+fn hash_commits(topic: &OffsetFetchResponseTopics) -> i64 {
+    let hashes = topic.partitions.iter().map(|commit| {
+        let mut hasher = DefaultHasher::new();
+        (commit.partition_index, commit.committed_offset, &commit.metadata).hash(&mut hasher);
+        hasher.finish().cast_signed()
+    });
+    hashes.fold(0, i64::wrapping_add)
+}
+
 #[cfg(test)]
 mod tests {
+    use protocol::messages::offset_fetch_response::OffsetFetchResponsePartitions;
+
     use super::*;
+
+    #[test]
+    fn status_of_a_group_changes_with_the_metadata_of_a_commit() {
+        let topics = Topics::from([(TopicName::from("t"), TopicId::ZERO)]);
+        let status_with = |metadata: &str| {
+            let commit = OffsetFetchResponsePartitions {
+                metadata: Some(metadata.to_owned()),
+                ..Default::default()
+            };
+            let topic = OffsetFetchResponseTopics {
+                name: "t".to_owned(),
+                partitions: vec![commit],
+                ..Default::default()
+            };
+            let group = OffsetFetchResponseGroup { topics: vec![topic], ..Default::default() };
+            status(group, Some(false), false, &topics, &BTreeSet::new()).unwrap()
+        };
+        assert_eq!(status_with("3"), status_with("3"));
+        assert_ne!(status_with("3"), status_with("3-9"));
+    }
 
     #[test]
     fn share_group_that_is_not_described_counts_as_a_reader() {

@@ -19,6 +19,9 @@ use super::Group;
 use crate::admin::offsets::{by_topic, topic_names};
 use crate::{Result, only};
 
+const METADATA_TOO_LARGE: &str =
+    "The metadata of a commit is larger than the brokers' offset.metadata.max.bytes.";
+
 /// A committed offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Commit {
@@ -31,8 +34,8 @@ pub struct Commit {
 /// Commits by partition.
 pub type Commits = BTreeMap<TopicPartition, Commit>;
 
-/// The text that consumers store with their commits, by partition. Kafka Streams keeps its stream
-/// time there.
+/// The text that consumers store with their commits, by partition. `protocol::commit_metadata`
+/// says when it may be stored with another offset.
 pub type CommitMetadata = BTreeMap<TopicPartition, String>;
 
 /// Who commits.
@@ -173,6 +176,7 @@ impl Group {
                 committed_leader_epoch: commit.leader_epoch,
                 committed_metadata: Some(metadata.get(partition).cloned().unwrap_or_default()),
                 is_raised: false,
+                metadata_end: -1,
                 local_version: 0,
             };
             (partition, committed)
@@ -189,7 +193,10 @@ impl Group {
             ..OffsetCommitRequest::default()
         };
         let response: OffsetCommitResponse = self.call(request).await?;
-        let mut results = response.topics.iter().flat_map(|topic| &topic.partitions);
-        results.try_for_each(|result| self.check(result.error_code, None))
+        for result in response.topics.iter().flat_map(|topic| &topic.partitions) {
+            let is_too_large = result.error_code == ErrorCode::OffsetMetadataTooLarge.code();
+            self.check(result.error_code, is_too_large.then_some(METADATA_TOO_LARGE))?;
+        }
+        Ok(())
     }
 }

@@ -14,9 +14,10 @@ use crate::{Result, only};
 pub type Origins = BTreeMap<TopicPartition, OffsetOrigin>;
 
 /// An offset as its coordinator has it. A consumer gets the log start instead, if that is higher.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredOffset {
     pub offset: i64,
+    pub metadata: String,
     pub origin: OffsetOrigin,
 }
 
@@ -54,8 +55,12 @@ impl Group {
             for partition in &topic.partitions {
                 self.check(partition.error_code, None)?;
                 let id = TopicPartition::new(name.as_str(), partition.partition_index);
-                let origin = OffsetOrigin::decode(&partition.origin);
-                stored.insert(id, StoredOffset { offset: partition.committed_offset, origin });
+                let commit = StoredOffset {
+                    offset: partition.committed_offset,
+                    metadata: partition.metadata.clone().unwrap_or_default(),
+                    origin: OffsetOrigin::decode(&partition.origin),
+                };
+                stored.insert(id, commit);
             }
         }
         Ok(stored)
@@ -64,8 +69,12 @@ impl Group {
     async fn stored_start_offsets(&self) -> Result<StoredOffsets> {
         let mut stored = StoredOffsets::new();
         for (id, partition) in self.describe_start_offsets(true).await? {
-            let origin = OffsetOrigin::decode(&partition.origin);
-            stored.insert(id, StoredOffset { offset: partition.start_offset, origin });
+            let start = StoredOffset {
+                offset: partition.start_offset,
+                metadata: String::new(),
+                origin: OffsetOrigin::decode(&partition.origin),
+            };
+            stored.insert(id, start);
         }
         Ok(stored)
     }

@@ -356,6 +356,7 @@ fn commit(
                 committed_leader_epoch: -1,
                 committed_metadata: None,
                 is_raised: false,
+                metadata_end: -1,
                 local_version: 0,
             }],
         }],

@@ -429,6 +429,7 @@ fn commit(words: &Words<'_>) -> GroupCommand {
                     committed_leader_epoch: words.number("epoch", -1),
                     committed_metadata: words.text("metadata"),
                     is_raised: false,
+                    metadata_end: -1,
                     local_version: 0,
                 })
                 .collect(),

@@ -1,5 +1,6 @@
 //! Tests what the seal and the swap of a failback mean for consumer groups and share groups.
 
+use protocol::commit_metadata::CommitMove;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{LeaderEpoch, TimestampMs, TopicId, TopicIdPartition};
 use protocol::messages::OffsetCommitRequest;
@@ -46,6 +47,7 @@ impl MirroredPartitions for Failback {
             offset,
             leader_epoch: Some(LeaderEpoch::NONE),
             equal_end: 10,
+            moved: CommitMove::SameRecord,
             swapped: Some(SwappedOffset { offset, leader_epoch: LeaderEpoch(9) }),
         })
     }

@@ -138,7 +138,7 @@ pub const OUR_VERSIONS: [(&str, i16); 6] = [
 ];
 
 /// Fields that only we have: in those versions, or under a tag that Kafka skips.
-const OUR_FIELDS: [(&str, &str); 44] = [
+const OUR_FIELDS: [(&str, &str); 45] = [
     ("BrokerHeartbeatRequest", "ReplicaReports"),
     ("BrokerHeartbeatRequest", "IncompleteLeaders"),
     ("BrokerRegistrationRequest", "CompleteReplicas"),
@@ -167,6 +167,7 @@ const OUR_FIELDS: [(&str, &str); 44] = [
     ("OffsetCommitValue", "origin"),
     ("OffsetCommitValue", "truncation"),
     ("OffsetCommitRequest", "IsRaised"),
+    ("OffsetCommitRequest", "MetadataEnd"),
     ("OffsetCommitRequest", "LocalVersion"),
     ("OffsetCommitRequest", "MissingMs"),
     ("OffsetFetchRequest", "IncludeOrigins"),

@@ -68,6 +68,28 @@ pub fn ranges(checkpoint: &Checkpoint) -> Vec<MappedRange> {
     ranges
 }
 
+/// Whether every record behind the position `old` on the standby is known to lie at the same
+/// distance from its translation `new` at the source.
+pub fn keeps_distances(checkpoint: &Checkpoint, old: StandbyOffset, new: SourceOffset) -> bool {
+    let &Checkpoint { records, after_last, after_last_on_standby, .. } = checkpoint;
+    let mut retried = checkpoint.retried.iter();
+    if retried.any(|range| {
+        old < range.offset + range.count && range.source_offset - new != range.offset - old
+    }) {
+        return false;
+    }
+    if old >= after_last_on_standby {
+        return true;
+    }
+    if records == checkpoint.equal_records {
+        return old.same_at_source() == new;
+    }
+    // If the source has no gaps from `new` on, and as many offsets, then neither has the standby.
+    let source_first = checkpoint.first_shifted() + checkpoint.stranded_records;
+    let has_no_gaps = after_last - source_first == records - checkpoint.records_below_equal_end();
+    has_no_gaps && new >= source_first && after_last - new == after_last_on_standby - old
+}
+
 /// The ranges if applications have to read the source's own records too, which begin at `first`.
 pub fn ranges_before_newer_records(
     checkpoint: &Checkpoint,
@@ -93,7 +115,7 @@ mod tests {
 
     /// The logs diverge at offset 10. Each pair is a record's offset on the standby and at the
     /// source.
-    fn backfilled(origin: i64, records: &[(i64, i64)], end: i64) -> Vec<[i64; 4]> {
+    fn checkpoint_of(origin: i64, records: &[(i64, i64)], end: i64) -> Checkpoint {
         let mut checkpoint = Checkpoint {
             source_end: source(origin),
             ..Checkpoint::new(standby(10), source(origin))
@@ -106,6 +128,11 @@ mod tests {
             checkpoint.advance(1, source(offset), source(offset + 1));
         }
         checkpoint.next = standby(end);
+        checkpoint
+    }
+
+    fn backfilled(origin: i64, records: &[(i64, i64)], end: i64) -> Vec<[i64; 4]> {
+        let checkpoint = checkpoint_of(origin, records, end);
         let bounds = |range: MappedRange| {
             [
                 range.first.get(),
@@ -115,6 +142,19 @@ mod tests {
             ]
         };
         ranges(&checkpoint).into_iter().map(bounds).collect()
+    }
+
+    #[test]
+    fn distances_are_kept_only_if_all_later_records_shift_alike() {
+        let keeps = |origin, records: &[(i64, i64)], old, new| {
+            keeps_distances(&checkpoint_of(origin, records, 20), standby(old), source(new))
+        };
+        assert!(keeps(10, &[(11, 11), (14, 14)], 5, 5));
+        let gap_on_standby = [(11, 60), (13, 61), (14, 62)];
+        assert!(!keeps(60, &gap_on_standby, 5, 5));
+        assert!(!keeps(60, &gap_on_standby, 11, 60));
+        assert!(keeps(60, &gap_on_standby, 13, 61));
+        assert!(!keeps(60, &[(11, 60), (13, 61), (14, 63)], 11, 60));
     }
 
     #[test]

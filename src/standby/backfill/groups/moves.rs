@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use client::admin::group::commits::{Commit, Commits, Committer};
+use protocol::commit_metadata::CommitMove;
 use protocol::ids::TopicPartition;
 
 use super::lost_offsets::GroupsBeyondEnd;
@@ -163,7 +164,7 @@ async fn move_group(
     }
     context
         .group_at_source(group)
-        .commit_with_metadata(&Committer::OUTSIDER, &requested, &group.metadata)
+        .commit_with_metadata(&Committer::OUTSIDER, &requested, &group.placed_metadata)
         .await
         .map_err(Error::MoveGroup)?;
     group.moved = commits;
@@ -205,15 +206,17 @@ async fn translate_commits<'p>(
 
 /// Fills in the placements of a group that has the offsets `theirs` at the source.
 fn place_group(group: &mut Group, theirs: &Commits, translations: &Translations<'_>) {
-    for (id, ours) in &group.commits {
+    for (id, ours) in &group.commits.clone() {
         let TranslatedPartition { checkpoint, starts, has_lost_records, offsets } =
             &translations[id];
         let their_offset = source_offset_in(theirs, id);
         // A share group may have acknowledged lost records above its start offset, and would skip
         // their replacements. Setting the start offset clears that.
         let needs_reset = *has_lost_records && group.is_share_group();
-        let translation = if !group.left_alone.contains(id) {
-            offsets[&StandbyOffset::new(ours.offset)]
+        let old = StandbyOffset::new(ours.offset);
+        let is_left_alone = group.left_alone.contains(id);
+        let translation = if !is_left_alone {
+            offsets[&old]
         } else if let Some(offset) =
             their_offset.filter(|offset| needs_reset || *offset < starts.source)
         {
@@ -222,6 +225,9 @@ fn place_group(group: &mut Group, theirs: &Commits, translations: &Translations<
             group.forgotten.remove(id);
             TranslatedOffset::exact(offset)
         } else {
+            // An equal offset may be committed again, to remove its leader epoch.
+            let moved = offsets[&old].commit_move(checkpoint, old, old.same_at_source());
+            group.place_metadata(id, moved);
             continue;
         };
         // The group has read up to a forgotten offset, even the records that the copy lacked.
@@ -231,6 +237,12 @@ fn place_group(group: &mut Group, theirs: &Commits, translations: &Translations<
         // The log's start offset was read later than its end offset, and may be the higher one.
         let log = starts.source..=checkpoint.source_end.max(starts.source);
         debug_assert!(log.contains(&placement.offset), "a group resumes inside the source's log");
+        let moved = if is_left_alone {
+            CommitMove::OtherRecord
+        } else {
+            translation.commit_move(checkpoint, old, placement.offset)
+        };
+        group.place_metadata(id, moved);
         group.placements.insert(id.clone(), placement);
     }
 }

@@ -206,6 +206,8 @@ impl GroupAtSwap<'_> {
                 !movable.is_some_and(|group| group.is_move_lost(id, &self.at_source))
                     && self.group.commits.get(id)
                         == movable.and_then(|group| group.commits.get(id))
+                    && self.group.metadata.get(id)
+                        == movable.and_then(|group| group.metadata.get(id))
             })
     }
 }

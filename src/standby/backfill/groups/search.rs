@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 
 use client::admin::Admin;
 use client::admin::configs::{MIRROR, Resource};
-use client::admin::group::commits::Commits;
+use client::admin::group::commits::{CommitMetadata, Commits};
 use client::admin::group::description::is_absent;
 use client::admin::group::{Group as GroupClient, GroupListing};
 use config::schema::split_list;
 use mirror::patterns::TopicPatterns;
+use protocol::commit_metadata::may_count_offsets;
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicPartition;
 use protocol::messages::{HeartbeatRequest, HeartbeatResponse};
@@ -70,8 +71,9 @@ async fn examine_group(
     let description = if listing.has_members() { on_standby.describe().await? } else { None };
     let requires_stable = search.pending == PendingOffsets::Await && description.is_none();
     let is_backfilled = |id: &TopicPartition| search.backfilled.contains(id);
-    let (commits, metadata) =
+    let (commits, mut metadata) =
         on_standby.committed_with_metadata(requires_stable, is_backfilled).await?;
+    remove_metadata_beyond_copy(&on_standby, search.partitions, &mut metadata).await?;
     let is_reading_on_standby = description.is_some_and(|description| {
         let mut assigned = description.members.iter().flat_map(|member| &member.assignment);
         // During a rebalance, the assignments do not show what the group reads.
@@ -111,6 +113,32 @@ async fn examine_group(
         None
     };
     Ok((is_reading_on_standby || !group.commits.is_empty()).then_some(group))
+}
+
+/// Removes the metadata that may describe records which a frozen copy has never received. For any
+/// other copy, its stop has done that.
+async fn remove_metadata_beyond_copy(
+    group: &GroupClient,
+    partitions: &[Partition],
+    metadata: &mut CommitMetadata,
+) -> Result<()> {
+    let frozen: Vec<&Partition> = partitions
+        .iter()
+        .filter(|partition| partition.is_frozen)
+        .filter(|partition| {
+            metadata.get(&partition.id).is_some_and(|text| may_count_offsets(text))
+        })
+        .collect();
+    if frozen.is_empty() {
+        return Ok(());
+    }
+    let origins = group.origins().await?;
+    for Partition { id, mirrored_end, .. } in frozen {
+        if origins.get(id).is_none_or(|origin| origin.metadata_end > mirrored_end.get()) {
+            metadata.remove(id);
+        }
+    }
+    Ok(())
 }
 
 /// The groups whose commits the source would refuse. The test is a heartbeat of an unknown

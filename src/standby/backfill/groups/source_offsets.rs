@@ -240,8 +240,8 @@ fn apply(group: &mut Group, compared: &Compared<'_>, cluster: Cluster) {
     if let Finding::Forgotten(copied) = finding {
         group.forgotten.insert(id.clone(), *copied);
     }
-    group.is_ahead_of_source |=
-        cluster == Cluster::Standby && at_source != on_standby.same_at_source();
+    let may_differ = at_source != on_standby.same_at_source() || pair.origin.has_new_metadata;
+    group.is_ahead_of_source |= cluster == Cluster::Standby && may_differ;
 }
 
 /// Whether a group that runs at the source must leave it after all, because its offset there is

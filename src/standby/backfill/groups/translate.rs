@@ -94,7 +94,7 @@ async fn try_translate(
     if highest == checkpoint.start.same_at_source() {
         // No offset shows whether a group has read those records, or the lost ones in their place.
         let before_both = |offset: StandbyOffset| {
-            (offset, TranslatedOffset::exact(offset.min(checkpoint.start).same_at_source()))
+            (offset, TranslatedOffset::exact(offset.same_at_source()).at_most(highest))
         };
         return Ok(offsets.into_iter().map(before_both).collect());
     }
@@ -121,7 +121,7 @@ async fn try_translate(
     translations.extend(found);
     Box::pin(lower_to_retries(partition, &mut translations, shifted)).await?;
     for translation in translations.values_mut() {
-        translation.offset = translation.offset.min(highest);
+        *translation = translation.at_most(highest);
     }
     Ok(offsets.into_iter().map(|offset| (offset, translations[&effective(offset)])).collect())
 }
@@ -139,7 +139,7 @@ async fn lower_to_retries(
     for (&offset, translation) in translations {
         let unread = retries::first_unread(checkpoint, offset);
         if let Some(unread) = unread.filter(|unread| *unread < translation.offset) {
-            *translation = TranslatedOffset::exact(unread);
+            *translation = TranslatedOffset::exact(translation.offset).at_most(unread);
         }
         translation.repeats_around_retries = match shifted {
             ShiftedOffsets::LookUp => {

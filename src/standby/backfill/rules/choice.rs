@@ -79,7 +79,8 @@ impl Finding {
 
 /// Whether a client has committed the offset only on the standby, and not just repeated a copy.
 pub fn is_progress(origin: OffsetOrigin, offset: i64) -> bool {
-    !origin.is_copy() && !is_forwarded_transaction(origin) && offset != origin.copied_offset
+    let has_changed = offset != origin.copied_offset || origin.has_new_metadata;
+    !origin.is_copy() && !is_forwarded_transaction(origin) && has_changed
 }
 
 /// Whether the last commit belongs to a transaction that the standby forwarded to the source. Any

@@ -4,7 +4,9 @@
 //! to the end. It skips no record that the source holds and the group has not read, except for
 //! records that were exported.
 
-use crate::backfill::checkpoint::Checkpoint;
+use protocol::commit_metadata::CommitMove;
+
+use crate::backfill::checkpoint::{Checkpoint, mapping};
 use crate::backfill::offsets::{SourceOffset, StandbyOffset};
 
 /// The offset at the source that matches a group's position on the standby.
@@ -18,11 +20,44 @@ pub struct TranslatedOffset {
     pub deleted: i64,
     /// See [`Placement::repeats_around_retries`].
     pub repeats_around_retries: bool,
+    /// Whether the offset was lowered on purpose, so that the group also reads earlier records.
+    pub is_lowered: bool,
 }
 
 impl TranslatedOffset {
     pub fn exact(offset: SourceOffset) -> TranslatedOffset {
-        TranslatedOffset { offset, is_exact: true, deleted: 0, repeats_around_retries: false }
+        TranslatedOffset {
+            offset,
+            is_exact: true,
+            deleted: 0,
+            repeats_around_retries: false,
+            is_lowered: false,
+        }
+    }
+
+    /// Lowers the offset to `limit`, if it is higher.
+    pub fn at_most(self, limit: SourceOffset) -> TranslatedOffset {
+        if self.offset <= limit {
+            return self;
+        }
+        TranslatedOffset { offset: limit, is_lowered: true, ..self }
+    }
+
+    /// What happens to the records of the commit `old`, which has this translation, if the group
+    /// is `placed` at an offset of the source.
+    pub fn commit_move(
+        self,
+        checkpoint: &Checkpoint,
+        old: StandbyOffset,
+        placed: SourceOffset,
+    ) -> CommitMove {
+        if placed != self.offset || self.is_lowered || !self.is_exact || self.deleted > 0 {
+            CommitMove::OtherRecord
+        } else if mapping::keeps_distances(checkpoint, old, placed) {
+            CommitMove::SameDistances
+        } else {
+            CommitMove::SameRecord
+        }
     }
 }
 

@@ -295,14 +295,22 @@ class RoundTrip:
             return harness.eventually(lambda: client.committed(partitions, 30))[0]
 
     def assert_groups_resume(self):
-        """Each group has the same records left to read on Kafka as in the remembered log."""
+        """Each group has the same records left to read on Kafka as in the remembered log. It keeps
+        its metadata only if they keep their distances, and always if no offset has changed."""
         def left(records, offset):
             return [it[2:5] for it in records if it.partition == 0 and it.offset >= offset]
+
+        def distances(records, offset):
+            return [it.offset - offset for it in records
+                    if it.partition == 0 and it.offset >= offset]
         at_destination, at_source = self.remembered, self.read(self.kafka)
         for group, offset in self.groups.items():
             moved = self.position(group)
             assert 0 <= moved.offset <= self.ends()[0], group
-            assert (moved.leader_epoch, moved.metadata) == (None, "a note"), group
+            assert moved.leader_epoch is None, group
+            if moved.metadata or (at_source, moved.offset) == (at_destination, offset):
+                assert moved.metadata == "a note", group
+                assert distances(at_source, moved.offset) == distances(at_destination, offset)
             assert left(at_source, moved.offset) == left(at_destination, offset), group
 
     def assert_standby_again(self, *options):
