@@ -243,7 +243,7 @@ pub fn list(context: &RequestContext) -> ListMirrorsResponse {
                 .source_cluster_id(&name)
                 .unwrap_or_default()
                 .to_owned(),
-            topic_count: image.active_topic_count(&name),
+            topic_count: image.mirror_topics(&name).count().try_into().unwrap_or(i32::MAX),
             mirror_name: name.to_string(),
         }
     });

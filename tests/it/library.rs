@@ -136,10 +136,12 @@ async fn typed_api_covers_the_mirror_lifecycle() {
     assert_eq!(listed[0].source_cluster_id, source.status().cluster_id);
     standby.pause_mirror_topics("m", &["orders"]).unwrap();
     reach(MirroringState::Paused);
+    assert_eq!(standby.list_mirrors().unwrap()[0].topic_count, 1, "a paused topic counts");
     standby.resume_mirror_topics("m", &["orders"]).unwrap();
     reach(MirroringState::Mirroring);
     standby.stop_mirror_topics("m", &["orders"]).unwrap();
     reach(MirroringState::Stopped);
+    assert_eq!(standby.list_mirrors().unwrap()[0].topic_count, 1, "a stopped topic counts");
 
     fixture.produce(fixture.id("orders", 0), "local").await;
     let refused = standby.start_mirror_topics("m", &["orders"]);

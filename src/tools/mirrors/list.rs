@@ -11,17 +11,12 @@ use crate::terminal_width;
 
 /// KIP-1279's table, and each mirror's state below it.
 pub(super) async fn run(admin: &MirrorAdmin) -> Result<Printout> {
-    let mut rows = admin.list().await?;
+    let rows = admin.list().await?;
     let width = terminal_width();
     if rows.is_empty() || dialect::is_foreign(admin.client()).await? {
         return Ok(success(render::list(&rows, width)));
     }
     let states = admin.protection(None).await?;
-    for row in &mut rows {
-        // ListMirrors counts neither paused nor stopped topics.
-        let topics = states.get(&row.mirror).and_then(|state| i32::try_from(state.topics).ok());
-        row.topics = topics.unwrap_or(row.topics);
-    }
     let below: String =
         wording::check::lines(&states).iter().map(|line| paragraph(line, width)).collect();
     Ok(success(format!("{}\n{below}", render::list(&rows, width))))
