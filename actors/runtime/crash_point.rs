@@ -45,7 +45,7 @@ pub(crate) fn panic_point(name: &str, of: impl Display) {
 }
 
 /// Whether the fail point `name` for `of` is set to `return`: a test takes periodic work out of a
-/// race that way.
+/// race that way, or makes sure that a missing step is noticed.
 pub(crate) fn is_skipped(name: &str, of: impl Display) -> bool {
     evaluate(format_args!("{name}-{of}")).is_some()
 }

@@ -5,11 +5,8 @@ chain of requests would only measure the time.
 """
 
 import contextlib
-import re
-import subprocess
 import time
 
-import harness
 import standard_case
 from harness.clients import load
 from harness.hosts.link import AdvertisedLink
@@ -18,16 +15,7 @@ from standard_case import TIMEOUT
 REFUSED = 3
 
 
-def demo_failover_ms():
-    done = subprocess.run([harness.heliograph_binary(), "demo", "--verbose"], text=True,
-                          capture_output=True, timeout=TIMEOUT, check=True)
-    found = re.search(r"from the command to writable topics\D+([\d,.]+) ms", done.stdout)
-    return float(found[1].replace(",", ""))
-
-
 def measure_failover(report):
-    report.line("failover in the demo, until writable", demo_failover_ms(), "ms", target=300,
-                at_most=True)
     case = standard_case.shared()
     with case.standby() as standby:
         standby.run("failover", "--yes", code=REFUSED)

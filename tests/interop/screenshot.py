@@ -12,9 +12,9 @@ from harness.commands import browser
 BYTES_MAX = 200_000
 
 
-def standby_console(demo):
+def destination_console(demo):
     """Its address, once the demo has printed it."""
-    found = re.search(r"standby +(http://\S+)", demo.log.read_text())
+    found = re.search(r"destination +(http://\S+)", demo.log.read_text())
     return found and found[1]
 
 
@@ -54,7 +54,7 @@ def main(pictures):
         command = [harness.heliograph_binary(), "demo", "--console"]
         demo = harness.Process(command, Path(directory) / "output")
         try:
-            address = harness.eventually(lambda: standby_console(demo), 60, "the demo")
+            address = harness.eventually(lambda: destination_console(demo), 60, "the demo")
             with browser.chromium() as chromium:
                 page = chromium.new_page(viewport={"width": 1280, "height": 574})
                 # The first copy would dwarf the rest of the chart.

@@ -137,7 +137,6 @@ const DIRECTION: [(&str, &[&str]); 22] = [
             "actors",
             "client",
             "operations",
-            "standby",
             "wording",
             "tools",
             "console",

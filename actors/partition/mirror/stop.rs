@@ -23,7 +23,7 @@ use super::{MirrorRunner, Outcome, own_log};
 use crate::error::Error;
 use crate::partition::append::PendingAppend;
 use crate::partition::{Acks, PartitionState};
-use crate::runtime::crash_point::crash_point_of;
+use crate::runtime::crash_point::{crash_point_of, is_skipped};
 use crate::runtime::retries::Retries;
 use crate::runtime::runtimes::run_blocking;
 
@@ -113,6 +113,9 @@ impl MirrorRunner {
             "only a stop aborts the source's transactions, and only after the copy has ended"
         );
         crash_point_of("mirror-stop-aborts", &self.shared.topic);
+        if is_skipped("mirror-stop-skips-aborts", &self.shared.topic) {
+            return self.once_committed(StopEvent::AbortsAppended);
+        }
         let markers = self.lease.view.abort_markers(self.host.clock.wall_time());
         if !markers.is_empty() {
             let producers: Vec<i64> = markers.iter().map(|m| m.producer_id.0).collect();

@@ -1,350 +1,314 @@
-//! Checks the demo's promises. Decides what counts as lost, as missing and as equal; reads nothing
-//! itself.
+//! Decides whether the demo's claims are true. Each check gets what the clients have read, and
+//! returns the sentence to print, or the reason why that would be false.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+use std::ops::Range;
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, ensure};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use protocol::batch::RecordBatch;
+use protocol::control::{ControlRecord, TransactionEnd};
+use protocol::ids::ProducerId;
+use serde::Deserialize;
 use wording::text::thousands;
 
-use super::application::Progress;
-use super::load::Acknowledged;
+use crate::workload::{self, Entry};
 
-/// A promise and whether it was kept.
+/// The value of the only record in the open transaction.
+pub const TRANSACTION_VALUE: &[u8] = b"unfinished";
+/// Where the failback saves the records that it deletes.
+pub const EXPORT_FILE: &str = "uncopied.jsonl";
+
+/// What a member of the consumer group has read on one cluster.
 #[derive(Debug)]
-pub struct Check {
-    /// The promise.
-    pub promise: &'static str,
-    /// Whether it was kept, and the evidence.
-    pub outcome: Outcome,
+pub struct Reading {
+    /// Where its first fetch with records began.
+    pub first_offset: Option<i64>,
+    pub orders: BTreeSet<u64>,
 }
 
-/// The result of a check.
-#[derive(Debug)]
-pub enum Outcome {
-    /// The promise was kept; the evidence.
-    Kept(String),
-    /// The promise was broken; how.
-    Broken(String),
-    /// The data for the check could not be read; why.
-    NotChecked(String),
+/// The offset and number of each order. The transaction's record and control records are no
+/// orders.
+pub fn orders_in(log: &[RecordBatch]) -> Vec<Entry> {
+    log.iter()
+        .filter(|batch| !batch.header.is_transactional() && !batch.header.is_control())
+        .flat_map(|batch| workload::entries(0, 0, batch))
+        .collect()
 }
 
-impl From<Result<String>> for Outcome {
-    /// For a check whose data could be read.
-    fn from(found: Result<String>) -> Outcome {
-        match found {
-            Ok(found) => Outcome::Kept(found),
-            Err(error) => Outcome::Broken(format!("{error:#}")),
-        }
-    }
-}
-
-/// The combined result of all checks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
-    /// Every promise was kept.
-    Kept,
-    /// No promise was broken, but not all could be checked.
-    NotChecked,
-    /// At least one promise was broken.
-    Broken,
-}
-
-impl Verdict {
-    /// The worst result of the checks.
-    pub fn of(checks: &[Check]) -> Verdict {
-        let any = |which: fn(&Outcome) -> bool| checks.iter().any(|check| which(&check.outcome));
-        if any(|outcome| matches!(outcome, Outcome::Broken(_))) {
-            Verdict::Broken
-        } else if any(|outcome| matches!(outcome, Outcome::NotChecked(_))) {
-            Verdict::NotChecked
-        } else {
-            Verdict::Kept
-        }
-    }
-}
-
-/// The records of one partition: the number of each by its offset.
-pub type RecordNumbers = BTreeMap<i64, u64>;
-
-/// Checks that exactly the acknowledged records above the last mirrored offset are missing: the
-/// others are there, each at its own offset, and none of the missing ones turns up elsewhere.
-///
-/// # Errors
-/// The first misplaced record.
-pub fn exactly_the_tail_is_missing(
-    acknowledged: &Acknowledged,
-    standby: &BTreeMap<i32, RecordNumbers>,
-    last_mirrored: &BTreeMap<i32, i64>,
+/// Checks that A has `total` orders, and that B has exactly the first `copied` of
+/// them, in the same bytes. B's log is that of the moment after the stop.
+pub fn copy_is_equal(
+    log_of_a: &[RecordBatch],
+    log_of_b: &[RecordBatch],
+    copied: u64,
+    total: u64,
 ) -> Result<String> {
-    let (mut kept, mut missing) = (0_u64, 0_u64);
-    for (partition, records) in acknowledged {
-        let (Some(held), Some(last)) = (standby.get(partition), last_mirrored.get(partition))
-        else {
-            bail!("partition {partition} was not read");
-        };
-        let values: BTreeSet<u64> = held.values().copied().collect();
-        for (offset, number) in records {
-            if offset > last {
-                missing += 1;
-                if values.contains(number) {
-                    bail!("{partition}: offset {offset} is above {last}, but its record exists");
-                }
-            } else {
-                kept += 1;
-                if held.get(offset) != Some(number) {
-                    bail!("{partition}: the record at offset {offset} is missing, below {last}");
-                }
-            }
-        }
-    }
-    let [total, kept, missing] = [kept + missing, kept, missing].map(thousands);
-    Ok(format!("{kept} of {total} acknowledged orders are present, {missing} are missing"))
-}
-
-/// Counts the acknowledged records, and those of them above the last mirrored offset.
-pub fn total_and_missing(
-    acknowledged: &Acknowledged,
-    last_mirrored: &BTreeMap<i32, i64>,
-) -> (u64, u64) {
-    let (mut total, mut missing) = (0, 0);
-    for (partition, records) in acknowledged {
-        let last = last_mirrored.get(partition).copied().unwrap_or(-1);
-        for (offset, _) in records {
-            total += 1;
-            missing += u64::from(*offset > last);
-        }
-    }
-    (total, missing)
-}
-
-/// Checks that everything reported as mirrored before the source was lost lies within the last
-/// mirrored offset.
-///
-/// # Errors
-/// The first partition that lost some of it.
-pub fn nothing_reported_is_lost(
-    reported: &BTreeMap<i32, i64>,
-    last_mirrored: &BTreeMap<i32, i64>,
-) -> Result<String> {
-    for (partition, end) in reported {
-        let last = last_mirrored.get(partition).copied().unwrap_or(-1);
-        if last + 1 < *end {
-            bail!("{partition}: it had been copied up to {end}, but ends at {last}");
-        }
-    }
-    Ok(format!("{} partitions end at the reported offset, or later", reported.len()))
-}
-
-/// Checks that each write accepted after the failover is at its acknowledged offset, above the
-/// mirrored records.
-///
-/// # Errors
-/// The first missing write.
-pub fn new_writes_are_kept(
-    written: &BTreeMap<i32, (i64, u64)>,
-    standby: &BTreeMap<i32, RecordNumbers>,
-    last_mirrored: &BTreeMap<i32, i64>,
-) -> Result<String> {
-    for (partition, (offset, number)) in written {
-        let last = last_mirrored.get(partition).copied().unwrap_or(-1);
-        if *offset <= last {
-            bail!("{partition}: a write was acknowledged at {offset}, not above {last}");
-        }
-        if standby.get(partition).and_then(|held| held.get(offset)) != Some(number) {
-            bail!("{partition}: the write acknowledged at {offset} is missing");
-        }
-    }
-    Ok(format!("{} partitions have their new order", written.len()))
-}
-
-/// Checks that a cluster has `stored` a producer's records once and in order, and that its
-/// consumer has `read` them all up to the `last` one that it committed.
-///
-/// # Errors
-/// The first record that is repeated, missing or skipped.
-pub fn clients_followed(stored: &[u64], read: &BTreeSet<u64>, last: u64) -> Result<String> {
-    if let Some(pair) = stored.windows(2).find(|pair| pair[0] >= pair[1]) {
-        bail!("record {} is stored after record {}", pair[1], pair[0]);
-    }
-    let Ok(end) = stored.binary_search(&last) else {
-        bail!("record {last} is missing");
-    };
-    if let Some(number) = stored[..=end].iter().find(|number| !read.contains(number)) {
-        bail!("the consumer skipped record {number}");
-    }
-    Ok(format!("{} payments, none stored twice or skipped", end + 1))
-}
-
-/// Checks that the acknowledged records above the last mirrored offset are among the `saved`
-/// partitions and offsets. The evidence also accounts for the saved orders that were never
-/// acknowledged and for the `saved_payments`, because the failback's own count includes them.
-///
-/// # Errors
-/// The first record that was not saved.
-pub fn tail_is_saved(
-    acknowledged: &Acknowledged,
-    last_mirrored: &BTreeMap<i32, i64>,
-    saved: &BTreeSet<(i32, i64)>,
-    saved_payments: usize,
-) -> Result<String> {
-    for (partition, records) in acknowledged {
-        let last = last_mirrored.get(partition).copied().unwrap_or(-1);
-        for (offset, _) in records {
-            if *offset > last && !saved.contains(&(*partition, *offset)) {
-                bail!("{partition}: the record at offset {offset} was not saved");
-            }
-        }
-    }
-    let (_, missing) = total_and_missing(acknowledged, last_mirrored);
-    let others = u64::try_from(saved.len())?.saturating_sub(missing);
+    has_exactly("A", log_of_a, 0..total)?;
+    // A has no control batches, so those of B are the ones that the stop has appended.
+    let copy: Vec<RecordBatch> =
+        log_of_b.iter().filter(|batch| !batch.header.is_control()).cloned().collect();
+    has_exactly("B", &copy, 0..copied)?;
+    have_same_bytes(log_of_a, &copy)?;
     Ok(format!(
-        "{} records: {missing} acknowledged orders, {others} orders that Kafka never \
-         acknowledged, and {saved_payments} payments",
-        saved.len() + saved_payments
+        "B has {} of A's {} orders, byte for byte. The last {} were not copied.",
+        thousands(copied),
+        thousands(total),
+        total - copied
     ))
 }
 
-/// Checks that the source has the records that it `acknowledged` at their offsets, and those that
-/// were `written` to the standby at any offset: a failback may shift them.
-///
-/// # Errors
-/// The first missing record.
-pub fn source_has_everything(
-    acknowledged: &Acknowledged,
-    written: &BTreeMap<i32, (i64, u64)>,
-    source: &BTreeMap<i32, RecordNumbers>,
+/// Checks that the log has an ABORT marker for the transaction, and that a consumer with
+/// `read_committed` gets every order, but not the transaction's record.
+pub fn transaction_is_aborted(
+    producer: ProducerId,
+    log: &[RecordBatch],
+    committed_log: &[RecordBatch],
 ) -> Result<String> {
-    for (partition, records) in acknowledged {
-        for (offset, number) in records {
-            if source.get(partition).and_then(|held| held.get(offset)) != Some(number) {
-                bail!("{partition}: the record at offset {offset} is missing");
-            }
-        }
-    }
-    for (partition, (offset, number)) in written {
-        if !source.get(partition).is_some_and(|held| held.values().any(|found| found == number)) {
-            bail!("{partition}: the standby's record at offset {offset} is missing");
-        }
-    }
-    let own: usize = acknowledged.values().map(Vec::len).sum();
-    Ok(format!("{} orders of its own, {} of the standby", thousands(own), written.len()))
+    let mut batches = log.iter().filter(|batch| batch.header.producer_id == producer);
+    ensure!(batches.next().is_some_and(is_transactional_data), "B lacks the transaction's record");
+    ensure!(batches.next().is_some_and(is_abort_marker), "the transaction has no ABORT marker");
+    ensure!(
+        !committed_log.iter().any(is_transactional_data),
+        "a consumer with read_committed gets the aborted record"
+    );
+    ensure!(
+        orders_in(committed_log) == orders_in(log),
+        "a consumer with read_committed does not get every order"
+    );
+    Ok("The open transaction is aborted, so read_committed consumers get past it.".to_owned())
 }
 
-/// Counts the records `written` to the standby that the source does not have at the same offset.
-pub fn count_moved(
-    written: &BTreeMap<i32, (i64, u64)>,
-    source: &BTreeMap<i32, RecordNumbers>,
-) -> usize {
-    let moved = written.iter().filter(|(partition, (offset, number))| {
-        source.get(partition).and_then(|held| held.get(offset)) != Some(number)
-    });
-    moved.count()
+/// Checks that B's newest batch has a higher leader epoch than B had before the stop, and than
+/// any batch of A.
+pub fn epoch_has_risen(
+    before_stop: i32,
+    log_of_a: &[RecordBatch],
+    log_of_b: &[RecordBatch],
+) -> Result<String> {
+    let epoch_of_a = newest_epoch(log_of_a)?;
+    let epoch = newest_epoch(log_of_b)?;
+    ensure!(epoch > before_stop, "B's leader epoch has gone from {before_stop} to {epoch}");
+    ensure!(epoch > epoch_of_a, "B's leader epoch is {epoch}, but A's was {epoch_of_a}");
+    Ok(format!("B accepts writes, and its leader epoch has risen from {before_stop} to {epoch}."))
 }
 
-/// Checks that the source has `stored` every record from `first` on, once and in order, and that
-/// the consumer has continued `after` its restart where it had committed `before`.
-///
-/// # Errors
-/// The first record that is repeated, missing or skipped.
-pub fn clients_resumed(
-    stored: &[u64],
-    first: u64,
-    before: &Progress,
-    after: &Progress,
+/// Checks that the group began on B at the offset that it had committed on A, and that it has read
+/// every order in B's log on one of the clusters.
+pub fn group_continues(
+    committed: i64,
+    on_a: &Reading,
+    on_b: &Reading,
+    log_of_b: &[RecordBatch],
 ) -> Result<String> {
-    if let Some(number) = (first..after.written).find(|number| !stored.contains(number)) {
-        bail!("record {number} is missing");
+    let first_offset = on_b.first_offset.context("the group has read nothing on B")?;
+    ensure!(
+        first_offset == committed,
+        "the group has committed offset {committed} on A, but began at {first_offset} on B"
+    );
+    for (offset, order) in orders_in(log_of_b) {
+        let is_read = on_a.orders.contains(&order) || on_b.orders.contains(&order);
+        ensure!(is_read, "the group has skipped offset {offset}");
     }
-    if let Some(number) = after.read.first().filter(|number| **number <= before.committed) {
-        bail!("the consumer read record {number} again");
+    Ok(format!("The group continues on B at its offset {}, without a gap.", thousands(committed)))
+}
+
+/// Checks that both logs are the same, and have exactly the `copied` and the `new` orders.
+pub fn failback_is_equal(
+    log_of_a: &[RecordBatch],
+    log_of_b: &[RecordBatch],
+    copied: Range<u64>,
+    new: Range<u64>,
+) -> Result<String> {
+    let new_count = new.end - new.start;
+    has_exactly("A", log_of_a, copied.chain(new))?;
+    ensure!(
+        log_of_a.len() == log_of_b.len(),
+        "A has {} batches, but B has {}",
+        log_of_a.len(),
+        log_of_b.len()
+    );
+    have_same_bytes(log_of_a, log_of_b)?;
+    Ok(format!("A now equals B byte for byte, with the {new_count} orders that B has accepted."))
+}
+
+/// A line of the file that `--export` writes.
+#[derive(Deserialize)]
+struct SavedRecord {
+    /// In base64.
+    value: String,
+}
+
+/// Checks that the `uncopied` orders are in the `export`, and no longer in A's log.
+pub fn uncopied_orders_are_saved(
+    uncopied: Range<u64>,
+    log_of_a: &[RecordBatch],
+    export: &str,
+) -> Result<String> {
+    for (offset, order) in orders_in(log_of_a) {
+        ensure!(!uncopied.contains(&order), "A still has an uncopied order at offset {offset}");
     }
-    clients_followed(stored, &(&before.read | &after.read), after.committed)
+    let mut saved = Vec::new();
+    for line in export.lines() {
+        let record: SavedRecord = serde_json::from_str(line)?;
+        saved.push(STANDARD.decode(record.value)?);
+    }
+    // The export also has the record that B has aborted, because A might have committed it.
+    saved.retain(|value| value != TRANSACTION_VALUE);
+    let expected: Vec<Vec<u8>> = uncopied.map(|order| workload::value(0, order, 0)).collect();
+    let count = expected.len();
+    ensure!(
+        saved == expected,
+        "the {} records in {EXPORT_FILE} are not the {count} uncopied orders",
+        saved.len()
+    );
+    Ok(format!("A has deleted its {count} uncopied orders, after saving them in {EXPORT_FILE}."))
+}
+
+fn has_exactly(
+    cluster: &str,
+    log: &[RecordBatch],
+    expected: impl Iterator<Item = u64>,
+) -> Result<()> {
+    let found: Vec<u64> = orders_in(log).into_iter().map(|(_, order)| order).collect();
+    let expected: Vec<u64> = expected.collect();
+    ensure!(
+        found == expected,
+        "the {} orders on {cluster} are not the expected {}",
+        found.len(),
+        expected.len()
+    );
+    Ok(())
+}
+
+/// Compares the logs up to the end of the shorter one. The bytes of a batch include its offset,
+/// its leader epoch and its checksum.
+fn have_same_bytes(log_of_a: &[RecordBatch], log_of_b: &[RecordBatch]) -> Result<()> {
+    for (on_a, on_b) in log_of_a.iter().zip(log_of_b) {
+        ensure!(on_a.bytes == on_b.bytes, "A and B differ at offset {}", on_a.header.base_offset);
+    }
+    Ok(())
+}
+
+fn newest_epoch(log: &[RecordBatch]) -> Result<i32> {
+    Ok(log.last().context("a log is empty")?.header.leader_epoch.0)
+}
+
+fn is_transactional_data(batch: &RecordBatch) -> bool {
+    batch.header.is_transactional() && !batch.header.is_control()
+}
+
+fn is_abort_marker(batch: &RecordBatch) -> bool {
+    batch.header.is_control()
+        && matches!(
+            ControlRecord::of_batch(batch),
+            Ok(Some(ControlRecord::EndTransaction { end: TransactionEnd::Abort, .. }))
+        )
 }
 
 #[cfg(test)]
 mod tests {
+    use protocol::batch::BatchBuilder;
+    use protocol::control::{EndTransactionMarker, end_transaction_marker};
+    use protocol::ids::{LeaderEpoch, Offset, ProducerEpoch, Sequence, TimestampMs};
+
     use super::*;
 
-    fn one<T>(value: T) -> BTreeMap<i32, T> {
-        BTreeMap::from([(0, value)])
+    const PRODUCER: ProducerId = ProducerId(7);
+
+    fn order(offset: i64, epoch: i32, number: u64) -> RecordBatch {
+        BatchBuilder::new()
+            .base_offset(Offset(offset))
+            .leader_epoch(LeaderEpoch(epoch))
+            .record(TimestampMs(1), None, Some(&workload::value(0, number, 0)))
+            .build_batch()
+    }
+
+    fn marker(end: TransactionEnd) -> RecordBatch {
+        let bytes = end_transaction_marker(&EndTransactionMarker {
+            end,
+            producer_id: PRODUCER,
+            producer_epoch: ProducerEpoch(0),
+            coordinator_epoch: 0,
+            timestamp: TimestampMs(1),
+        });
+        RecordBatch::parse(bytes).unwrap()
+    }
+
+    fn reading(first_offset: i64, orders: &[u64]) -> Reading {
+        Reading { first_offset: Some(first_offset), orders: orders.iter().copied().collect() }
     }
 
     #[test]
-    fn unchecked_promise_is_neither_kept_nor_broken() {
-        let check = |outcome| Check { promise: "a promise", outcome };
-        let kept = || check(Outcome::from(Ok("found".to_owned())));
-        let broken = || check(Outcome::from(Err(anyhow::anyhow!("not found"))));
-        let unknown = || check(Outcome::NotChecked("the source does not answer".to_owned()));
-        assert_eq!(Verdict::of(&[kept(), kept()]), Verdict::Kept);
-        assert_eq!(Verdict::of(&[kept(), unknown()]), Verdict::NotChecked);
-        assert_eq!(Verdict::of(&[broken(), unknown()]), Verdict::Broken);
+    fn copy_with_another_epoch_or_offset_or_a_missing_order_is_not_equal() {
+        let source = [order(0, 0, 0), order(1, 0, 1), order(2, 0, 2)];
+        let stopped = [order(0, 0, 0), order(1, 0, 1), marker(TransactionEnd::Abort)];
+        assert_eq!(
+            copy_is_equal(&source, &stopped, 2, 3).unwrap(),
+            "B has 2 of A's 3 orders, byte for byte. The last 1 were not copied."
+        );
+        for copy in [
+            vec![order(0, 0, 0), order(1, 9, 1)],
+            vec![order(0, 0, 0), order(2, 0, 1)],
+            vec![order(0, 0, 0)],
+            source.to_vec(),
+        ] {
+            assert!(copy_is_equal(&source, &copy, 2, 3).is_err(), "{copy:?}");
+        }
     }
 
     #[test]
-    fn exactly_the_uncopied_tail_may_be_missing() {
-        let acknowledged = one(vec![(0, 10), (1, 11), (2, 12), (3, 13)]);
-        let held = one(RecordNumbers::from([(0, 10), (1, 11), (4, 99)]));
-        let found = exactly_the_tail_is_missing(&acknowledged, &held, &one(1)).unwrap();
-        assert_eq!(found, "2 of 4 acknowledged orders are present, 2 are missing");
-        assert!(exactly_the_tail_is_missing(&acknowledged, &held, &one(2)).is_err());
-        assert_eq!(total_and_missing(&acknowledged, &one(1)), (4, 2));
-        let moved = one(RecordNumbers::from([(0, 10), (1, 11), (4, 12)]));
-        assert!(exactly_the_tail_is_missing(&acknowledged, &moved, &one(1)).is_err());
-        let swapped = one(RecordNumbers::from([(0, 11), (1, 10)]));
-        assert!(exactly_the_tail_is_missing(&acknowledged, &swapped, &one(1)).is_err());
+    fn transaction_that_is_open_or_committed_or_visible_is_not_aborted() {
+        let record = BatchBuilder::new()
+            .producer(PRODUCER, ProducerEpoch(0), Sequence(0))
+            .transactional()
+            .record(TimestampMs(1), None, Some(TRANSACTION_VALUE))
+            .build_batch();
+        let visible = [order(1, 0, 0)];
+        let open = [record.clone(), order(1, 0, 0)];
+        let aborted = [record.clone(), order(1, 0, 0), marker(TransactionEnd::Abort)];
+        let committed = [record, order(1, 0, 0), marker(TransactionEnd::Commit)];
+        assert!(transaction_is_aborted(PRODUCER, &aborted, &visible).is_ok());
+        assert!(transaction_is_aborted(PRODUCER, &open, &visible).is_err());
+        assert!(transaction_is_aborted(PRODUCER, &committed, &visible).is_err());
+        assert!(transaction_is_aborted(PRODUCER, &aborted, &open).is_err());
+        assert!(transaction_is_aborted(PRODUCER, &aborted, &[]).is_err());
     }
 
     #[test]
-    fn running_clients_may_lose_the_uncopied_tail_but_not_repeat_or_skip_a_record() {
-        let follows = |stored: &[u64]| clients_followed(stored, &[0, 1, 3].into(), 3).is_ok();
-        assert!(follows(&[0, 3, 4]));
-        assert!(!follows(&[0, 1, 1, 3]) && !follows(&[0, 1, 2, 3]) && !follows(&[0, 1]));
+    fn epoch_must_be_above_the_earlier_one_and_above_the_sources() {
+        let destination = [order(0, 11, 0)];
+        assert!(epoch_has_risen(10, &[order(0, 0, 0)], &destination).is_ok());
+        assert!(epoch_has_risen(11, &[order(0, 0, 0)], &destination).is_err());
+        assert!(epoch_has_risen(10, &[order(0, 11, 0)], &destination).is_err());
     }
 
     #[test]
-    fn failback_must_save_the_tail_and_leave_the_source_with_every_record() {
-        let acknowledged = one(vec![(0, 10), (1, 11)]);
-        assert!(tail_is_saved(&acknowledged, &one(0), &[(0, 1)].into(), 0).is_ok());
-        assert!(tail_is_saved(&acknowledged, &one(0), &[(0, 0)].into(), 0).is_err());
-        let is_complete = |numbers: &[u64]| {
-            let source = one((0..).zip(numbers.iter().copied()).collect());
-            source_has_everything(&acknowledged, &one((1, 70)), &source).is_ok()
-        };
-        assert!(is_complete(&[10, 11, 70]));
-        let source = one(RecordNumbers::from([(1, 11), (2, 70)]));
-        assert_eq!([1, 2].map(|offset| count_moved(&one((offset, 70)), &source)), [1, 0]);
-        assert!(!is_complete(&[10, 11]) && !is_complete(&[10, 70]));
+    fn group_that_starts_again_or_skips_an_order_does_not_continue() {
+        let log = [order(0, 0, 0), order(1, 0, 1), order(2, 0, 2)];
+        let on_a = reading(0, &[0]);
+        assert!(group_continues(1, &on_a, &reading(1, &[1, 2]), &log).is_ok());
+        assert!(group_continues(1, &on_a, &reading(0, &[0, 1, 2]), &log).is_err());
+        assert!(group_continues(1, &on_a, &reading(1, &[2]), &log).is_err());
     }
 
     #[test]
-    fn restarted_clients_must_not_lose_repeat_or_skip_a_record() {
-        let progress = |read: &[u64], committed| Progress {
-            written: committed + 1,
-            committed,
-            read: read.iter().copied().collect(),
-            ..Progress::default()
-        };
-        let resumes = |stored: &[u64], read: &[u64]| {
-            clients_resumed(stored, 5, &progress(&[5], 5), &progress(read, 7)).is_ok()
-        };
-        assert!(resumes(&[5, 6, 7], &[6, 7]));
-        assert!(!resumes(&[6, 7], &[6, 7]) && !resumes(&[5, 5, 6, 7], &[6, 7]));
-        assert!(!resumes(&[5, 6, 7], &[5, 6, 7]) && !resumes(&[5, 6, 7], &[7]));
+    fn failback_that_lacks_a_batch_or_keeps_an_uncopied_order_is_not_equal() {
+        let log_of_b = [order(0, 0, 0), order(1, 9, 5), marker(TransactionEnd::Abort)];
+        assert!(failback_is_equal(&log_of_b, &log_of_b, 0..1, 5..6).is_ok());
+        assert!(failback_is_equal(&log_of_b[..2], &log_of_b, 0..1, 5..6).is_err());
+        let diverged = [order(0, 0, 0), order(1, 0, 1), marker(TransactionEnd::Abort)];
+        assert!(failback_is_equal(&diverged, &log_of_b, 0..1, 5..6).is_err());
     }
 
     #[test]
-    fn offsets_reported_as_copied_must_be_present() {
-        assert!(nothing_reported_is_lost(&one(5), &one(4)).is_ok());
-        assert!(nothing_reported_is_lost(&one(6), &one(4)).is_err());
-        assert!(nothing_reported_is_lost(&one(1), &BTreeMap::new()).is_err());
-    }
-
-    #[test]
-    fn new_writes_must_follow_the_mirrored_records() {
-        let held = one(RecordNumbers::from([(7, 70)]));
-        assert!(new_writes_are_kept(&one((7, 70)), &held, &one(4)).is_ok());
-        assert!(new_writes_are_kept(&one((7, 71)), &held, &one(4)).is_err());
-        assert!(new_writes_are_kept(&one((7, 70)), &held, &one(7)).is_err());
+    fn export_must_have_exactly_the_orders_that_are_gone() {
+        let export = format!(r#"{{"value":"{}"}}"#, STANDARD.encode(workload::value(0, 1, 0)));
+        let truncated = [order(0, 0, 0)];
+        assert!(uncopied_orders_are_saved(1..2, &truncated, &export).is_ok());
+        assert!(uncopied_orders_are_saved(1..3, &truncated, &export).is_err());
+        assert!(uncopied_orders_are_saved(2..3, &truncated, &export).is_err());
+        assert!(uncopied_orders_are_saved(1..2, &[order(1, 0, 1)], &export).is_err());
     }
 }

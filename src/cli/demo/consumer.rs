@@ -36,8 +36,6 @@ pub struct Consumer<'a> {
 pub struct PollResult {
     /// Each with the offset from which it was fetched, because a batch may begin before that.
     pub batches: Vec<(i64, RecordBatch)>,
-    /// Whether the commit succeeded. If not, the batches may be read again.
-    pub is_committed: bool,
 }
 
 impl Consumer<'_> {
@@ -100,6 +98,9 @@ impl Consumer<'_> {
                 commits.insert(position.partition, commit);
             }
         }
-        Ok(PollResult { batches, is_committed: group.commit(committer, &commits).await.is_ok() })
+        if let Err(error) = group.commit(committer, &commits).await {
+            tracing::debug!(%error, "a commit failed, so the next poll reads its records again");
+        }
+        Ok(PollResult { batches })
     }
 }

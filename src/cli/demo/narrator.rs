@@ -1,38 +1,80 @@
-//! Prints the demo: always its story, and with `--verbose` also the details.
+//! Prints the demo: its steps, its commands, and the results of its checks.
 
+use std::cell::Cell;
+
+use anyhow::{Context, Result};
+use terminal::style;
 use tools::layout::fit;
-use tools::progress::with_spinner;
-use tools::terminal_width;
+use tools::{say, terminal_width};
 
-/// Decides how much is printed.
-#[derive(Clone, Copy, Debug)]
+/// Sets a command's output apart from the demo's own.
+const MARGIN: &str = "  │ ";
+
+/// How much is printed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Detail {
+    /// The steps, the commands and the checks.
+    Story,
+    /// Also what each command prints.
+    Output,
+}
+
+/// Prints the lines, and counts the steps and the checks.
+#[derive(Debug)]
 pub struct Narrator {
-    pub is_verbose: bool,
+    detail: Detail,
+    steps: Cell<u8>,
+    passed_checks: Cell<u8>,
 }
 
 impl Narrator {
-    /// Begins a step of the story.
-    pub fn step(self, number: u8, heading: &str) {
-        let gap = if number > 1 { "\n" } else { "" };
+    pub fn new(detail: Detail) -> Narrator {
+        Narrator { detail, steps: Cell::new(0), passed_checks: Cell::new(0) }
+    }
+
+    /// Begins the next step of the story.
+    pub fn step(&self, heading: &str) {
+        let number = self.steps.get() + 1;
+        self.steps.set(number);
+        if number > 1 {
+            say("\n");
+        }
         let heading = fit(&format!("{number}. {heading}"), terminal_width());
-        tools::say(&format!("{gap}{}\n", terminal::style(heading.trim_end()).bold()));
+        say(&format!("{}\n", style(heading.trim_end()).bold()));
     }
 
-    /// Adds a line to the current step.
-    pub fn say(self, line: &str) {
-        tools::say(&fit(&format!("   {line}"), terminal_width()));
+    /// Adds a sentence to the current step.
+    pub fn explain(&self, sentence: &str) {
+        say(&fit(&format!("  {sentence}"), terminal_width()));
     }
 
-    /// Adds a line only with `--verbose`.
-    pub fn detail(self, line: &str) {
-        if self.is_verbose {
-            self.say(line);
+    /// Shows a command. It is never wrapped, so that it can be copied.
+    pub fn command(&self, line: &str) {
+        say(&format!("  $ {}\n", style(line).cyan()));
+    }
+
+    /// Shows what a command has printed, if that was asked for.
+    pub fn output(&self, text: &str) {
+        if self.detail == Detail::Story {
+            return;
+        }
+        let width = terminal_width().map(|width| width.saturating_sub(MARGIN.chars().count()));
+        for line in fit(text, width).lines() {
+            say(&format!("{MARGIN}{line}\n"));
         }
     }
 
-    /// Shows a spinner during `work`, which may print details but no line of the story.
-    pub async fn during<T>(self, label: &str, work: impl Future<Output = T>) -> T {
-        let work = Box::pin(work);
-        if self.is_verbose { work.await } else { with_spinner(label, work).await }
+    /// Shows the claim that a check has confirmed, or returns the reason why it has failed.
+    pub fn check(&self, claim: Result<String>) -> Result<()> {
+        let claim = claim.context("a check has failed")?;
+        self.passed_checks.set(self.passed_checks.get() + 1);
+        say(&format!("  {} {claim}\n", style("✓").green()));
+        Ok(())
+    }
+
+    /// Ends the story, and names the command to try next.
+    pub fn conclude(&self, next_command: &str) {
+        let passed = self.passed_checks.get();
+        say(&format!("\n{} all {passed} checks. Next: {next_command}\n", style("PASSED").bold()));
     }
 }

@@ -4,6 +4,7 @@
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
+use actors::process::dev::DevCluster;
 use anyhow::Result;
 use client::admin::Admin;
 use client::admin::topics::new_topic;
@@ -15,9 +16,8 @@ use tokio_util::sync::CancellationToken;
 use tools::now;
 use tools::say;
 
-use super::MIRROR;
 use super::consumer::Consumer;
-use super::operator::Operator;
+use super::shell::Shell;
 use super::stage::{self, Stage};
 
 /// Names and numbers of partitions. The group reads the first.
@@ -33,29 +33,29 @@ const POLL_PERIOD: Duration = Duration::from_millis(500);
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Sets the scene, prints the consoles' addresses, and runs until it is dropped.
-pub async fn run(stage: &Stage, operator: &Operator) -> Result<Infallible> {
-    let (source, mut topics) = (stage.source_bootstrap.as_str(), Vec::new());
-    let standby = stage.standby.bootstrap();
-    say("Two Heliograph clusters run in this process. The primary plays Kafka.\n");
-    say(&format!("Kafka    {source}\nstandby  {standby}\n"));
+pub async fn run(stage: &Stage, shell: &mut Shell<'_>) -> Result<Infallible> {
+    say("Two clusters run in this process: A is the source, and B the destination.\n\n");
+    let mut topics = Vec::new();
     for (name, partitions) in TOPICS {
         let definition = new_topic(name, partitions, -1, &TOPIC_SETTINGS);
-        topics.push(Topic::create(&stage::client(source), definition).await?);
+        topics.push(Topic::create(&stage::client(&stage.a), definition).await?);
     }
-    operator.run(&["create", "--from", source, "--on", &standby, "--yes"]).await?;
+    shell.name_cluster("A", &stage.a.bootstrap())?;
+    shell.name_cluster("B", &stage.b.bootstrap())?;
+    shell.run("heliograph kafka-mirrors $B --create --mirror main --mirror-config a.conf").await?;
+    shell.run("heliograph kafka-mirrors $B --start --mirror main --topics '.*'").await?;
     say(&format!(
-        "Mirror '{MIRROR}' copies the primary's topics to the standby. Producers and the\n\
-         group '{GROUP}' use the primary. Open a console, and break something:\n\n"
+        "\nProducers and the group '{GROUP}' use A. Open a console, and break something:\n\n"
     ));
     for console in stage.consoles() {
-        say(&format!("  {}  {}\n", console.name, console.url));
+        say(&format!("  {:11}  {}\n", console.name, console.url));
     }
     say("\nCtrl-C stops it.\n");
     let mut producers = Vec::new();
     for topic in &topics {
         producers.extend(topic.partitions().into_iter().map(|index| produce(topic, index)));
     }
-    let consumers = (0..MEMBERS).map(|_| Box::pin(consume(source, &topics[0])));
+    let consumers = (0..MEMBERS).map(|_| Box::pin(consume(&stage.a, &topics[0])));
     tokio::join!(join_all(producers), join_all(consumers));
     std::future::pending().await
 }
@@ -81,8 +81,8 @@ async fn produce(topic: &Topic, partition: i32) {
 }
 
 /// Runs a member of the group, and replaces it when it fails.
-async fn consume(bootstrap: &str, topic: &Topic) {
-    let admin = Admin::new(stage::client(bootstrap), TIMEOUT);
+async fn consume(cluster: &DevCluster, topic: &Topic) {
+    let admin = Admin::new(stage::client(cluster), TIMEOUT);
     let consumer = Consumer {
         admin,
         group: GROUP,

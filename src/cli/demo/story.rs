@@ -1,244 +1,245 @@
-//! The demo's steps in their order. `heliograph standby` makes every change to the mirror; the
-//! demo supplies the clients and the disaster, and checks the data.
+//! The demo's steps in their order. The printed commands make every change to a mirror. The demo
+//! itself supplies the clients and the crash, and checks the data.
+//!
+//! No step depends on timing: each waits for the state that the next one needs.
 
-use std::time::Duration;
+use std::ops::Range;
 
 use anyhow::{Context, Result, ensure};
-use client::admin::topics::new_topic;
-use client::topic::Topic;
-use client::wait::Wait;
-use operations::admin::MirrorAdmin;
-use operations::bootstrap;
-use standby::failback::phases::Phase;
-use tools::layout::fit;
-use tools::terminal_width;
-use wording::text::thousands;
+use chaos_api::{Command, Endpoint};
+use protocol::batch::RecordBatch;
+use protocol::ids::ProducerId;
+use tokio_util::sync::CancellationToken;
+use tools::progress::with_spinner;
 
-use super::application::Application;
-use super::checks::{Check, Verdict};
-use super::failback::Failback;
-use super::findings::{self, Findings};
-use super::load::{Load, Pace};
+use super::checks::{self, EXPORT_FILE, Reading};
+use super::clients::{OrderProducer, Orders, TOPIC};
 use super::narrator::Narrator;
-use super::operator::Operator;
-use super::report::{self, Figures};
-use super::stage::{self, Stage};
-use super::watch::Watch;
-use super::{MIRROR, failover, kills};
+use super::shell::Shell;
+use super::stage::{self, Stage, TIMEOUT, eventually};
 use crate::dev::banner::program;
 
-pub const PARTITIONS: i32 = 6;
-/// The head start of the load before the standby is created, so that there is something to copy.
-/// It ends at whichever limit comes first.
-const HEAD_START_BYTES: u64 = 4 << 20;
-const HEAD_START_MAX: Duration = Duration::from_secs(6);
-/// How long the steady load is watched.
-const STEADY: Duration = Duration::from_secs(1);
-/// How long the load speeds up before the source is lost, so that the copy misses a tail.
-const BEFORE_THE_LOSS: Duration = Duration::from_millis(200);
-/// How long the load continues after the standby has lost the source.
-const AFTER_THE_LOSS: Duration = Duration::from_millis(100);
+const MIRROR: &str = "a-to-b";
+const REVERSE_MIRROR: &str = "b-to-a";
+
+/// Orders that are copied, but that the group has not read when A crashes.
+const UNREAD_ORDERS: u64 = 100;
+/// Orders that A accepts after the link has broken.
+const UNCOPIED_ORDERS: u64 = 50;
+/// Orders that B accepts after the failover.
+const NEW_ORDERS: u64 = 20;
 
 /// What the steps share.
-pub struct Story<'a> {
-    pub stage: &'a mut Stage,
-    pub narrator: Narrator,
-    pub operator: &'a Operator,
-    pub load_topic: &'a str,
-    pub application_topic: &'a str,
+struct Story<'a> {
+    stage: &'a mut Stage,
+    shell: &'a Shell<'a>,
+    narrator: &'a Narrator,
 }
 
-/// The results up to the failover.
-struct Outage {
-    findings: Findings,
-    figures: Figures,
-    checks: Vec<Check>,
-    /// The application has sent this record, and all later ones, after the failover.
-    first_new_record: u64,
+/// The topic on both clusters.
+struct Topics<'a> {
+    a: &'a Orders,
+    b: &'a Orders,
+}
+
+/// What A had when it crashed.
+struct Crash {
+    log: Vec<RecordBatch>,
+    group_offset: i64,
+    /// The numbers of the orders that never reached B. All lower numbers did.
+    uncopied: Range<u64>,
+}
+
+impl Crash {
+    /// The numbers of the orders that B accepts after the failover.
+    fn new_orders(&self) -> Range<u64> {
+        self.uncopied.end..self.uncopied.end + NEW_ORDERS
+    }
+}
+
+/// Runs all steps, and fails at the first command or check that fails.
+pub async fn run(stage: &mut Stage, shell: &mut Shell<'_>, narrator: &Narrator) -> Result<()> {
+    narrator.step("Cluster B mirrors cluster A, as in KIP-1279. Each has three nodes.");
+    let orders_on_a = Orders::create(stage::client(&stage.a)).await?;
+    let transaction = Box::pin(orders_on_a.open_transaction()).await?;
+    narrator.explain("A's topic orders has a producer, a consumer group and an open transaction.");
+    shell.name_cluster("A", &stage.a.bootstrap())?;
+    shell.name_cluster("B", &stage.b.bootstrap())?;
+    let mut story = Story { stage, shell, narrator };
+
+    let mut producer = orders_on_a.producer(0);
+    let end_of_load = CancellationToken::new();
+    let ((), read_on_a, orders_on_b) = tokio::try_join!(
+        Box::pin(producer.write_until(&end_of_load)),
+        Box::pin(orders_on_a.consume(&end_of_load, None)),
+        Box::pin(async {
+            let orders_on_b = story.start_mirror(&orders_on_a).await?;
+            story.kill_actors(&Topics { a: &orders_on_a, b: &orders_on_b }).await?;
+            end_of_load.cancel();
+            Ok(orders_on_b)
+        })
+    )?;
+
+    let topics = Topics { a: &orders_on_a, b: &orders_on_b };
+    let crash = Box::pin(story.crash_a(&topics, &mut producer)).await?;
+    Box::pin(story.fail_over(&orders_on_b, &crash, transaction)).await?;
+    Box::pin(story.move_group(&orders_on_b, &crash, &read_on_a)).await?;
+    Box::pin(story.fail_back(&topics, &crash)).await?;
+    narrator.conclude(&format!("{} guide mirror-a-cluster", program()));
+    Ok(())
 }
 
 impl Story<'_> {
-    /// Runs all steps, and prints the verdict.
-    pub async fn run(mut self) -> Result<Verdict> {
-        let narrator = self.narrator;
-        self.introduce();
-        let client = stage::client(&self.stage.source_bootstrap);
-        let source =
-            Topic::create(&client, new_topic(self.load_topic, PARTITIONS, -1, &[])).await?;
-        Topic::create(&client, new_topic(self.application_topic, 1, -1, &[])).await?;
-        let load = narrator.during("Writing orders", start_load(&source)).await?;
-
-        narrator.step(2, "The standby mirrors Kafka: heliograph standby create");
-        let port = self.create_standby().await?;
-        narrator
-            .say("It is read-only, and copies each record byte for byte, with the same offset.");
-        narrator
-            .say("An application connects to a special port that leads to the active cluster.");
-        narrator.detail("That is the bootstrap port. The application writes and reads payments.");
-        let application = Application::new(&port, self.application_topic, 0);
-        let round_trip = Box::pin(async {
-            let outage = self.survive_disaster(&source, load, &application).await?;
-            self.fail_back(&application).await?;
-            Ok(outage)
-        });
-        let mut outage = application.during(round_trip).await?;
-
-        let before_restart = application.progress();
-        let restarted = Application::new(&port, self.application_topic, before_restart.written);
-        let after_restart = restarted.during(restarted.until_working()).await?;
-        narrator.say("For this move, the application was stopped, and started again on Kafka.");
-        let failback = Failback {
-            story: &self,
-            findings: &outage.findings,
-            first_new_record: outage.first_new_record,
-            before_restart,
-            after_restart,
-        };
-        let (moved, checks) = narrator.during("Checking both clusters", failback.check()).await?;
-        outage.checks.extend(checks);
-        let Outage { figures, checks, .. } = &outage;
-        let verdict = Verdict::of(checks);
-        if verdict == Verdict::Kept {
-            report::after_failback(figures, moved).iter().for_each(|line| narrator.say(line));
-        }
-        if narrator.is_verbose || verdict != Verdict::Kept {
-            tools::say(&report::tables(figures, checks));
-        }
-        tools::say(&fit(&report::conclusion(checks, &program()), terminal_width()));
-        Ok(verdict)
+    /// Returns the copy, once it has the first orders.
+    async fn start_mirror(&self, orders_on_a: &Orders) -> Result<Orders> {
+        eventually("Waiting for the group", || async {
+            ensure!(orders_on_a.group_offset().await? > 0, "the group has read nothing on A");
+            Ok(())
+        })
+        .await?;
+        self.mirrors(&format!("$B --create --mirror {MIRROR} --mirror-config a.conf")).await?;
+        self.mirrors(&format!("$B --start --mirror {MIRROR} --topics {TOPIC}")).await?;
+        let orders_on_b = Orders::find(stage::client(&self.stage.b)).await?;
+        Topics { a: orders_on_a, b: &orders_on_b }.until_new_order_is_copied().await?;
+        Ok(orders_on_b)
     }
 
-    fn introduce(&self) {
-        let Story { narrator, stage, .. } = self;
-        if stage.has_primary() {
-            narrator.step(1, "Two Heliograph clusters of three nodes start in this process.");
-            narrator.say("One plays your Kafka, and the other will be its standby.");
-        } else {
-            narrator.step(1, "A Heliograph cluster of three nodes starts in this process.");
-            narrator.say("It will be the standby of your Kafka.");
+    async fn kill_actors(&self, topics: &Topics<'_>) -> Result<()> {
+        self.narrator
+            .step("B's partition leader, fetcher, mirror coordinator and controller are killed.");
+        let url = self.stage.b.http_url().context("B has no HTTP port")?;
+        let address = url.trim_start_matches("http://");
+        let leader = format!("leader:{TOPIC}-0");
+        let targets =
+            [&leader, "'node/*/mirror-fetcher/*'", "'node/*/mirror-coordinator/*'", "controller"];
+        for target in targets {
+            // The command fails if it hits nothing, as it may while a role moves to another node.
+            let command = format!("heliograph chaos --http {address} kill {target}");
+            self.shell.run_with_retries(&command).await?;
+            let copying = topics.until_new_order_is_copied().await;
+            copying.with_context(|| format!("the copying has ended with the kill of {target}"))?;
         }
-        narrator.say("The demo writes orders to Kafka, and notes each one that is acknowledged.");
-        narrator.detail(&format!("Kafka    {}", stage.source_bootstrap));
-        narrator.detail(&format!("standby  {}", stage.standby.bootstrap()));
+        self.narrator.check(Ok("After each kill, B has gone on copying new orders.".to_owned()))
     }
 
-    /// Returns the addresses of the bootstrap port.
-    async fn create_standby(&self) -> Result<String> {
-        let kafka = &self.stage.source_bootstrap;
-        let standby = self.stage.standby.bootstrap();
-        let topics = format!("{},{}", self.load_topic, self.application_topic);
-        let mut arguments = if self.stage.has_primary() {
-            vec!["create", "--from", first_address(kafka)]
-        } else {
-            // That Kafka may have ACLs, but the demo's own topics need no protection.
-            vec!["create", "--from", kafka, "--topics", &topics, "--force"]
-        };
-        arguments.extend(["--on", first_address(&standby), "--bootstrap-port=0", "--yes"]);
-        self.operator.run(&arguments).await?;
-        let port = bootstrap::port(&MirrorAdmin::new(stage::client(&standby)), MIRROR).await?;
-        Ok(port.context("the standby has no bootstrap port")?.servers)
-    }
-
-    /// Kills actors, loses the source, fails over, and checks what the standby has.
-    async fn survive_disaster(
+    /// A mirror is asynchronous, so a crash usually leaves some records behind. Breaking the link
+    /// first makes their number certain.
+    async fn crash_a(
         &mut self,
-        source: &Topic,
-        load: Load,
-        application: &Application<'_>,
-    ) -> Result<Outage> {
-        let narrator = self.narrator;
-        let client = stage::client(&self.stage.standby.bootstrap());
-        let standby = Topic::find(&client, self.load_topic, PARTITIONS).await?;
-        let admin = MirrorAdmin::new(stage::client(&self.stage.standby.bootstrap()));
-        let watch = Watch { admin, topic: self.load_topic, partitions: source.partitions().len() };
-        let kept_up = watch.steady(STEADY).await?;
-        let read_only = failover::read_only(&standby).await;
-        self.operator.run(&["status"]).await?;
-
-        narrator.step(3, "Actors, the tasks inside the standby, are killed. The copying goes on.");
-        kills::kill_actors(&self.stage.standby.chaos(), self.load_topic, &watch, narrator).await?;
-        application.until_working().await?;
-
-        let before_the_loss = self.lose_source(&load, application).await?;
-        let acknowledged = load.stop().await;
-        let orders = u64::try_from(acknowledged.values().map(Vec::len).sum::<usize>())?;
-        let disaster = match self.stage.has_primary() {
-            true => "All nodes of Kafka crash under load",
-            false => "The link to Kafka is cut under load",
+        topics: &Topics<'_>,
+        producer: &mut OrderProducer,
+    ) -> Result<Crash> {
+        producer.write(UNREAD_ORDERS).await?;
+        let group_offset = topics.a.group_offset().await?;
+        topics.until_caught_up(group_offset).await?;
+        self.narrator.step(&format!(
+            "Failover: the link breaks, A accepts {UNCOPIED_ORDERS} more orders, and then A \
+             crashes."
+        ));
+        let cut = Command::Cut {
+            from: Endpoint::Mirror(MIRROR.to_owned()),
+            to: Endpoint::Source,
+            one_way: false,
+            reset: true,
+            dial: false,
         };
-        narrator
-            .step(4, &format!("{disaster}. It has acknowledged {} orders.", thousands(orders)));
+        self.stage.b.chaos().execute(cut).await?;
+        let first_uncopied = producer.next_order();
+        producer.write(UNCOPIED_ORDERS).await?;
+        let log = topics.a.log().await?;
+        self.stage.a.crash().await;
+        Ok(Crash { log, group_offset, uncopied: first_uncopied..producer.next_order() })
+    }
 
-        narrator.step(5, "The standby is told to take over: heliograph standby failover");
-        let command = self.operator.run(&["failover", "--yes"]);
-        let failover = failover::observe(command, &standby, &watch).await?;
-        let progress =
-            narrator.during("Waiting for the application", application.until_working()).await?;
-        let findings = Findings { acknowledged, read_only, kept_up, failover };
-        let (equal, mut checks) = narrator
-            .during("Checking the standby", findings.check(self.stage, source, &standby))
+    async fn fail_over(
+        &self,
+        orders_on_b: &Orders,
+        crash: &Crash,
+        transaction: ProducerId,
+    ) -> Result<()> {
+        let epoch_before_stop = orders_on_b.leader_epoch().await?;
+        self.mirrors(&format!("$B --stop --mirror {MIRROR} --topics {TOPIC}")).await?;
+
+        let log = orders_on_b.log().await?;
+        let Range { start: copied, end: total } = crash.uncopied;
+        self.narrator.check(checks::copy_is_equal(&crash.log, &log, copied, total))?;
+        let committed_log = orders_on_b.committed_log().await?;
+        self.narrator.check(checks::transaction_is_aborted(transaction, &log, &committed_log))?;
+
+        orders_on_b.producer(crash.new_orders().start).write(NEW_ORDERS).await?;
+        let log = orders_on_b.log().await?;
+        self.narrator.check(checks::epoch_has_risen(epoch_before_stop, &crash.log, &log))
+    }
+
+    /// Starts a member of the group on B, and lets it read up to the last new order.
+    async fn move_group(&self, orders_on_b: &Orders, crash: &Crash, on_a: &Reading) -> Result<()> {
+        let stop = CancellationToken::new();
+        let consuming = orders_on_b.consume(&stop, crash.new_orders().last());
+        let consuming = Box::pin(tokio::time::timeout(TIMEOUT, consuming));
+        let consumed = with_spinner("Waiting for the group", consuming).await;
+        let on_b = consumed.context("the group has not read the new orders on B")??;
+        let log = orders_on_b.log().await?;
+        self.narrator.check(checks::group_continues(crash.group_offset, on_a, &on_b, &log))
+    }
+
+    async fn fail_back(&self, topics: &Topics<'_>, crash: &Crash) -> Result<()> {
+        self.narrator.step("Failback: A returns, and mirrors B.");
+        let chaos = self.stage.a.chaos();
+        let restart = chaos.execute(Command::UndoAll { timeout_ms: None });
+        with_spinner("Starting A", Box::pin(restart)).await?;
+        self.mirrors(&format!("$A --create --mirror {REVERSE_MIRROR} --mirror-config b.conf"))
             .await?;
-        checks.push(
-            findings::check_application(self.stage, self.application_topic, &progress).await?,
-        );
-        let figures = Figures {
-            acknowledged: orders,
-            written_to_standby: u64::try_from(findings.failover.written.len())?,
-            lag_max: findings.kept_up.lag_max,
-            missing: findings.missing(before_the_loss),
-            equal,
-            writable_after: findings.failover.all_writable,
-            pauses: (progress.producer_pause.longest, progress.consumer_pause.longest),
-        };
-        if Verdict::of(&checks) == Verdict::Kept {
-            report::after_failover(&figures).iter().for_each(|line| narrator.say(line));
-        }
-        Ok(Outage { findings, figures, checks, first_new_record: progress.committed })
+        self.mirrors(&format!(
+            "$A --start --mirror {REVERSE_MIRROR} --topics {TOPIC} \\\n      \
+             --discard-local-records --export {EXPORT_FILE}"
+        ))
+        .await?;
+
+        let log_of_b = topics.b.log().await?;
+        let equal = eventually("Waiting for the copy", || async {
+            let log_of_a = topics.a.log().await?;
+            let copied = 0..crash.uncopied.start;
+            checks::failback_is_equal(&log_of_a, &log_of_b, copied, crash.new_orders())
+        })
+        .await;
+        let log_of_a = topics.a.log().await?;
+        let export = std::fs::read_to_string(self.shell.directory().join(EXPORT_FILE))
+            .with_context(|| format!("cannot read {EXPORT_FILE}"))?;
+        let uncopied = crash.uncopied.clone();
+        self.narrator.check(checks::uncopied_orders_are_saved(uncopied, &log_of_a, &export))?;
+        self.narrator.check(equal)
     }
 
-    /// Loses the source under load. Returns how many records it had acknowledged by then.
-    async fn lose_source(&mut self, load: &Load, application: &Application<'_>) -> Result<u64> {
-        load.set_pace(Pace::Burst);
-        tokio::time::sleep(BEFORE_THE_LOSS).await;
-        application.reset_pauses();
-        self.stage.lose_source().await?;
-        let before_the_loss = load.records();
-        if !self.stage.has_primary() {
-            application.cut_link();
-        }
-        tokio::time::sleep(AFTER_THE_LOSS).await;
-        Ok(before_the_loss)
-    }
-
-    /// Brings the source back, and stops the application when the drain begins.
-    async fn fail_back(&self, application: &Application<'_>) -> Result<()> {
-        let narrator = self.narrator;
-        narrator.step(6, "Kafka returns, and takes over again: heliograph standby failback");
-        narrator.detail("The command speaks to an operator, whose part the demo plays. The files");
-        narrator.detail("that it names are deleted when the demo ends. Its counts of records");
-        narrator.detail("include payments, and orders that Kafka stored but never acknowledged.");
-        narrator.during("Waiting for Kafka", self.stage.restore_source()).await?;
-        let on_phase = |phase| {
-            if phase == Phase::Draining {
-                narrator.detail("The demo stops its application.");
-                application.stop();
-            }
-        };
-        self.operator.follow(&["failback", "--yes", "--json-phases"], on_phase).await
+    async fn mirrors(&self, arguments: &str) -> Result<()> {
+        self.shell.run(&format!("heliograph kafka-mirrors {arguments}")).await
     }
 }
 
-/// Writes at full speed until there is something to copy, and steadily from then on.
-async fn start_load(topic: &Topic) -> Result<Load> {
-    let wait = Wait::new(HEAD_START_MAX, Duration::from_millis(10));
-    let load = Load::start(topic);
-    wait.until(async || load.bytes(), |bytes| *bytes >= HEAD_START_BYTES).await;
-    load.set_pace(Pace::Steady);
-    ensure!(load.records() > 0, "the source accepted no write within {HEAD_START_MAX:?}");
-    Ok(load)
-}
+impl Topics<'_> {
+    /// Waits until B has an order that A did not have when this was called.
+    async fn until_new_order_is_copied(&self) -> Result<()> {
+        let end_of_a = self.a.end().await?;
+        eventually("Waiting for the copy", || async {
+            let end_of_b = self.b.end().await?;
+            ensure!(end_of_b > end_of_a, "B's log still ends at offset {end_of_b}");
+            Ok(())
+        })
+        .await
+    }
 
-/// One address is enough for a command, and keeps its lines short.
-fn first_address(servers: &str) -> &str {
-    servers.split_once(',').map_or(servers, |(first, _)| first)
+    /// Waits until B has all of A's records, and the group's offset.
+    async fn until_caught_up(&self, group_offset: i64) -> Result<()> {
+        let end_of_a = self.a.end().await?;
+        eventually("Waiting for the copy", || async {
+            let end_of_b = self.b.end().await?;
+            ensure!(end_of_b == end_of_a, "A ends at offset {end_of_a}, but B at {end_of_b}");
+            let copied = self.b.group_offset().await?;
+            ensure!(
+                copied == group_offset,
+                "the group is at {group_offset}, but on B at {copied}"
+            );
+            Ok(())
+        })
+        .await
+    }
 }

@@ -81,9 +81,9 @@ enum Until {
 }
 
 /// A line that `--json-phases` prints.
-#[derive(serde::Serialize, serde::Deserialize)]
-pub struct PhaseLine {
-    pub phase: Phase,
+#[derive(serde::Serialize)]
+struct PhaseLine {
+    phase: Phase,
 }
 
 /// Runs the command.

@@ -483,13 +483,13 @@ def test_the_demo_keeps_two_clusters_busy_until_it_is_interrupted(tmp_path):
                            {**os.environ, "TMPDIR": str(data)})
     try:
         eventually(lambda: "Ctrl-C" in demo.tail(), 60, "the addresses")
-        urls = dict(re.findall(r"  (\w+)  (http://\S+)", demo.tail()))
-        primary, standby = Console(urls["primary"]), Console(urls["standby"])
-        assert standby.get("cluster")["others"] == [{"name": "primary", "url": urls["primary"]}]
-        standby.until("cluster", lambda it: it["throughput"]["records"] > 0)
-        primary.until("group", lambda it: len(it["members"]) == 2 and it["lag"] is not None,
-                      name="billing")
-        primary.get("chaos", {"command": "freeze", "node": 1})
+        urls = dict(re.findall(r"  (\w+) +(http://\S+)", demo.tail()))
+        source, destination = Console(urls["source"]), Console(urls["destination"])
+        assert destination.get("cluster")["others"] == [{"name": "source", "url": urls["source"]}]
+        destination.until("cluster", lambda it: it["throughput"]["records"] > 0)
+        source.until("group", lambda it: len(it["members"]) == 2 and it["lag"] is not None,
+                     name="billing")
+        source.get("chaos", {"command": "freeze", "node": 1})
         assert demo.interrupt() == 0 and os.listdir(data) == []
     finally:
         demo.kill()
