@@ -26,7 +26,7 @@ const REVERSE_MIRROR: &str = "b-to-a";
 const UNREAD_ORDERS: u64 = 100;
 /// Orders that A accepts after the link has broken.
 const UNCOPIED_ORDERS: u64 = 50;
-/// Orders that B accepts after the failover.
+/// Orders that B accepts after the failover. They are fewer, so B's log stays shorter than A's.
 const NEW_ORDERS: u64 = 20;
 
 /// What the steps share.
@@ -131,7 +131,8 @@ impl Story<'_> {
     ) -> Result<Crash> {
         producer.write(UNREAD_ORDERS).await?;
         let group_offset = topics.a.group_offset().await?;
-        topics.until_caught_up(group_offset).await?;
+        topics.until_ends_are_equal().await?;
+        topics.until_group_is_copied(group_offset).await?;
         self.narrator.step(&format!(
             "Failover: the link breaks, A accepts {UNCOPIED_ORDERS} more orders, and then A \
              crashes."
@@ -195,18 +196,16 @@ impl Story<'_> {
         ))
         .await?;
 
-        let log_of_b = topics.b.log().await?;
-        let equal = eventually("Waiting for the copy", || async {
-            let log_of_a = topics.a.log().await?;
-            let copied = 0..crash.uncopied.start;
-            checks::failback_is_equal(&log_of_a, &log_of_b, copied, crash.new_orders())
-        })
-        .await;
+        // The command may end before A has truncated its log, which is longer than B's until then.
+        topics.until_ends_are_equal().await?;
         let log_of_a = topics.a.log().await?;
         let export = std::fs::read_to_string(self.shell.directory().join(EXPORT_FILE))
             .with_context(|| format!("cannot read {EXPORT_FILE}"))?;
         let uncopied = crash.uncopied.clone();
         self.narrator.check(checks::uncopied_orders_are_saved(uncopied, &log_of_a, &export))?;
+        let log_of_b = topics.b.log().await?;
+        let copied = 0..crash.uncopied.start;
+        let equal = checks::failback_is_equal(&log_of_a, &log_of_b, copied, crash.new_orders());
         self.narrator.check(equal)
     }
 
@@ -227,17 +226,22 @@ impl Topics<'_> {
         .await
     }
 
-    /// Waits until B has all of A's records, and the group's offset.
-    async fn until_caught_up(&self, group_offset: i64) -> Result<()> {
-        let end_of_a = self.a.end().await?;
+    /// Waits until the mirror has caught up. Nobody may be writing.
+    async fn until_ends_are_equal(&self) -> Result<()> {
         eventually("Waiting for the copy", || async {
+            let end_of_a = self.a.end().await?;
             let end_of_b = self.b.end().await?;
-            ensure!(end_of_b == end_of_a, "A ends at offset {end_of_a}, but B at {end_of_b}");
-            let copied = self.b.group_offset().await?;
-            ensure!(
-                copied == group_offset,
-                "the group is at {group_offset}, but on B at {copied}"
-            );
+            ensure!(end_of_a == end_of_b, "A ends at offset {end_of_a}, but B at {end_of_b}");
+            Ok(())
+        })
+        .await
+    }
+
+    /// Waits until B has the offset that the group has committed on A.
+    async fn until_group_is_copied(&self, offset_on_a: i64) -> Result<()> {
+        eventually("Waiting for the group's offset", || async {
+            let offset = self.b.group_offset().await?;
+            ensure!(offset == offset_on_a, "the group is at {offset_on_a} on A, {offset} on B");
             Ok(())
         })
         .await
