@@ -240,7 +240,7 @@ mod tests {
         let texts = |is_copy| {
             Vec::from_iter(differences(&ours, &theirs, is_copy).iter().map(Item::to_string))
         };
-        assert_eq!(texts(false), ["retention.ms is 1 on this cluster, 2 at the source"]);
+        assert_eq!(texts(false), ["retention.ms is 1 on the destination, 2 at the source"]);
         let of_copy = "retention.ms is 2 at the source, and this copy deletes what the source \
                        deletes (1 applies only after a failover)";
         assert_eq!(texts(true), [of_copy]);

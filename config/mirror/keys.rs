@@ -88,22 +88,22 @@ pub(crate) const MIRROR: &[Key] = &[
         Int,
         None,
         "A port on every broker that clients can use in bootstrap.servers. It sends clients to \
-         the source until a failover redirects them to the standby. Brokers on the same host use \
-         consecutive ports; 0 picks free ports.",
+         the source until a failover redirects them to the destination. Brokers on the same host \
+         use consecutive ports; 0 picks free ports.",
     )
     .valid(Valid::Between(0, u16::MAX as i64)),
     Key::new(
         CHECK_EXCLUDE,
         List,
         Some(""),
-        "Patterns of users, topics, groups and other names that standby status ignores.",
+        "Patterns of users, topics, groups and other names that the mirror's check ignores.",
     )
     .valid(Valid::Regex),
     Key::new(
         "mirror.deletion.delay.ms",
         Long,
         Some("0"),
-        "How long the standby waits before it deletes records that the source has deleted, or \
+        "How long the destination waits before it deletes records that the source has deleted, or \
          copies a setting that keeps fewer records. To keep the records, pause the mirror or \
          fail over within that time.",
     )
@@ -112,9 +112,9 @@ pub(crate) const MIRROR: &[Key] = &[
         FAILOVER_AFTER,
         Int,
         Some("0"),
-        "The standby fails over automatically once the source has been silent, has refused most \
-         writes, or has blocked writes by losing records, for this long. It does not do so if a \
-         client is known to use the source directly. Use at least 2000, or 0 for never. \
+        "The destination fails over automatically once the source has been silent, has refused \
+         most writes, or has blocked writes by losing records, for this long. It does not do so \
+         if a client is known to use the source directly. Use at least 2000, or 0 for never. \
          Requires mirror.writes=forward.",
     )
     .at_least(0),
@@ -133,7 +133,7 @@ pub(crate) const MIRROR: &[Key] = &[
         "mirror.follow.truncation",
         Boolean,
         Some("false"),
-        "If true, the standby at once deletes records that the source has lost, even a whole \
+        "If true, the destination at once deletes records that the source has lost, even a whole \
          partition's. If false, the partition keeps the records, and is FAILED until an operator \
          decides.",
     ),
@@ -150,14 +150,14 @@ pub(crate) const MIRROR: &[Key] = &[
         List,
         Some(".*"),
         "Groups whose offsets are copied, as regular expressions. With mirror.writes=forward, \
-         their commits on the standby are forwarded to the source.",
+         their commits on the destination are forwarded to the source.",
     )
     .valid(Valid::Regex),
     Key::new(
         AFTER_RECORDS,
         Boolean,
         Some("false"),
-        "If true, a group's offset is copied only once the standby has all records that were \
+        "If true, a group's offset is copied only once the destination has all records that were \
          written before the offset was committed. If false, a failover can lose an application's \
          output while its input counts as processed.",
     ),
@@ -174,9 +174,9 @@ pub(crate) const MIRROR: &[Key] = &[
         "mirror.local.retention",
         Boolean,
         Some("false"),
-        "Whether the standby applies its own retention while it mirrors a topic, so that it can \
-         keep less than the source. The source's retention.ms and retention.bytes are then not \
-         copied.",
+        "Whether the destination applies its own retention while it mirrors a topic, so that it \
+         can keep less than the source. The source's retention.ms and retention.bytes are then \
+         not copied.",
     ),
     Key::new(
         "mirror.keep.tombstones",
@@ -191,7 +191,7 @@ pub(crate) const MIRROR: &[Key] = &[
         List,
         Some(""),
         "Topics in which applications such as Kafka Connect store their positions, as regular \
-         expressions. A position is copied only once the standby has the records that were \
+         expressions. A position is copied only once the destination has the records that were \
          written before it. Requires mirror.groups.sync.after.records.",
     )
     .valid(Valid::Regex),
@@ -234,9 +234,9 @@ pub(crate) const MIRROR: &[Key] = &[
         MIRROR_WRITES,
         String,
         Some("refuse"),
-        "Whether the standby refuses writes to a mirrored topic, or forwards them to the source. \
-         A forwarded write with acks=all is acknowledged once both clusters have it. The offset \
-         commits of the mirror's groups are forwarded whenever writes are.",
+        "Whether the destination refuses writes to a mirrored topic, or forwards them to the \
+         source. A forwarded write with acks=all is acknowledged once both clusters have it. The \
+         offset commits of the mirror's groups are forwarded whenever writes are.",
     )
     .valid(Valid::OneOf(&["refuse", "forward"])),
     Key::new(

@@ -51,9 +51,9 @@ pub enum Error {
     TopicIdInUse { topic_id: TopicId, used_by: TopicName },
     /// The name exists here under another id.
     #[error(
-        "Topic '{topic}' exists on this cluster with id {destination_id}, but the source's has id \
-         {source_id}. This cluster may have the only copy of its records, so keep the topic. \
-         It cannot mirror the source's topic."
+        "Topic '{topic}' exists on the destination with id {destination_id}, but the source's has \
+         id {source_id}. The destination may have the only copy of its records, so keep the \
+         topic. It cannot mirror the source's topic."
     )]
     InconsistentTopicId { topic: String, destination_id: TopicId, source_id: TopicId },
     /// A name that no topic can have.

@@ -101,7 +101,7 @@ pub async fn describe(
     let warnings = [wording::report::warnings(&report), wording::report::loss_warnings(&report)];
     Ok(Json(FinishedFailover {
         report: LossReport::from(&report),
-        warnings: abridged(paragraphs(lay_out(&warnings.concat(), Clusters::STANDBY))),
+        warnings: abridged(paragraphs(lay_out(&warnings.concat(), Clusters::MIRROR))),
         bootstrap_port: port.flatten().map(|port| port.servers),
         listeners: client_listeners(&scan.broker),
         source_can_mirror: check.and_then(|check| check.source_can_mirror),
@@ -162,7 +162,7 @@ impl From<&Report> for LossReport {
             missing: missing.into(),
             source_heard_ms: oldest_contact_ms.flatten(),
             offsets_copied_ms: oldest_copy.and_then(OffsetsCopy::time_ms),
-            details: abridged(printed(&wording::report::details(report), Clusters::STANDBY)),
+            details: abridged(printed(&wording::report::details(report), Clusters::MIRROR)),
         }
     }
 }

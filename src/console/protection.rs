@@ -25,7 +25,7 @@ pub struct MirrorProtection {
     #[schema(value_type = Option<String>)]
     cause: Option<Cause>,
     reason: Option<String>,
-    /// What `heliograph standby status` says first, if Kafka is down or the standby took over.
+    /// What has happened, if the source is down or the mirror has failed over.
     headline: Option<String>,
     /// When copying ended, or the mirror failed over.
     since_ms: Option<i64>,
@@ -92,7 +92,7 @@ pub async fn latest_check(
 
 impl From<Protection> for MirrorProtection {
     fn from(protection: Protection) -> MirrorProtection {
-        let headline = wording::check::headline(&protection, crate::now_ms());
+        let headline = wording::check::headline(&protection, crate::now_ms(), Clusters::MIRROR);
         let recovery_point = wording::check::recovery_point(&protection, Clusters::MIRROR);
         let zero_recovery_point =
             protection.forwarding.as_ref().map(|forwarding| forwarding.zero_recovery_point);

@@ -1,5 +1,5 @@
-//! `/api/standby`: the failover and the switchover of a whole mirror, with the rules and the words
-//! of `heliograph standby`.
+//! `/api/standby`: the failover and the switchover of a whole mirror, with the rules of
+//! `heliograph standby`, and the words of KIP-1279.
 
 use std::time::Duration;
 
@@ -111,7 +111,7 @@ pub async fn change(
                 "The switchover is cancelled, unless it has just finished.",
             ),
             false => StandbyOutcome::failure(
-                "This console is not running a switchover of that standby. Cancel the switchover \
+                "This console is not running a switchover of that mirror. Cancel the switchover \
                  in the console or terminal where it was started.",
                 Vec::new(),
             ),
@@ -145,10 +145,10 @@ impl Takeover {
         switchovers: &Switchovers,
     ) -> client::Result<StandbyOutcome> {
         if self.standby.rows.is_empty() {
-            return Ok(StandbyOutcome::failure("The standby has no topics yet.", Vec::new()));
+            return Ok(StandbyOutcome::failure("The mirror has no topics yet.", Vec::new()));
         }
         if let Some(error) = self.standby.lost_quorum() {
-            return Ok(StandbyOutcome::failure(&error.text(Clusters::STANDBY), Vec::new()));
+            return Ok(StandbyOutcome::failure(&error.text(Clusters::MIRROR), Vec::new()));
         }
         let has_stopped = self.standby.has_stopped();
         match action {
@@ -162,7 +162,7 @@ impl Takeover {
             StandbyAction::SwitchoverDryRun => self.plan_switchover().await,
             StandbyAction::Switchover => self.switch_over(switchovers).await,
             StandbyAction::RedirectClients => Ok(StandbyOutcome::failure(
-                "Clients can be redirected only while the standby is FAILED OVER.",
+                "Clients can be redirected only while the mirror is FAILED OVER.",
                 Vec::new(),
             )),
         }
@@ -174,16 +174,25 @@ impl Takeover {
 
     fn forecast(&self, assessment: &Assessment) -> StandbyOutcome {
         let is_allowed = assessment.allows_failover(self.is_forced);
-        let headline = match is_allowed {
-            true => wording::failover::headline(assessment),
-            false => &Notice::KafkaStillWorks.text(Clusters::STANDBY),
+        let headline = if is_allowed {
+            wording::failover::headline(assessment, Clusters::MIRROR)
+        } else {
+            Notice::KafkaStillWorks.text(Clusters::MIRROR)
         };
         StandbyOutcome {
             ok: is_allowed,
             needs_force: !is_allowed,
-            headline: headline.to_owned(),
-            lines: paragraphs(wording::failover::forecast(&self.standby, assessment)),
-            question: Some(wording::failover::question(&self.standby, &self.servers)),
+            headline,
+            lines: paragraphs(wording::failover::forecast(
+                &self.standby,
+                assessment,
+                Clusters::MIRROR,
+            )),
+            question: Some(wording::failover::question(
+                &self.standby,
+                &self.servers,
+                Clusters::MIRROR,
+            )),
             report: assessment.report().map(LossReport::from),
             ..StandbyOutcome::default()
         }
@@ -210,10 +219,10 @@ impl Takeover {
     async fn plan_switchover(&self) -> client::Result<StandbyOutcome> {
         let readiness = Box::pin(self.admin.check(&self.standby.mirror, check::TIMEOUT)).await?;
         let headline = match readiness.verdict {
-            Verdict::Ready => "The standby is READY, and a switchover loses nothing.",
-            Verdict::NotReady => "The standby is NOT READY. Fix the problems first.",
+            Verdict::Ready => "The mirror is READY, and a switchover loses nothing.",
+            Verdict::NotReady => "The mirror is NOT READY. Fix the problems first.",
             Verdict::KafkaUnavailable | Verdict::KafkaLostData => {
-                "A switchover needs a healthy Kafka. Repair Kafka first, or fail over instead."
+                "A switchover needs a healthy source. Repair it first, or fail over instead."
             }
             Verdict::FailedOver | Verdict::FailingBack => wording::switchover::FINISH_FAILBACK,
         };
@@ -222,8 +231,12 @@ impl Takeover {
             ok: is_allowed,
             needs_force: !is_allowed && allows_switchover(readiness.verdict, true),
             headline: headline.to_owned(),
-            lines: vec![wording::switchover::plan(switchover::TIMEOUT).into()],
-            question: Some(wording::failover::question(&self.standby, &self.servers)),
+            lines: vec![wording::switchover::plan(switchover::TIMEOUT, Clusters::MIRROR).into()],
+            question: Some(wording::failover::question(
+                &self.standby,
+                &self.servers,
+                Clusters::MIRROR,
+            )),
             check: Some(readiness.into()),
             ..StandbyOutcome::default()
         })
@@ -246,18 +259,28 @@ impl Takeover {
         let failures = abridged(wording::outcome::failure_lines(
             &stopped.outcome,
             &standby.mirror,
-            Clusters::STANDBY,
+            Clusters::MIRROR,
         ));
         let outcome = match &stopped.report {
             Some(report) if failures.is_empty() => StandbyOutcome {
-                lines: paragraphs(wording::failover::precautions(standby, report)),
-                ..StandbyOutcome::success(&wording::failover::next_step(standby, report, servers))
+                lines: paragraphs(wording::failover::precautions(
+                    standby,
+                    report,
+                    Clusters::MIRROR,
+                )),
+                ..StandbyOutcome::success(&wording::failover::next_step(
+                    standby,
+                    report,
+                    servers,
+                    Clusters::MIRROR,
+                ))
             },
-            None if stopped.is_drain_abandoned() => {
-                StandbyOutcome::failure(wording::switchover::ABANDONED, failures)
-            }
+            None if stopped.is_drain_abandoned() => StandbyOutcome::failure(
+                &Clusters::MIRROR.fill(wording::switchover::ABANDONED),
+                failures,
+            ),
             Some(_) | None => StandbyOutcome::failure(
-                "Errors occurred during the move to the standby.",
+                "Errors occurred during the move to the destination.",
                 failures,
             ),
         };
@@ -265,7 +288,7 @@ impl Takeover {
             report: stopped.report.as_ref().map(LossReport::from),
             notes: abridged(paragraphs(lay_out(
                 &wording::stop::notes(stopped, Mode::Real),
-                Clusters::STANDBY,
+                Clusters::MIRROR,
             ))),
             ..outcome
         }

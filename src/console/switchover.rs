@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use mirror::problem::Clusters;
 use operations::stop::{self, drain::DrainProgress};
 use operations::wait::WaitOptions;
 use parking_lot::Mutex;
@@ -98,10 +99,12 @@ impl SwitchoverProgress {
         match drain {
             DrainProgress::Began => {}
             DrainProgress::Forwards => {
-                self.headline = format!("{} {}", instruction(), wording::switchover::FORWARDING);
+                let exception = Clusters::MIRROR.fill(wording::switchover::FORWARDING);
+                self.headline = format!("{} {exception}", instruction());
             }
             DrainProgress::WaitingFor(active) => {
-                self.lines = paragraphs(wording::switchover::waiting_for(&active));
+                self.lines =
+                    paragraphs(wording::switchover::waiting_for(&active, Clusters::MIRROR));
             }
         }
     }
@@ -109,7 +112,7 @@ impl SwitchoverProgress {
 
 /// What the operator must do once a switchover has begun.
 pub fn instruction() -> String {
-    format!("{}.", wording::switchover::STOP_APPLICATIONS)
+    format!("{}.", Clusters::MIRROR.fill(wording::switchover::STOP_APPLICATIONS))
 }
 
 async fn run(

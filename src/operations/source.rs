@@ -34,7 +34,8 @@ pub struct OtherCluster {
 /// The source has deleted the topic and created it again.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "the source has another topic of this name (id {at_source}, but {destination} on this cluster)"
+    "the source has another topic of this name (id {at_source}, but {destination} on the \
+     destination)"
 )]
 pub struct OtherTopic {
     pub at_source: TopicId,

@@ -27,8 +27,8 @@ pub fn notes(export: &Export) -> Vec<String> {
     }
     if export.has_records_copied_again {
         let note = "Some records are not in the export file, because the source still has them. \
-            The mirror removes those records from this cluster, and then copies them again from \
-            the source.";
+            The mirror removes those records from the destination, and then copies them again \
+            from the source.";
         notes.push(note.to_owned());
     }
     notes
@@ -39,7 +39,8 @@ pub fn failures(export: &Export) -> Vec<String> {
     match &export.truncation {
         Truncation::Withheld => vec![
             "Nothing was discarded, because the export file may be incomplete. The source lost \
-             more records during the export, and those records now exist only on this cluster.\n\
+             more records during the export, and those records now exist only on the \
+             destination.\n\
              Export again, to another file."
                 .to_owned(),
         ],
@@ -66,7 +67,7 @@ pub fn explain(error: StartError) -> anyhow::Error {
         StartError::NotSavedAfterRedirect(cause) => anyhow!(
             "The export failed: {:#}\n\
              Nothing was discarded. Clients have already been redirected to the source. The \
-             topics stay read-only on this cluster, so that clients cannot write to both \
+             topics stay read-only on the destination, so that clients cannot write to both \
              clusters. Run the command again.",
             anyhow::Error::new(cause)
         ),

@@ -217,9 +217,9 @@ async fn delete(admin: &MirrorAdmin, mirror: &str) -> Result<Printout> {
     if !had_topics {
         return Ok(deleted);
     }
-    let note = "Now that the mirror is deleted, a failback cannot tell which records this cluster \
-                and the source have in common. If you later want to mirror the topics from this \
-                cluster back to the source, you must first delete them at the source.";
+    let note = "Now that the mirror is deleted, a failback cannot tell which records the \
+         destination and the source have in common. If you later want to mirror the topics from \
+         the destination back to the source, you must first delete them at the source.";
     let notes = Messages::uncoded([note.to_owned()]);
     Ok(Printout { notes, ..deleted })
 }

@@ -1,5 +1,6 @@
 //! What an operator must know about the applications that keep their state in topics.
 
+use mirror::problem::Clusters;
 use standby::applications::{Application, among};
 
 use crate::line::{Line, texts};
@@ -21,9 +22,9 @@ fn advice(application: Application) -> Advice {
             risk: "A connector such as Debezium can lose rows without any error. The database \
                 drops a change from its log once Kafka has acknowledged the change. If Kafka dies \
                 before the standby has that change, the connector cannot read the change again.",
-            before_start_on_standby: "Connectors will not resend the rows that reached Kafka but \
-                not the standby. To recover those rows with Debezium, take a new snapshot. If \
-                you kept a spare PostgreSQL replication slot that lags behind Debezium's own, \
+            before_start_on_standby: "Connectors will not resend the rows that reached {source} \
+                but not {destination}. To recover those rows with Debezium, take a new snapshot. \
+                If you kept a spare PostgreSQL replication slot that lags behind Debezium's own, \
                 you can instead switch to that slot before you start Connect.",
             after_shift: "The copied records can have other offsets on Kafka than on the standby. \
                 If a sink connector stores offsets in its target system, correct them to point to \
@@ -34,8 +35,8 @@ fn advice(application: Application) -> Advice {
             risk: "If a recent schema is lost, the registry can give its id to another schema, \
                    and records are then decoded wrongly without any error.",
             before_start_on_standby: "Before you start the registry, find the highest schema id \
-                in its topic on the standby, and add 1,000. Write a placeholder schema with that \
-                id to the topic, in the format of the topic's other records. This keeps the \
+                in its topic on {destination}, and add 1,000. Write a placeholder schema with \
+                that id to the topic, in the format of the topic's other records. This keeps the \
                 registry from reusing the ids of lost schemas.",
             after_shift: "Restart the registry, so that it reads its topic again.",
         },
@@ -53,18 +54,19 @@ fn advice(application: Application) -> Advice {
 fn lines<'a>(
     topics: impl IntoIterator<Item = &'a str>,
     text: fn(&Advice) -> &'static str,
+    clusters: Clusters,
 ) -> Vec<Line> {
     let found = among(topics).into_iter().map(|(application, topics)| {
         let advice = advice(application);
         let topics = some_of(&Vec::from_iter(topics));
-        Line::Item(format!("{} ({topics}): {}", advice.name, text(&advice)))
+        Line::Item(format!("{} ({topics}): {}", advice.name, clusters.fill(text(&advice))))
     });
     found.collect()
 }
 
 /// The warning of `create` for a standby that does not forward writes.
 pub fn risks<'a>(topics: impl IntoIterator<Item = &'a str>) -> Vec<String> {
-    let mut risks = texts(&lines(topics, |advice| advice.risk));
+    let mut risks = texts(&lines(topics, |advice| advice.risk, Clusters::STANDBY));
     if !risks.is_empty() {
         risks.insert(
             0,
@@ -82,11 +84,14 @@ pub fn risks<'a>(topics: impl IntoIterator<Item = &'a str>) -> Vec<String> {
 }
 
 /// What to do after a failover that may have lost records.
-pub fn before_start_on_standby<'a>(topics: impl IntoIterator<Item = &'a str>) -> Vec<Line> {
-    lines(topics, |advice| advice.before_start_on_standby)
+pub fn before_start_on_standby<'a>(
+    topics: impl IntoIterator<Item = &'a str>,
+    clusters: Clusters,
+) -> Vec<Line> {
+    lines(topics, |advice| advice.before_start_on_standby, clusters)
 }
 
 /// What to do after a failback that has shifted the offsets of these topics.
 pub fn after_shift<'a>(topics: impl IntoIterator<Item = &'a str>) -> Vec<String> {
-    texts(&lines(topics, |advice| advice.after_shift))
+    texts(&lines(topics, |advice| advice.after_shift, Clusters::STANDBY))
 }

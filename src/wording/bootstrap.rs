@@ -8,7 +8,7 @@ pub fn lines(description: &Description) -> Vec<String> {
     let line = |(mirror, port): (&String, &BootstrapPort)| {
         let state = match port.leads_to {
             BootstrapTarget::Source => "leads to the source",
-            BootstrapTarget::Destination => "leads to this cluster",
+            BootstrapTarget::Destination => "leads to the destination",
             BootstrapTarget::Nowhere => "refuses connections during a drain",
         };
         let servers = if port.servers.is_empty() { "open on no broker" } else { &port.servers };

@@ -9,50 +9,54 @@ use operations::notice::Notice;
 
 use crate::timestamp::utc;
 
-/// What must come before all else, if anything: what has happened to Kafka and how complete the
-/// copy is, that the standby has lost its quorum, or when the mirror failed over. `now_ms` is the
-/// standby's wall time at the check.
+/// What must come before all else, if anything: what has happened to the source and how complete
+/// the copy is, that the destination has lost its quorum, or when the mirror failed over. `now_ms`
+/// is the destination's wall time at the check.
 #[expect(clippy::wildcard_enum_match_arm, reason = "few problems have a headline")]
-pub fn headline(protection: &Protection, now_ms: i64) -> Option<String> {
+pub fn headline(protection: &Protection, now_ms: i64, clusters: Clusters) -> Option<String> {
+    let Clusters { source, destination } = clusters;
     if protection.state.is_stopped() {
-        return Some(format!("The standby took over from Kafka{}.", time("at", protection)));
+        let event = clusters.fill("{Destination} took over from {source}");
+        return Some(format!("{event}{}.", time("at", protection)));
     }
     let copy = match protection.behind_ms {
         // The age of the copy grows during an outage, although no further record is lost.
-        Some(ms) => format!("the standby has every record from before {}", utc(now_ms - ms)),
-        None => "the standby did not have a complete copy yet".to_owned(),
+        Some(ms) => format!("{destination} has every record from before {}", utc(now_ms - ms)),
+        None => format!("{destination} did not have a complete copy yet"),
     };
-    let ended =
-        |trouble| format!("{trouble}, and copying ended{}; {copy}.", time("at", protection));
+    let ended = |trouble| {
+        let trouble = clusters.fill(trouble);
+        format!("{trouble}, and copying ended{}; {copy}.", time("at", protection))
+    };
     Some(match protection.reason.as_ref()? {
         Problem::QuorumLost { .. } => {
-            "The standby itself has lost its quorum, so it cannot fail over now.".to_owned()
+            clusters.fill("{Destination} itself has lost its quorum, so it cannot fail over now.")
         }
         _ if protection.state == Verdict::KafkaLostData => {
-            "Kafka has lost data that the standby still has.".to_owned()
+            clusters.fill("{Source} has lost data that {destination} still has.")
         }
-        Problem::SourceDown { .. } => ended("Kafka is down"),
-        Problem::SourceUnusable { .. } => ended("The standby cannot use Kafka"),
+        Problem::SourceDown { .. } => ended("{Source} is down"),
+        Problem::SourceUnusable { .. } => ended("{Destination} cannot use {source}"),
         Problem::PartitionsUnavailable { count, total, .. } => {
             let share = if count == total { "any".to_owned() } else { count.to_string() };
             let partitions = plural(*total, "mirrored partition");
             // Below its minimum ISR, Kafka hides the records that it takes with acks=1.
             let copy = if protection.is_copying() {
-                "the standby can still read from Kafka"
+                format!("{destination} can still read from {source}")
             } else {
-                &copy
+                copy
             };
-            format!("Kafka cannot take writes in {share} of its {partitions}; {copy}.")
+            let trouble = clusters.fill("{Source} cannot take writes");
+            format!("{trouble} in {share} of its {partitions}; {copy}.")
         }
-        _ if protection.cause == Some(Cause::SourceSilent) => {
-            "Some partitions are not being copied. Kafka may be electing new leaders.".to_owned()
-        }
+        _ if protection.cause == Some(Cause::SourceSilent) => clusters
+            .fill("Some partitions are not being copied. {Source} may be electing new leaders."),
         _ => return None,
     })
 }
 
-/// Whether a failover would help while Kafka is unavailable.
-pub fn prospect(readiness: &Readiness) -> &'static str {
+/// Whether a failover would help while the source is unavailable.
+pub fn prospect(readiness: &Readiness, clusters: Clusters) -> String {
     let is_of_kafka = |finding: &Finding| {
         matches!(
             finding.problem,
@@ -61,15 +65,16 @@ pub fn prospect(readiness: &Readiness) -> &'static str {
                 | Problem::PartitionsUnavailable { .. }
         )
     };
-    if readiness.blockers().any(Finding::obstructs_failover) {
-        "Before a failover can work, you must fix the problems of the standby itself."
+    let sentence = if readiness.blockers().any(Finding::obstructs_failover) {
+        "Before a failover can work, you must fix the problems of {destination} itself."
     } else if readiness.protection.behind_ms.is_none() {
-        "A failover would work, but the standby lacks some of Kafka's records."
+        "A failover would work, but {destination} lacks some of {source}'s records."
     } else if readiness.blockers().all(is_of_kafka) {
         "A failover would work now."
     } else {
         "A failover would work, but the other problems may affect some applications."
-    }
+    };
+    clusters.fill(sentence)
 }
 
 /// Whether Kafka responds, but refuses the mirror's login or is another cluster.
@@ -77,9 +82,20 @@ pub fn is_refused_by_kafka(readiness: &Readiness) -> bool {
     readiness.blockers().any(|finding| matches!(finding.problem, Problem::SourceUnusable { .. }))
 }
 
+/// The verdict in the words of KIP-1279, where the source need not be Kafka.
+fn label(verdict: Verdict) -> String {
+    match verdict {
+        Verdict::KafkaUnavailable => "SOURCE UNAVAILABLE".to_owned(),
+        Verdict::KafkaLostData => "SOURCE LOST DATA".to_owned(),
+        Verdict::Ready | Verdict::NotReady | Verdict::FailedOver | Verdict::FailingBack => {
+            verdict.to_string()
+        }
+    }
+}
+
 /// The verdict with its reason, as a phrase.
 pub fn state(protection: &Protection) -> String {
-    let verdict = protection.state;
+    let verdict = label(protection.state);
     let reason = |separator: &str| {
         let reason = protection.reason.as_ref().map(Problem::to_string);
         reason
@@ -89,12 +105,12 @@ pub fn state(protection: &Protection) -> String {
     if let Some(recovery_point) = recovery_point(protection, Clusters::MIRROR) {
         return format!("{verdict}{}; {recovery_point}", reason(":"));
     }
-    match verdict {
+    match protection.state {
         // A copy that has caught up can still have gaps.
         Verdict::Ready if protection.lag == Some(0) => format!("{verdict}: it has caught up"),
         Verdict::Ready => match protection.behind_ms {
             Some(ms) => format!("{verdict}: records of the last {} may be missing", span(ms)),
-            None => verdict.to_string(),
+            None => verdict,
         },
         Verdict::NotReady | Verdict::KafkaUnavailable | Verdict::KafkaLostData => {
             format!("{verdict}{}{}", time("since", protection), reason(":"))
@@ -162,8 +178,8 @@ pub fn verdict(readiness: &Readiness) -> String {
     };
     let blockers = count(Severity::Blocker);
     let warnings = count(Severity::Warning);
-    let verdict = readiness.verdict;
-    match verdict {
+    let verdict = label(readiness.verdict);
+    match readiness.verdict {
         Verdict::NotReady => format!("{verdict} to fail over: {}.", plural(blockers, "blocker")),
         Verdict::Ready if count(Severity::Unknown) > 0 => {
             format!("{verdict} to fail over, but not everything could be checked.")
@@ -172,7 +188,9 @@ pub fn verdict(readiness: &Readiness) -> String {
             format!("{verdict} to fail over, with {}.", plural(warnings, "warning"))
         }
         Verdict::Ready => format!("{verdict} to fail over."),
-        Verdict::KafkaUnavailable => format!("{verdict}. {}", prospect(readiness)),
+        Verdict::KafkaUnavailable => {
+            format!("{verdict}. {}", prospect(readiness, Clusters::MIRROR))
+        }
         Verdict::KafkaLostData | Verdict::FailedOver | Verdict::FailingBack => {
             format!("{verdict}.")
         }

@@ -24,11 +24,11 @@ fn phrase(mismatch: &Mismatch, offset: i64) -> String {
             format!("only {} it is a control record", place(*location))
         }
         Mismatch::LeaderEpoch { source, destination } => {
-            format!("leader epoch {source} at the source, {destination} on this cluster")
+            format!("leader epoch {source} at the source, {destination} on the destination")
         }
         Mismatch::Checksum { source, destination } => format!(
             "the same records in another batch (CRC {source:08x} at the source, \
-             {destination:08x} on this cluster)"
+             {destination:08x} on the destination)"
         ),
         Mismatch::Fields(fields) => format!("another {}", fields.join(", ")),
         Mismatch::LongerBatch(location) => format!("the batch is longer {}", place(*location)),
@@ -43,7 +43,7 @@ fn phrase(mismatch: &Mismatch, offset: i64) -> String {
 fn place(location: Location) -> &'static str {
     match location {
         Location::Source => "at the source",
-        Location::Destination => "on this cluster",
+        Location::Destination => "on the destination",
     }
 }
 
@@ -84,7 +84,7 @@ mod tests {
             different(&source, &batch(10, 4, &["a", "b"])),
             (
                 12,
-                "leader epoch 3 at the source, 4 on this cluster; the batch is longer at the \
+                "leader epoch 3 at the source, 4 on the destination; the batch is longer at the \
                  source"
                     .to_owned()
             )
@@ -102,7 +102,7 @@ mod tests {
     fn log_that_ends_early_on_one_side_is_a_difference() {
         let more = batch(7, 0, &["a"]).build_batch();
         let what = describe(&Difference::of_batches(None, Some(&more)).unwrap());
-        assert_eq!(what, "offsets 7 to 7 exist only on this cluster");
+        assert_eq!(what, "offsets 7 to 7 exist only on the destination");
         assert_eq!(Difference::of_batches(None, None), None);
     }
 }

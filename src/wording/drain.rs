@@ -111,7 +111,10 @@ mod tests {
             (partition(0, PartitionActivity::Behind), "not caught up: a 0"),
             (not_mirroring("PAUSED", None), "PAUSED instead of MIRRORING: a 0"),
             (Activity::NewTopics(vec!["b".into()]), "next sync will start: b"),
-            (partition(0, PartitionActivity::NewLeader), "with a new leader on the standby: a 0"),
+            (
+                partition(0, PartitionActivity::NewLeader),
+                "with a new leader on the destination: a 0",
+            ),
             (partition(0, PartitionActivity::Written), "partitions that are written to: a 0"),
             (partition(0, PartitionActivity::WrittenDirectly), "directly: a 0"),
             (Activity::DirectProducers([7].into()), "producers that write to the source: id 7"),

@@ -136,8 +136,8 @@ fn source_growth(rows: &[PartitionRow]) -> Option<String> {
     let records = grown.iter().filter_map(|row| row.source.growth).reduce(i64::saturating_add)?;
     Some(format!(
         "{}: the source has grown by {} beyond what was known at the failover, and those records \
-         are not copied. If its producers should write to this cluster, restart them or shut the \
-         source down. This figure is shown only while the source responds",
+         are not copied. If its producers should write to the destination, restart them or shut \
+         the source down. This figure is shown only while the source responds",
         places_of(&grown),
         plural(records, "record")
     ))

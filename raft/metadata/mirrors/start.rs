@@ -402,8 +402,8 @@ fn check_partition_count(topic: &TopicImage, requested: &StartMirrorTopic) -> Re
     let current = topic.partition_count();
     if requested.num_partitions > 0 && requested.num_partitions < current {
         let reason = format!(
-            "Topic '{}' has {current} partitions on this cluster, but only {} on the source. Add \
-             the missing partitions on the source.",
+            "Topic '{}' has {current} partitions on the destination, but only {} on the source. \
+             Add the missing partitions on the source.",
             topic.name, requested.num_partitions
         );
         return Err(Error::InvalidPartitions { reason });

@@ -17,14 +17,14 @@ export function diagram(mirror, cluster) {
   const size = `${plural(mirror.topics, "topic")}, ${plural(mirror.partitions, "partition")}`;
   const brokers = cluster.nodes.filter((node) => node.broker && node.address);
   return h("div.diagram",
-    site("Kafka", mirror.source.split(","),
+    site("Source", mirror.source.split(","),
       mirror.source_cluster_id ? `Cluster ${mirror.source_cluster_id}` : "Never reached",
       isOver ? "retired" : isLost && "bad",
       isLost && badge("Unavailable", "bad"),
       cause === "source-in-use" && badge("Still written to", "warn"),
       clients("source")),
     connection(mirror),
-    site("Standby (this cluster)", brokers.map((node) => node.address),
+    site("Destination (this cluster)", brokers.map((node) => node.address),
       size, isOver && "good", access(mirror), clients("destination")));
 }
 
@@ -62,7 +62,7 @@ function flow(mirror) {
   if (isFailingBack(mirror)) {
     const left = mirror.failback.offsets_left;
     const below = left !== null && `${plural(left, "offset")} left to copy`;
-    return { above: "Back to Kafka", below, look: "reversed" };
+    return { above: "Back to the source", below, look: "reversed" };
   }
   if (hasFailedOver(mirror)) {
     return { above: "Stopped", below: "Nothing is copied any more", look: "broken" };

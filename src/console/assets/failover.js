@@ -18,18 +18,18 @@ const DRY_RUN_VALID_MS = 30_000;
 const FAILOVER = {
   action: "failover",
   verb: "Fail over",
-  preparing: "Trying to reach Kafka…",
+  preparing: "Trying to reach the source…",
   executing: "Failing over. Closing this dialog does not stop it.",
-  consent: "Fail over even though Kafka still works",
+  consent: "Fail over even though the source still works",
   forecast: failoverForecast,
 };
 
 const SWITCHOVER = {
   action: "switchover",
   verb: "Switch over",
-  preparing: "Checking the standby…",
+  preparing: "Checking the mirror…",
   executing: "Beginning the switchover. Closing this dialog does not stop it.",
-  consent: "Move even though the standby is NOT READY",
+  consent: "Move even though the mirror is NOT READY",
   forecast: switchoverForecast,
 };
 
@@ -51,8 +51,8 @@ export function openRedirect(mirror) {
   };
   openDialog(() => ({
     title: `Redirect the clients of ${mirror}`,
-    body: h("p", "The bootstrap port will send clients to the standby. Clients that are still " +
-      "connected to Kafka stay there until you restart them."),
+    body: h("p", "The bootstrap port will send clients to the destination. Clients that are " +
+      "still connected to the source stay there until you restart them."),
     actions: [button("Cancel", closeDialog), button("Redirect", redirect, { kind: "primary" })],
   }));
 }
@@ -142,7 +142,7 @@ function applicationsCard(mirror, matters) {
   const check = watch("mirror/check", { subject: { name: mirror } }).data;
   const shown = check?.findings.filter(matters) ?? [];
   return shown.length > 0 &&
-    card("Will applications work on the standby?", { note: checkAge(check) }, findings(shown));
+    card("Will applications work on the destination?", { note: checkAge(check) }, findings(shown));
 }
 
 function switchoverForecast(mirror, { ok, headline, lines, check }) {
@@ -159,8 +159,8 @@ function switchoverForecast(mirror, { ok, headline, lines, check }) {
 
 /** If Kafka is down, that matters more than anything else about a switchover. */
 function kafkaDownBanner(mirror) {
-  const label = "The standby cannot read from Kafka, so a switchover cannot finish.";
-  const text = ["If Kafka is lost: ",
+  const label = "The destination cannot read from the source, so a switchover cannot finish.";
+  const text = ["If the source is lost: ",
     button("Fail over instead…", () => openFailover(mirror), { kind: "small" })];
   return hasLostSource(watchMirror(mirror)) &&
     banner({ label, text, tone: "bad", symbol: "alert" });
@@ -181,8 +181,8 @@ function followSwitchover(mirror, beganMs) {
 }
 
 function progressDialog(mirror, { headline, lines, deadline_ms }) {
-  const text = `The switchover gives up at ${clock(deadline_ms)}, and leaves Kafka in charge. ` +
-    "Closing this page does not cancel it.";
+  const text = `The switchover gives up at ${clock(deadline_ms)}, and leaves the source in ` +
+    "charge. Closing this page does not cancel it.";
   const instruction = banner({ label: headline, text, tone: "info", symbol: "clock" });
   return {
     body: [kafkaDownBanner(mirror) || instruction, paragraphs(lines)],

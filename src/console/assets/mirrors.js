@@ -34,7 +34,7 @@ function mirrorList(cluster) {
   const query = watchMirrors();
   const nothing = h("div.card", empty("No mirrors",
     "A mirror copies topics from another cluster into this one, until you fail over. " +
-    "To set one up, run:", "heliograph standby create --from KAFKA --on STANDBY"));
+    "To learn how to set one up, run:", "heliograph guide mirror-a-cluster"));
   const item = (mirror) =>
     h("section.card", { key: mirror.name, "aria-label": `Mirror ${mirror.name}` },
       h("header",
@@ -55,7 +55,7 @@ function mirrorDetails(mirrorName) {
     const all = watchMirrors();
     const mirror = all.data?.mirrors.find((mirror) => mirror.name === mirrorName);
     const query = watch("mirror", { subject: { name: mirrorName }, page: paging.page });
-    const nothing = empty("No topics", "Add some with heliograph standby create.");
+    const nothing = empty("No topics", "Add some with kafka-mirrors --start.");
     return [
       heading(mirrorName, {
         parent: "Mirrors", detail: mirror && states(mirror),
@@ -117,7 +117,7 @@ function overview(mirror, cluster) {
 
 function outageNotice(mirror) {
   const isUnavailable = hasLostSource(mirror) || mirror.protection?.state === "kafka-unavailable";
-  return isUnavailable && notice("info", "Is Kafka down?", "To see what to do, run ",
+  return isUnavailable && notice("info", "Is the source down?", "To see what to do, run ",
     h("code.chip", "heliograph guide kafka-is-down"));
 }
 
@@ -162,7 +162,7 @@ function partitionTable(partitions, mirror) {
   const isWaiting = (row) => row.state === "MIRRORING" && hasLostSource(mirror) &&
     (row.lag === null || mirror.protection.cause === "source-down");
   const state = (row) => (isWaiting(row)
-    ? status("Waiting for Kafka", "warn")
+    ? status("Waiting for the source", "warn")
     : status(words(row.state), toneOf(row.state)));
   // The source may have got further since it was last heard.
   const isLowerBound = (row) =>
@@ -171,8 +171,8 @@ function partitionTable(partitions, mirror) {
     ["Topic", (row) => link("topics", row.topic)],
     ["Partition", (row) => row.partition, "number"],
     ["State", (row) => [state(row), row.reason && h("p.note.wrapped", row.reason)]],
-    ["Offset on Kafka", (row) => count(row.source_offset), "number"],
-    ["Offset on standby", (row) => count(row.destination_offset), "number"],
+    ["Source offset", (row) => count(row.source_offset), "number"],
+    ["Destination offset", (row) => count(row.destination_offset), "number"],
     ["Lag", (row) => (isLowerBound(row) ? "at least " : "") + count(row.lag), "number"],
     ["Behind by", (row) => delay(isLowerBound(row) ? null : row.lag_ms), "number"]);
 }

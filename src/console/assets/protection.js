@@ -16,13 +16,13 @@ const DELIBERATE_CAUSES = ["no-topics", "stopping", "paused", "partly-stopped", 
 
 const PROBLEM_LABELS = {
   "not-ready": "NOT READY",
-  "kafka-unavailable": "KAFKA UNAVAILABLE",
-  "kafka-lost-data": "KAFKA LOST DATA",
+  "kafka-unavailable": "SOURCE UNAVAILABLE",
+  "kafka-lost-data": "SOURCE LOST DATA",
 };
 
 const BACKFILL_PHASES = {
-  writable: "Applications can still write to the standby, while its new records go to Kafka.",
-  "read-only": "The standby is read-only, while the last records and the groups go to Kafka.",
+  writable: "Applications can still write to the destination. Its new records go to the source.",
+  "read-only": "The destination is read-only. The last records and the groups go to the source.",
 };
 
 const SEVERITIES = {
@@ -83,8 +83,8 @@ export function stateOf(mirror) {
   }
   if (state === "ready") {
     const text = lag === 0
-      ? "You could fail over now. The standby has caught up with Kafka."
-      : `You could fail over now. The standby is up to ${delay(Math.max(behind_ms, 1))} behind.`;
+      ? "You could fail over now. The destination has caught up with the source."
+      : `You could fail over now. The copy is up to ${delay(Math.max(behind_ms, 1))} behind.`;
     return { label: "READY", text, tone: "good", symbol: "shield" };
   }
   if (state === "failing-back") {
@@ -93,7 +93,8 @@ export function stateOf(mirror) {
   }
   if (state === "failed-over" && cause === "source-in-use") {
     const advice = "Stop them, unless the failback's plan says that they can keep running.";
-    const text = `Applications have written to Kafka since the failover. ${advice} ${headline}`;
+    const text =
+      `Applications have written to the source since the failover. ${advice} ${headline}`;
     return { label: "FAILED OVER", text, tone: "warn", symbol: "alert" };
   }
   if (state === "failed-over") {
@@ -136,8 +137,8 @@ export function statesCard(states) {
 export function checkAge({ checked_ms, source_error }) {
   const failure = source_error ? ` The clusters cannot be compared now: ${source_error}` : "";
   return sentence(checked_ms === null
-    ? `Never compared with Kafka.${failure}`
-    : `Compared with Kafka ${ago(now() - checked_ms)}.${failure}`);
+    ? `Never compared with the source.${failure}`
+    : `Compared with the source ${ago(now() - checked_ms)}.${failure}`);
 }
 
 /** A line in a list of findings. */

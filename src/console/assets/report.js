@@ -22,7 +22,7 @@ export function lossFigures(report) {
   return figures(
     { label: "Records left behind", value: missing(report.missing),
       note: `in ${plural(report.total, "topic")}`, tone: report.missing.at_least > 0 && "warn" },
-    time("Kafka last responded", report.source_heard_ms),
+    time("Source last responded", report.source_heard_ms),
     time("Group offsets as of", report.offsets_copied_ms));
 }
 
@@ -55,7 +55,7 @@ export function failoverCards(mirror, redirect) {
     mirror.protection?.state === "failed-over" && h("div.columns",
       card("Address for clients", {}, h("div.prose", clients(mirror, failover, redirect))),
       card("Next step", {}, h("div.prose", nextStep(mirror, failover)))),
-    card("Failover report", { note: "Counted up to the last contact with Kafka" },
+    card("Failover report", { note: "Counted up to the last contact with the source" },
       lossFigures(failover.report), lossDetails(failover.report, failover.warnings)),
   ]);
 }
@@ -74,10 +74,10 @@ function copyable(text, label) {
 function clients(mirror, { bootstrap_port, listeners }, redirect) {
   if (mirror.port_leads_to === "destination" && bootstrap_port) {
     return [
-      h("p", "Clients that connect to the standby's bootstrap port are now sent to the " +
-        "standby. They keep their ", h("code", "bootstrap.servers"), ":"),
+      h("p", "Clients that connect to the mirror's bootstrap port are now sent to the " +
+        "destination. They keep their ", h("code", "bootstrap.servers"), ":"),
       copyable(bootstrap_port, "the address"),
-      h("p.note", "Restart clients that are still connected to Kafka. To learn which " +
+      h("p.note", "Restart clients that are still connected to the source. To learn which " +
         "clients move without a restart, run ", h("code", "heliograph guide clients")),
     ];
   }
@@ -88,17 +88,17 @@ function clients(mirror, { bootstrap_port, listeners }, redirect) {
       h("p.note", name === protocol ? `Listener ${name}` : `Listener ${name} (${protocol})`),
     ]),
     mirror.port_leads_to === "source" && h("div.actions",
-      h("p.toned.warn", "Clients that connect to the standby's bootstrap port are " +
-        "still sent to Kafka."), redirect),
+      h("p.toned.warn", "Clients that connect to the mirror's bootstrap port are " +
+        "still sent to the source."), redirect),
   ];
 }
 
 function nextStep(mirror, { source_can_mirror }) {
   return [
-    h("p", "To return to Kafka once it works, run:"),
+    h("p", "To return to the source once it works, run:"),
     standbyCommand(mirror, "failback"),
     h("p.note", "Do not delete this mirror. The failback needs the offsets that it stores."),
-    source_can_mirror && h("p.note", "The source could also mirror the standby. See ",
+    source_can_mirror && h("p.note", "The source could also mirror the destination. See ",
       h("code", "heliograph guide kafka-mirrors")),
   ];
 }

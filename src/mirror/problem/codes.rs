@@ -64,7 +64,7 @@ codes! {
         SyncSuspended = "sync-suspended",
         LossNotRuledOut = "loss-not-ruled-out",
 
-        // The standby's brokers.
+        // The destination's brokers.
         /// `nodes` do not respond, and `needed` of them must return.
         QuorumLost { nodes: List<i32>, needed: usize } = "quorum-lost",
         NoController = "no-controller",

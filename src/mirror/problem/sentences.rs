@@ -15,10 +15,17 @@ pub struct Clusters {
 }
 
 impl Clusters {
-    /// The words of brokers and of `kafka-mirrors`.
-    pub const MIRROR: Clusters = Clusters { source: "the source", destination: "this cluster" };
+    /// The words of KIP-1279, for brokers, `kafka-mirrors` and the console.
+    pub const MIRROR: Clusters = Clusters { source: "the source", destination: "the destination" };
     /// The words of the `standby` commands.
     pub const STANDBY: Clusters = Clusters { source: "Kafka", destination: "the standby" };
+
+    /// Completes a sentence whose only placeholders are those for the clusters, such as
+    /// `{Source}`.
+    #[must_use]
+    pub fn fill(self, template: &str) -> String {
+        fill(template, &[], Style::new(self))
+    }
 }
 
 /// How a value is shown.

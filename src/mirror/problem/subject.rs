@@ -42,7 +42,7 @@ impl Subject {
             Subject::Acls => "ACLs",
             Subject::Quotas => "Quotas",
             Subject::Transactions => "Transactions",
-            Subject::Standby => "Standby",
+            Subject::Standby => "Mirror",
             Subject::Note => "Note",
         }
     }

@@ -25,7 +25,7 @@ pub enum TopicError {
     OpenAtDestination(client::Error),
     #[error("at the source: cannot read cleanup.policy: {0}")]
     PolicyAtSource(client::Error),
-    #[error("on this cluster: cannot read cleanup.policy: {0}")]
+    #[error("on the destination: cannot read cleanup.policy: {0}")]
     PolicyAtDestination(client::Error),
     #[error(transparent)]
     OtherTopic(#[from] OtherTopic),

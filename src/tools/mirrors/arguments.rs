@@ -8,36 +8,35 @@ use clap::Args;
 const SHORT_EXAMPLES: &str = "\
 Examples:
   heliograph kafka-mirrors --bootstrap-server localhost:9092 \\
-      --create --mirror standby --mirror-config source.properties
+      --create --mirror my-mirror --mirror-config source.properties
   heliograph kafka-mirrors --bootstrap-server localhost:9092 \\
-      --start --mirror standby --topics 'orders,payments-.*'
+      --start --mirror my-mirror --topics 'orders,payments-.*'
 
 These are the options of KIP-1279. --help adds Heliograph's own, and the exit
-codes. For disaster recovery, `heliograph standby` is simpler and safer.";
+codes.";
 
 const EXAMPLES: &str = "\
 Examples:
   heliograph kafka-mirrors --bootstrap-server localhost:9092 \\
-      --create --mirror standby --mirror-config source.properties
+      --create --mirror my-mirror --mirror-config source.properties
   heliograph kafka-mirrors --bootstrap-server localhost:9092 \\
-      --start --mirror standby --topics 'orders,payments-.*' --wait
+      --start --mirror my-mirror --topics 'orders,payments-.*' --wait
   heliograph kafka-mirrors --bootstrap-server localhost:9092 \\
-      --start --mirror standby --topics clicks --from 1h --dry-run
+      --start --mirror my-mirror --topics clicks --from 1h --dry-run
   heliograph kafka-mirrors --bootstrap-server localhost:9092 \\
-      --describe --mirror standby --watch
+      --describe --mirror my-mirror --watch
   heliograph kafka-mirrors --bootstrap-server localhost:9092 \\
-      --stop --mirror standby --topics orders --wait
+      --stop --mirror my-mirror --topics orders --wait
   heliograph kafka-mirrors --bootstrap-server localhost:9092 \\
-      --stop --mirror standby --topics '.*' --drain --timeout 10m
+      --stop --mirror my-mirror --topics '.*' --drain --timeout 10m
   heliograph kafka-mirrors --bootstrap-server localhost:9092 \\
-      --start --mirror standby --topics orders \\
+      --start --mirror my-mirror --topics orders \\
       --discard-local-records --export orders.jsonl
   heliograph kafka-mirrors --bootstrap-server localhost:9092 \\
-      --verify --mirror standby --mirror-config source.properties
+      --verify --mirror my-mirror --mirror-config source.properties
 
 A mirror copies topics from a source cluster to a destination cluster.
-source.properties needs at least bootstrap.servers, the source's addresses. For
-disaster recovery, `heliograph standby` is simpler and safer than this tool.
+source.properties needs at least bootstrap.servers, the source's addresses.
 
 Selecting topics:
 Patterns are Java regular expressions without look-around or back-references.

@@ -134,12 +134,13 @@ fn start_line(preview: &TopicPreview, exists: bool, discard: bool) -> Result<Str
             Ok(format!("Topic {topic} would be created and mirrored{size}."))
         }
         None if preview.records_to_truncate == Count::Unknown => Ok(format!(
-            "Topic {topic} already exists on this cluster, and would be mirrored. It is not known \
-             yet whether the topic has records that the source lacks. If it does, mirroring it \
-             requires --discard-local-records, which deletes those records from this cluster."
+            "Topic {topic} already exists on the destination, and would be mirrored. It is not \
+             known yet whether the topic has records that the source lacks. If it does, mirroring \
+             it requires --discard-local-records, which deletes those records from the \
+             destination."
         )),
         None => Ok(format!(
-            "Topic {topic} already exists on this cluster, and would be mirrored without being \
+            "Topic {topic} already exists on the destination, and would be mirrored without being \
              truncated."
         )),
     }

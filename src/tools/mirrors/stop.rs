@@ -70,7 +70,7 @@ fn show_drain(progress: DrainProgress) {
         }
         DrainProgress::Forwards => {
             eprintln!(
-                "Clients of this cluster can keep running: the mirror is set to forward their \
+                "Clients of the destination can keep running: the mirror is set to forward their \
                  writes to the source."
             );
         }

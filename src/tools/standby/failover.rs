@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::wait::Wait;
+use mirror::problem::Clusters;
 use operations::admin::MirrorAdmin;
 use operations::check::{Finding, Subject, Verdict};
 use operations::notice::Notice;
@@ -89,7 +90,7 @@ async fn fail_over(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
     if is_blocked {
         show_problems(dialog, connection, Finding::is_missing_coordinator).await;
     }
-    dialog.confirm(&question(&standby, &connection.servers)).await?;
+    dialog.confirm(&question(&standby, &connection.servers, Clusters::STANDBY)).await?;
     let stopped = Box::pin(stop_all(dialog, connection, &standby)).await?;
     Box::pin(conclude(dialog, connection, &standby, &stopped)).await
 }
@@ -128,8 +129,8 @@ fn show_assessment(dialog: &Dialog, standby: &Standby, assessment: &Assessment) 
     if let Some(report) = assessment.report() {
         dialog.set("report", report.json());
     }
-    dialog.say(wording::failover::headline(assessment));
-    dialog.say_all(wording::failover::forecast(standby, assessment));
+    dialog.say(&wording::failover::headline(assessment, Clusters::STANDBY));
+    dialog.say_all(wording::failover::forecast(standby, assessment, Clusters::STANDBY));
 }
 
 /// Finishes a stop that an earlier run has requested.
@@ -238,9 +239,10 @@ pub(super) async fn conclude(
         return Err(Halt::failed(&[errors, advice]));
     }
     dialog.set("verdict", Verdict::FailedOver.name());
-    let next_step = wording::failover::next_step(standby, report, &connection.servers);
+    let next_step =
+        wording::failover::next_step(standby, report, &connection.servers, Clusters::STANDBY);
     dialog.say(&format!("\nFAILED OVER. {next_step}"));
-    dialog.say_all(wording::failover::precautions(standby, report));
+    dialog.say_all(wording::failover::precautions(standby, report, Clusters::STANDBY));
     show_deleted_topics(dialog, connection, standby);
     // The other problems would be fixed on Kafka, or by copying more.
     let is_local = |problem: &Finding| matches!(problem.subject, Subject::Logins | Subject::Disks);
@@ -256,7 +258,7 @@ pub(super) async fn conclude(
 fn show_deleted_topics(dialog: &Dialog, connection: &Connection, standby: &Standby) {
     let Some(first) = standby.deleted_topics.first() else { return };
     dialog.set("readOnlyTopics", Vec::from_iter(standby.deleted_topics.iter().cloned()));
-    dialog.say_all(wording::failover::deleted_topics(standby));
+    dialog.say_all(wording::failover::deleted_topics(standby, Clusters::STANDBY));
     let stop = Command::new(Side::Standby, "kafka-mirrors --stop")
         .with("--mirror", &connection.mirror)
         .with("--topics", first);

@@ -176,7 +176,7 @@ impl Status<'_> {
         let Readiness { checked_ms, age_ms, protection, .. } = &self.readiness;
         let now_ms = checked_ms.zip(*age_ms).map(|(checked_ms, age_ms)| checked_ms + age_ms);
         let now_ms = now_ms.unwrap_or_else(|| self.paste.connection.machine.now().0);
-        summary.extend(wording::check::headline(protection, now_ms));
+        summary.extend(wording::check::headline(protection, now_ms, Clusters::STANDBY));
         // As a warning, it could be left out for lack of space.
         if self.readiness.lacks_source_controllers() {
             summary.push("Kafka's controllers do not respond.".to_owned());
@@ -371,7 +371,7 @@ impl Status<'_> {
 
     fn next_step_in_outage(&self) -> String {
         let command = |arguments| self.paste.connection.command(arguments);
-        let mut lines = vec![wording::check::prospect(&self.readiness).to_owned()];
+        let mut lines = vec![wording::check::prospect(&self.readiness, Clusters::STANDBY)];
         if let Some(Problem::PartitionsUnavailable { count, total, causes, .. }) =
             &self.readiness.protection.reason
         {

@@ -4,6 +4,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mirror::problem::Clusters;
 use operations::notice::Notice;
 use operations::outcome::OperationError;
 use operations::stop::{self, drain::DrainProgress};
@@ -72,8 +73,10 @@ async fn switch_over(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
         return Box::pin(failover::conclude(dialog, connection, &standby, &stopped)).await;
     }
     Box::pin(refuse_unless_ready(dialog, connection, arguments.force)).await?;
-    dialog.say(&wording::switchover::plan(arguments.timeout));
-    dialog.confirm(&wording::failover::question(&standby, &connection.servers)).await?;
+    dialog.say(&wording::switchover::plan(arguments.timeout, Clusters::STANDBY));
+    dialog
+        .confirm(&wording::failover::question(&standby, &connection.servers, Clusters::STANDBY))
+        .await?;
     let draining = dialog.cancellable(interruptible(arguments.timeout, show_drain));
     let stopping = dialog.cancellable(with_progress("Stopping", Duration::MAX));
     let request = standby.stop_request();
@@ -84,7 +87,8 @@ async fn switch_over(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
         let mut lines = vec![dialog.record_errors(&failures)];
         lines.extend(exclusion_lines(connection, &stopped.outcome.failures).await);
         lines.push(format!(
-            "{ABANDONED} To move without waiting, and lose what was not copied, run:\n{}",
+            "{} To move without waiting, and lose what was not copied, run:\n{}",
+            Clusters::STANDBY.fill(ABANDONED),
             connection.command("failover --force")
         ));
         return Err(Halt::failed(&lines));
@@ -124,12 +128,12 @@ async fn refuse_unless_ready(
 fn show_drain(progress: DrainProgress) {
     let lines = match progress {
         DrainProgress::Began => vec![
-            format!("{STOP_APPLICATIONS}, or cancel with Ctrl-C."),
+            format!("{}, or cancel with Ctrl-C.", Clusters::STANDBY.fill(STOP_APPLICATIONS)),
             CANCEL_TO_EXCLUDE.to_owned(),
         ],
-        DrainProgress::Forwards => vec![FORWARDING.to_owned()],
+        DrainProgress::Forwards => vec![Clusters::STANDBY.fill(FORWARDING)],
         DrainProgress::WaitingFor(active) => {
-            wording::line::texts(&wording::switchover::waiting_for(&active))
+            wording::line::texts(&wording::switchover::waiting_for(&active, Clusters::STANDBY))
         }
     };
     for line in lines {

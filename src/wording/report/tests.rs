@@ -52,7 +52,7 @@ fn report_with(row: PartitionRow, source: &Observation, found: StopRemovals) -> 
     let notices = [details(&report), loss_warnings(&report), warnings(&report)].concat();
     let for_standby = printed(&notices, Clusters::STANDBY).concat();
     assert!(
-        !for_standby.contains("source") && !for_standby.contains("this cluster"),
+        !for_standby.contains("source") && !for_standby.contains("destination"),
         "{for_standby}"
     );
     (lost, printed(&notices, Clusters::MIRROR).join("\n"))
@@ -146,7 +146,7 @@ fn incomplete_first_copy_is_a_warning_but_a_local_log_is_not() {
         row.stop.last_mirror_epoch = None;
     });
     let (lost, text) = report(unfetched.clone(), &Observation::default());
-    assert!(lost == "?" && text.contains("is empty on the standby"), "{text}");
+    assert!(lost == "?" && text.contains("is empty on the destination"), "{text}");
     let (_, text) =
         report(stopped(7).with(|row| row.destination.copy_incomplete = true), &source(&[100]));
     assert!(text.contains("before its first copy was complete"), "{text}");
@@ -173,7 +173,7 @@ fn truncated_and_deleted_records_are_named() {
     });
     let (_, text) = report(row, &source(&[100]));
     assert!(text.contains("truncated 50 records"), "{text}");
-    assert!(text.contains("older records that were deleted on the standby"), "{text}");
+    assert!(text.contains("older records that were deleted on the destination"), "{text}");
     let (_, text) = report(stopped(0), &source(&[100]));
     assert!(!text.contains("truncated") && !text.contains("older"), "{text}");
 }

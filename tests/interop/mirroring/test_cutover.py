@@ -228,12 +228,12 @@ def test_drain_waits_for_members_that_block_the_offset_sync(source, destination,
             read(at_source, [], at_source.assignment)
             commit(at_source, topic, 90)
         with mirrored.draining(tmp_path) as drain:
-            drain.wait_output(f"members on this cluster have left or timed out: {topic}")
+            drain.wait_output(f"members on the destination have left or timed out: {topic}")
             notes = str(mirrored.json("--stop", "--dry-run")["notes"])
-            assert f"groups that had members on the standby: {topic}" in notes
+            assert f"groups that had members on the destination: {topic}" in notes
             at_destination.close()
             assert drain.child.wait(60) == 0, drain.tail()
-    assert "had members on the standby" not in drain.tail()
+    assert "had members on the destination" not in drain.tail()
     with member(destination, topic, **manual) as at_destination:
         assert at_destination.committed([TopicPartition(topic, 0)], 30)[0].offset == 90
 
@@ -250,7 +250,7 @@ def test_drain_sees_consumer_groups_of_heliograph(single, destination, unique, t
         with mirrored.draining(tmp_path) as drain:
             drain.wait_output(f"groups with members: {topic}")
             at_source.close()
-            drain.wait_output(f"members on this cluster have left or timed out: {topic}")
+            drain.wait_output(f"members on the destination have left or timed out: {topic}")
             at_destination.close()
             assert drain.child.wait(60) == 0, drain.tail()
     with member(destination, topic, **settings) as at_destination:
@@ -369,7 +369,7 @@ def test_drain_after_a_drill_copies_settings_and_names_what_the_drill_left(
     done = cli.run("--stop", "--drain", *mirrored.selection)
     warnings = " ".join(done.stderr.split())
     assert done.returncode == 0 and f"they will skip records: {topic}" in warnings, done
-    assert "older records that were deleted on the standby" in warnings, done
+    assert "older records that were deleted on the destination" in warnings, done
     harness.eventually(lambda: retention(destination) == "-1")
 
 

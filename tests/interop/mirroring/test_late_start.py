@@ -121,6 +121,6 @@ def test_start_of_an_existing_topic_warns_if_the_source_keeps_less(source, synce
     cli.must("--stop", "--mirror", "late", "--topics", topic, "--wait")
     assert "keeps less" not in start(cli, topic, "earliest", "--dry-run").stderr
     alter(synced, topic, retention_ms="-1")
-    warning = ("The source keeps less data: retention.ms is -1 on this cluster, "
+    warning = ("The source keeps less data: retention.ms is -1 on the destination, "
                "3600000 at the source.")
     harness.eventually(lambda: warning in start(cli, topic, "earliest", "--dry-run").stderr)

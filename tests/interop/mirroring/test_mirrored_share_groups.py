@@ -66,7 +66,7 @@ def test_group_without_a_start_offset_keeps_its_backlog_and_differences_are_name
         harness.eventually(is_named)
     done = trip.cli.run(*trip.selection(), "--stop", *DRAIN)
     summary = " ".join((done.stdout + done.stderr).split())
-    difference = "share.isolation.level is read_uncommitted on this cluster"
+    difference = "share.isolation.level is read_uncommitted on the destination"
     assert f"{on_standby.name}: {difference}" in summary
     with on_standby.member():
         harness.eventually(lambda: on_standby.fetch() or on_standby.start() >= 0)

@@ -24,7 +24,8 @@ class Reader(guides.Shell):
         super().__init__(directory)
         port = harness.free_ports(3)[0]
         self.standby = f"127.0.0.1:{port}"
-        text = guides.confirmed(guides.page(page)).replace("standby:9092", self.standby)
+        text = guides.confirmed(guides.page(page))
+        text = re.sub("(standby|destination):9092", self.standby, text)
         self.text = re.sub("orders|billing", name, re.sub("(kafka|source):9092", source, text))
         self.run(f"""source={source} standby={self.standby}
             produce() {{ heliograph kafka-console-producer --bootstrap-server $1 --topic {name}; }}

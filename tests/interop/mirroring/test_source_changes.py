@@ -155,7 +155,7 @@ def test_wiped_source_does_not_empty_the_copy(destination, unique):
         def has_diverged():
             row, = cli.rows(mirror, topic)
             assert row["state"] == "FAILED", row
-            assert " 100 records exist only on this cluster" in row["reason"]["text"], row
+            assert " 100 records exist only on the destination" in row["reason"]["text"], row
             return True
         harness.eventually(has_diverged, 60, "the divergence")
         cli.stop(mirror, topic)

@@ -58,7 +58,7 @@ def test_defaults_of_the_source_are_copied_or_named(kafka, single, unique):
     cli = mirror(kafka, single, topic)
     assert setting(single, topic, "compression.type") == "zstd"
     assert findings(cli, topic) == {
-        "warning": f"{topic} (segment.bytes is 1073741824 on this cluster, "
+        "warning": f"{topic} (segment.bytes is 1073741824 on the destination, "
                    "536870912 at the source)"}
     assert_takes_future_records(cli, single, topic)
 
@@ -71,10 +71,11 @@ def test_only_the_source_judges_forwarded_writes_and_stricter_rules_block(kafka,
     assert [write(single, topic, days_ahead=2), write(single, topic, size=2000),
             write(single, topic, size=9000)] == [0, 0, MESSAGE_TOO_LARGE]
     found = findings(cli, topic)
-    assert found["blocker"] == (f"{topic} (max.message.bytes is 1000 on this cluster, "
+    assert found["blocker"] == (f"{topic} (max.message.bytes is 1000 on the destination, "
                                 "5000 at the source; "
-                                f"{AFTER} is 3600000 on this cluster, {UNLIMITED} at the source)")
-    assert "unclean.leader.election.enable is false on this cluster" in found["warning"]
+                                f"{AFTER} is 3600000 on the destination, "
+                                f"{UNLIMITED} at the source)")
+    assert "unclean.leader.election.enable is false on the destination" in found["warning"]
     assert "min.insync.replicas" not in found["warning"]
     cli.stop(topic, topic)
     assert write(single, topic, days_ahead=2) == INVALID_TIMESTAMP
@@ -84,7 +85,7 @@ def test_only_the_source_judges_forwarded_writes_and_stricter_rules_block(kafka,
 def test_append_time_at_the_source_blocks_until_it_is_set_locally(source, single, unique):
     topic = unique("stamped")
     cli = mirror(source, single, topic, **{"message.timestamp.type": "LogAppendTime"})
-    assert ("message.timestamp.type is CreateTime on this cluster"
+    assert ("message.timestamp.type is CreateTime on the destination"
             in findings(cli, topic)["blocker"])
     alter(single, topic, message_timestamp_type="LogAppendTime")
     assert_takes_future_records(cli, single, topic)

@@ -67,11 +67,11 @@ def test_locally_written_copy_fails_verification(source, destination, cli, uniqu
     rows, below = verify(cli, source, "verified", topic, DIFFERENT)
     assert rows == {0: ["DIFFERENT", "0-99", "-", "0"]}
     assert (f"{topic}-0 differs from offset 100 on: offsets 100 to 101 exist only "
-            "on this cluster") in below[0]
+            "on the destination") in below[0]
     produce(source, topic, 50, first=100)
     rows, below = verify(cli, source, "verified", topic, DIFFERENT)
     assert rows == {0: ["DIFFERENT", "0-99", "-", "0"]}
-    assert "only on this cluster it is a control record" in below[0], below
+    assert "only on the destination it is a control record" in below[0], below
     assert below[0].endswith("(mirroring stopped after offset 99)"), below
 
 

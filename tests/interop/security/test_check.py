@@ -84,13 +84,14 @@ def test_check_finds_what_a_secured_kafka_has_and_outlives_it():
         warnings = {
             "topics": ["wages"], "groups": ["audit"], "transactions": ["till"],
             "settings":
-                ["orders (message.timestamp.type is CreateTime on this cluster, "
+                ["orders (message.timestamp.type is CreateTime on the destination, "
                  "LogAppendTime at the source)"],
             "standby": ["mirror.deletion.delay.ms"]}
         wait_for(admin, "warning", quotas=["producer_byte_rate of user shop"], **warnings)
         text = status(admin).stdout
         assert text.startswith("NOT READY") and "\n2. " in text and "\n3. " not in text, text
-        assert "in to the standby: shop" in mirrors(admin, "--stop --topics .* --dry-run").stderr
+        preview = mirrors(admin, "--stop --topics .* --dry-run")
+        assert "in to the destination: shop" in preview.stderr
 
         denied = status(viewer)
         assert denied.returncode == 1 and "MIRROR_AUTHORIZATION_FAILED" in denied.stderr, denied
@@ -115,8 +116,8 @@ def test_check_finds_what_a_secured_kafka_has_and_outlives_it():
         standby.kill()
         standby.restart()
         preview = mirrors(admin, "--stop --topics .* --dry-run")
-        assert preview.returncode == 0 and "in to the standby: late" in preview.stderr, preview
-        assert "The standby was last compared with the source " in preview.stderr
+        assert preview.returncode == 0 and "in to the destination: late" in preview.stderr, preview
+        assert "The destination was last compared with the source " in preview.stderr
         assert "The standby was last compared with Kafka " in status(admin).stdout
         harness.eventually(lambda: "heliograph standby failover" in status(admin).stdout, 60)
         admin.run(f"{USER} late {PASSWORD}")

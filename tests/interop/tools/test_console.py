@@ -260,7 +260,7 @@ def test_mirror_is_paused_resumed_and_failed_over_after_its_dry_run(cluster, pag
         expect(row(page, "copied")).to_contain_text("Mirroring")
         expect(link(page.get_by_label("Views"), "Mirrors")).to_contain_text(READY)
         expect(card(page, "Could we fail over now?")).to_contain_text("mirror.deletion.delay.ms")
-        expect(card(page, "Could we fail over now?")).to_contain_text("Compared with Kafka")
+        expect(card(page, "Could we fail over now?")).to_contain_text("Compared with the source")
 
         button(page, "Pause").click()
         expect(row(page, "copied")).to_contain_text("Paused")
@@ -273,19 +273,19 @@ def test_mirror_is_paused_resumed_and_failed_over_after_its_dry_run(cluster, pag
         link(page, "Cluster").click()
         expect(page.get_by_text("Healthy")).to_be_visible()
 
-    expect(card(page, "State of the mirrors")).to_contain_text("Kafka is down")
-    expect(link(page, "Mirrors")).to_contain_text("KAFKA UNAVAILABLE")
+    expect(card(page, "State of the mirrors")).to_contain_text("The source is down")
+    expect(link(page, "Mirrors")).to_contain_text("SOURCE UNAVAILABLE")
     expect(page.get_by_text("Healthy")).to_have_count(0)
     card(page, "State of the mirrors").get_by_role("link").click()
-    expect(page.get_by_role("group", name="Kafka")).to_contain_text("Unavailable")
+    expect(page.get_by_role("group", name="Source")).to_contain_text("Unavailable")
     expect(card(page, "Overview")).to_contain_text("heliograph guide kafka-is-down")
     button(page, "Switch over…").click()
     dialog = page.get_by_role("dialog")
     expect(first_statement(dialog)).to_contain_text("a switchover cannot finish")
     button(dialog, "Fail over instead…").click()
-    expect(first_statement(dialog)).to_have_text("The standby cannot read from Kafka.")
-    expect(dialog).to_contain_text("The standby lacks any later records")
-    expect(card(dialog, "Will applications work on the standby?")).to_contain_text("forgotten")
+    expect(first_statement(dialog)).to_have_text("The destination cannot read from the source.")
+    expect(dialog).to_contain_text("The destination lacks any later records")
+    expect(card(dialog, "Will applications work on the destination?")).to_contain_text("forgotten")
     assert_fits(page)
     # The dry run changed nothing, and does not count for long.
     assert produce(cluster, "copied", {"value": "too early"}, retries=0) != []
@@ -295,8 +295,8 @@ def test_mirror_is_paused_resumed_and_failed_over_after_its_dry_run(cluster, pag
     expect(dialog).to_contain_text("The dry run was out of date.")
     button(dialog, "Fail over").click()
     expect(dialog).to_contain_text(
-        "Clients that connect to the standby's bootstrap port are now sent to the standby, "
-        "not to Kafka.")
+        "Clients that connect to the destination's bootstrap port are now sent to the "
+        "destination, not to the source.")
     button(dialog, "Continue").click()
     expect(row(page, "copied")).to_contain_text("Stopped")
     assert produce(cluster, "copied", {"value": "after"}) == []
@@ -357,7 +357,7 @@ def test_auditor_sees_a_failover_by_the_tool_after_a_restart_but_has_no_controls
         card(page, "State of the mirrors").get_by_role("link").click()
         button(page, "Redirect clients…").click()
         button(page, "Redirect").click()
-        expect(clients).to_contain_text("now sent to the standby")
+        expect(clients).to_contain_text("now sent to the destination")
 
 
 def test_working_kafka_leads_to_a_switchover_that_waits_and_survives_a_reload(cluster, page):
@@ -376,11 +376,12 @@ def test_working_kafka_leads_to_a_switchover_that_waits_and_survives_a_reload(cl
         expect(card(page, "Overview")).to_contain_text(READY)
         button(page, "Fail over…").click()
         dialog = page.get_by_role("dialog")
-        expect(first_statement(dialog)).to_contain_text("Kafka still works")
+        expect(first_statement(dialog)).to_contain_text("The source still works")
         expect(button(dialog, "Fail over")).to_be_disabled()
         button(dialog, "Switch over instead…").click()
         button(dialog, "Switch over").click()
-        expect(first_statement(dialog)).to_have_text("Stop the applications that use Kafka now.")
+        expect(first_statement(dialog)).to_have_text(
+            "Stop the applications that use the source now.")
 
         page.reload()
         button(page, "Show progress").click()
@@ -437,7 +438,7 @@ def test_forced_failover_is_undone_by_the_failback_that_the_page_shows(source, u
         page.goto(standby.http)
         expect_verdict_on_every_view(page, "READY")
         button(page, "Fail over…").click()
-        page.get_by_label("Fail over even though Kafka still works").check()
+        page.get_by_label("Fail over even though the source still works").check()
         button(page, "Fail over").click()
         button(page, "Continue").click()
         expect_verdict_on_every_view(page, "FAILED OVER")

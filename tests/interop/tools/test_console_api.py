@@ -302,13 +302,14 @@ def test_a_mirror_is_paused_resumed_and_failed_over(cluster, console, processes)
     assert move("switchover", force=True)["ok"]
     console.until("mirrors", lambda it: "PAUSED" in str(it["mirrors"][0]["switchover"]["lines"]))
     move("cancel-switchover")
-    console.until("mirrors", lambda it: "Kafka is still in charge" in str(it))
+    console.until("mirrors", lambda it: "The source is still in charge" in str(it))
     assert change("resume")["ok"] and not change("resume", "other.*")["ok"]
     reach("MIRRORING")
     console.until("mirrors", lambda it: it["mirrors"][0]["protection"]["state"] == "ready")
     refusal = move("failover")
     of_tool = servers.run("standby", "failover", "--yes", "--on", cluster.bootstrap)
-    assert refusal["needs_force"] and refusal["headline"] in of_tool.stdout + of_tool.stderr
+    assert refusal["needs_force"] and refusal["headline"].startswith("The source still works")
+    assert refusal["headline"].replace("The source", "Kafka") in of_tool.stdout + of_tool.stderr
     assert move("failover", force=True)["report"]["total"] == 1
     stopped = reach("STOPPED")
     assert (stopped["lag"], stopped["problems"], stopped["switchover"]) == (None, [], None)

@@ -116,8 +116,11 @@ def table_of_problems():
     tables = sorted(harness.ROOT.glob("src/**/sentences.txt"))
     table = "".join(file.read_text() for file in tables).replace("\n    ", " ")
     table = "\n".join(re.findall(r"(?m)^  (?:text|advice): (.*)", table)).replace("{hint}", "")
-    table = table.replace("{source}", "the source").replace("{destination}", "this cluster")
-    table = table.replace("{Source}", "The source").replace("{Destination}", "This cluster")
+    # The standby commands have their own words for the two clusters.
+    words = ("the source", "the destination"), ("Kafka", "the standby")
+    table = "\n".join(re.sub(r"\{[Dd]estination\}", destination,
+                             re.sub(r"\{[Ss]ource\}", source, table))
+                      for source, destination in words)
     return "\n".join(re.sub(r"\{\w+[|?](.*?)\|(.*?)\}", form, table) for form in (r"\1", r"\2"))
 
 

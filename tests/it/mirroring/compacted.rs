@@ -256,7 +256,7 @@ async fn source_restored_from_a_backup_fails_the_mirror_without_truncation() {
         assert_eq!(copy.resume("t").await, 0);
         let row = copy.wait_for_mirror_state("t", 0, "FAILED").await;
         let cause = "the source's log diverges at offset 6, as after a power loss, a restore or \
-                     an unclean election there, and 2 records exist only on this cluster";
+                     an unclean election there, and 2 records exist only on the destination";
         assert!(
             Problem::decode(row.reason.as_ref().unwrap()).to_string().starts_with(cause),
             "{row:?}"

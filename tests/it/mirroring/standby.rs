@@ -206,7 +206,7 @@ async fn retention_defaults_of_the_source_outlast_a_failover(links: LinkMode) {
     assert_eq!(standby.setting("t", "retention.ms").as_deref(), Some("-1"));
     let problems = standby.topic_problems("t").await.concat();
     let expected =
-        "message.timestamp.type is CreateTime on this cluster, LogAppendTime at the source";
+        "message.timestamp.type is CreateTime on the destination, LogAppendTime at the source";
     assert!(problems.ends_with(expected), "{problems}");
     standby.set(TOPIC_CONFIG, "t", "message.timestamp.type", Some("LogAppendTime")).await;
     assert_eq!(standby.topic_problems("t").await.concat(), "");
