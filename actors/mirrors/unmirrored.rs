@@ -64,6 +64,8 @@ pub fn problems(source: &TopicListing, image: &MetadataImage, mirror: &str) -> V
         problems
             .extend(some_of(mirrored).map(|topics| Problem::NewTopicsInOtherMirrors { topics }));
         problems.extend(some_of(ordinary).map(|topics| Problem::NewTopicNamesTaken { topics }));
+        let deleted = deleted_copies(source, image, mirror, &patterns);
+        problems.extend(some_of(deleted).map(|topics| Problem::DeletedCopiesLeftOut { topics }));
     }
     let lacking = image.followed_topics(mirror).filter_map(|topic| {
         let total = source.topics.get(&topic.name)?.partitions;
@@ -76,6 +78,20 @@ pub fn problems(source: &TopicListing, image: &MetadataImage, mirror: &str) -> V
     });
     problems.extend(some_of(lacking).map(|topics| Problem::NewPartitions { topics }));
     problems
+}
+
+/// Topics of the source that match the mirror's patterns, but that it does not discover again
+/// because somebody has deleted their copies.
+fn deleted_copies(
+    source: &TopicListing,
+    image: &MetadataImage,
+    mirror: &str,
+    patterns: &TopicPatterns,
+) -> Vec<String> {
+    let deleted = source.topics.keys().filter(|name| {
+        image.mirrors.listing(mirror, name) == Some(Listing::Excluded) && patterns.matches(name)
+    });
+    deleted.map(ToString::to_string).collect()
 }
 
 /// Local topics whose names the mirror should copy: ordinary ones, perhaps created by a client
@@ -196,12 +212,22 @@ mod tests {
     #[test]
     fn only_topics_and_partitions_selected_by_the_mirror_are_reported() {
         let image = image();
-        let same = listing(&[("orders", 2), ("payments", 9), ("orders-deleted-here", 1)]);
+        let same = listing(&[("orders", 2), ("payments", 9)]);
         assert_eq!(problems(&same, &image, "dr"), []);
         assert_eq!(problems(&same, &image, "no-such-mirror"), []);
         let more = problems(&listing(&[("orders", 5), ("orders-eu", 1)]), &image, "dr");
         assert!(more[0].to_string().ends_with("not mirrored yet: orders-eu"), "{more:?}");
         assert!(more[1].to_string().ends_with("not mirrored yet: orders (2 of 5)"), "{more:?}");
+    }
+
+    #[test]
+    fn deleted_copy_is_reported_until_its_name_is_excluded() {
+        let mut image = image();
+        let source = listing(&[("orders", 2), ("orders-deleted-here", 1)]);
+        let topics = List::complete(["orders-deleted-here".to_owned()]);
+        assert_eq!(problems(&source, &image, "dr"), [Problem::DeletedCopiesLeftOut { topics }]);
+        image.replay(&setting("mirror.topics.exclude", ".*-here")).unwrap();
+        assert_eq!(problems(&source, &image, "dr"), []);
     }
 
     #[test]

@@ -2,24 +2,28 @@
 //! destroy both copies of a topic.
 //!
 //! The controller refuses to delete a topic whose writes are forwarded, because the client would
-//! believe that the source's topic is gone. This broker then queries the source, and repeats the
-//! request with the mirror's authority for the topics that the source no longer has.
+//! believe that the source's topic is gone. This broker refuses to delete a running copy over a
+//! listener where mirrors are not administered, because that would end its mirroring. In both
+//! cases, it then queries the source, and repeats the request with the mirror's authority for the
+//! topics that the source no longer has.
 
 use std::collections::BTreeMap;
 
 use protocol::error_code::ErrorCode;
 use protocol::ids::{TopicId, TopicName};
 use protocol::messages::delete_topics_request::DeleteTopicState;
+use protocol::messages::delete_topics_response::DeletableTopicResult;
 use protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse};
-use raft::{MetadataImage, MirrorName};
+use raft::{MetadataImage, MirrorName, TopicImage};
 
 use super::{forward, refuse};
+use crate::api::mirrors::admin_listener;
 use crate::host::controller_client::{self, Forwarding};
 use crate::host::peers::typed;
 use crate::mirrors::forwarding::source_admin::{QUERY_WAIT, SourceAdmin, until_failover};
 use crate::request::context::RequestContext;
 
-/// A topic that the controller has kept, because its writes are forwarded.
+/// A topic that may be deleted only if its source no longer has it.
 struct KeptTopic {
     name: TopicName,
     id: TopicId,
@@ -29,10 +33,12 @@ struct KeptTopic {
 
 pub(super) async fn delete_topics(
     context: &RequestContext,
-    request: DeleteTopicsRequest,
+    mut request: DeleteTopicsRequest,
 ) -> DeleteTopicsResponse {
     let timeout_ms = request.timeout_ms;
+    let refused = refuse_running_copies(context, &mut request.topics);
     let mut response: DeleteTopicsResponse = forward(context, request).await;
+    response.responses.extend(refused);
     let kept = kept_topics(&context.broker.host.image(), &response);
     for (mirror, topics) in kept {
         let gone = Box::pin(missing_at_source(context, &mirror, topics)).await;
@@ -43,19 +49,58 @@ pub(super) async fn delete_topics(
     response
 }
 
+/// Takes running copies out of a request over a listener where mirrors are not administered.
+fn refuse_running_copies(
+    context: &RequestContext,
+    topics: &mut Vec<DeleteTopicState>,
+) -> Vec<DeletableTopicResult> {
+    let Err(wrong_listener) = admin_listener::check(context) else { return Vec::new() };
+    let image = context.broker.host.image();
+    let copies = topics.extract_if(.., |requested| {
+        let topic = find_topic(&image, requested.name.as_deref(), TopicId(requested.topic_id));
+        topic.is_some_and(|topic| copying_mirror(&image, topic).is_some())
+    });
+    let message = format!(
+        "The topic was not deleted, because a mirror still copies it, and {wrong_listener}"
+    );
+    copies
+        .map(|copy| DeletableTopicResult {
+            name: copy.name,
+            topic_id: copy.topic_id,
+            error_code: ErrorCode::PolicyViolation.code(),
+            error_message: Some(message.clone()),
+        })
+        .collect()
+}
+
+fn find_topic<'a>(
+    image: &'a MetadataImage,
+    name: Option<&str>,
+    id: TopicId,
+) -> Option<&'a TopicImage> {
+    let topic = match name {
+        Some(name) => image.topics.by_name(name),
+        None => image.topics.visible_by_id(id),
+    };
+    topic.map(AsRef::as_ref)
+}
+
+/// The mirror of a topic that is neither stopped nor known to be gone at the source.
+fn copying_mirror<'a>(image: &MetadataImage, topic: &'a TopicImage) -> Option<&'a MirrorName> {
+    let membership = topic.mirror.as_ref()?;
+    (topic.is_read_only() && !image.is_gone_at_source(topic.id)).then_some(&membership.mirror)
+}
+
 fn kept_topics(
     image: &MetadataImage,
     response: &DeleteTopicsResponse,
 ) -> BTreeMap<MirrorName, Vec<KeptTopic>> {
     let mut by_mirror: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for (position, result) in response.responses.iter().enumerate() {
-        let topic = match &result.name {
-            Some(name) => image.topics.by_name(name),
-            None => image.topics.visible_by_id(TopicId(result.topic_id)),
-        };
+        let topic = find_topic(image, result.name.as_deref(), TopicId(result.topic_id));
         if result.error_code == ErrorCode::PolicyViolation.code()
             && let Some(topic) = topic
-            && let Some(mirror) = image.forwarding_mirror(topic)
+            && let Some(mirror) = image.forwarding_mirror(topic).or(copying_mirror(image, topic))
         {
             let kept = KeptTopic { name: topic.name.clone(), id: topic.id, position };
             by_mirror.entry(mirror.clone()).or_default().push(kept);
@@ -75,7 +120,13 @@ async fn missing_at_source(
     let query = async {
         SourceAdmin::of(&broker.host, &broker.mirrors, mirror).await?.missing_topics(names).await
     };
-    match until_failover(&broker.host, mirror, QUERY_WAIT, Box::pin(query)).await {
+    let query = Box::pin(query);
+    let outcome = if broker.host.image().is_forwarding(mirror) {
+        until_failover(&broker.host, mirror, QUERY_WAIT, query).await
+    } else {
+        tokio::time::timeout(QUERY_WAIT, query).await.ok()
+    };
+    match outcome {
         Some(Ok(missing)) => topics.retain(|topic| missing.contains(&topic.name)),
         failure => {
             tracing::debug!(mirror, ?failure, "the source has not confirmed a deletion");

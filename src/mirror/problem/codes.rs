@@ -117,6 +117,7 @@ codes! {
         NewTopics { topics: List<String> } = "new-topics",
         NewTopicsInOtherMirrors { topics: List<Item> } = "new-topics-in-other-mirrors",
         NewTopicNamesTaken { topics: List<String> } = "new-topic-names-taken",
+        DeletedCopiesLeftOut { topics: List<String> } = "deleted-copies-left-out",
         NewPartitions { topics: List<Item> } = "new-partitions",
         TopicsAffected { cause: Box<Problem> } = "topics-affected",
         MoreTopicProblems { count: usize } = "more-topic-problems",
