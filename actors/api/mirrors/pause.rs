@@ -1,17 +1,28 @@
 //! PauseMirrorTopics and ResumeMirrorTopics. The broker that gets the request checks the actual
 //! states; the controller changes the desired ones.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 use mirror::MirroringState;
 use protocol::error_code::MirrorErrorCode;
+use protocol::ids::PartitionIndex;
 use protocol::messages::pause_mirror_topics_response::MirrorTopicResult;
 use protocol::messages::{
     PauseMirrorTopicsRequest, PauseMirrorTopicsResponse, ResumeMirrorTopicsRequest,
     ResumeMirrorTopicsResponse,
 };
 use raft::MirrorDesired;
+use tokio::time::Instant;
 
 use super::{admin, retry, states, wait_for_desired};
 use crate::request::context::RequestContext;
+
+/// How long a pause waits for partitions that are on their way to MIRRORING.
+const START_WAIT: Duration = Duration::from_secs(15);
+
+/// The interval at which it reads their states.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Handles a PauseMirrorTopics request. Only what is being copied can be paused.
 pub async fn pause(
@@ -19,9 +30,7 @@ pub async fn pause(
     mut request: PauseMirrorTopicsRequest,
 ) -> PauseMirrorTopicsResponse {
     let mirror_name = request.mirror_name.clone();
-    let names = request.topics.iter().map(|topic| topic.topic_name.as_str());
-    let unfit =
-        states::unfit(context, &mirror_name, names, MirrorDesired::Active, accepts_pause).await;
+    let unfit = await_mirroring(context, &request).await;
     request.topics.retain(|topic| !unfit.contains_key(&topic.topic_name));
     let decided: PauseMirrorTopicsResponse = admin::forward(context, request).await;
     let mut response = PauseMirrorTopicsResponse { mirror_name, ..decided };
@@ -37,6 +46,26 @@ pub async fn pause(
         response.topics.push(MirrorTopicResult { name, error_code, error_message: Some(message) });
     }
     response
+}
+
+/// Waits for topics that have just been started. Returns those that cannot be paused, each with a
+/// partition and its state.
+async fn await_mirroring(
+    context: &RequestContext,
+    request: &PauseMirrorTopicsRequest,
+) -> BTreeMap<String, (PartitionIndex, MirroringState)> {
+    let mirror = &request.mirror_name;
+    let deadline = Instant::now() + START_WAIT;
+    loop {
+        let names = request.topics.iter().map(|topic| topic.topic_name.as_str());
+        let unfit =
+            states::unfit(context, mirror, names, MirrorDesired::Active, accepts_pause).await;
+        let is_starting = unfit.values().any(|(_, state)| *state != MirroringState::Failed);
+        if !is_starting || Instant::now() >= deadline {
+            return unfit;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
 }
 
 fn accepts_pause(state: MirroringState) -> bool {

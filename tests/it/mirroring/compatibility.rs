@@ -292,6 +292,20 @@ async fn standby_of_a_source_without_describe_acls_warns_and_copies_none() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn pause_right_after_a_start_waits_for_the_partitions() {
+    let (mut source, mut destination) = clusters(1).await;
+    destination.create_mirror(&source.cluster.bootstrap()).await;
+    // So many partitions are still starting when the pause arrives.
+    source.create("wide", 40, 1).await;
+    destination.start_mirroring("wide").await;
+    let paused: PauseMirrorTopicsResponse = destination.call(1, pause("wide")).await;
+    assert_eq!(paused.error_code, 0, "{paused:?}");
+    destination.wait_for_mirror_state("wide", 39, "PAUSED").await;
+    destination.cluster.stop().await;
+    source.cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn stopped_pattern_discovers_no_more_topics() {
     let (mut source, mut destination) = clusters(1).await;
     let servers = destination.cluster.bootstrap();
