@@ -345,5 +345,5 @@ fn current_problems(mut description: Description) -> Vec<String> {
         }
     }
     let warnings = wording::line::printed(&problems::of_stopped(&stopped), Clusters::MIRROR);
-    [problems::all(&description), warnings].concat()
+    problems::all(&description).into_iter().map(|remark| remark.text).chain(warnings).collect()
 }

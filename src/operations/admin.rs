@@ -92,6 +92,14 @@ pub struct TopicOutcome {
     pub was_stopped: bool,
 }
 
+/// How well the mirrors' state is replicated.
+pub struct StateReplication {
+    /// The fewest replicas that a partition of [`STATE_TOPIC`] has; `None` if it has none yet.
+    pub replicas: Option<usize>,
+    /// The number of live brokers.
+    pub brokers: usize,
+}
+
 impl TopicOutcome {
     /// The failure with the name of its topic.
     pub fn refusal(&self) -> Option<Notice> {
@@ -444,11 +452,11 @@ impl MirrorAdmin {
         self.admin.client()
     }
 
-    /// The fewest replicas that a partition of the mirrors' state has; `None` without that topic.
-    pub async fn state_topic_replicas(&self) -> Result<Option<usize>> {
+    pub async fn state_replication(&self) -> Result<StateReplication> {
         let response = self.metadata(Some(&[STATE_TOPIC.to_owned()])).await?;
         let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-        Ok(partitions.map(|partition| partition.replica_nodes.len()).min())
+        let replicas = partitions.map(|partition| partition.replica_nodes.len()).min();
+        Ok(StateReplication { replicas, brokers: response.brokers.len() })
     }
 
     /// Those of the topics that exist here.

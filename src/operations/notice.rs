@@ -113,6 +113,7 @@ codes! {
 
         // The report of a stop.
         SourceAlive { time: String } = "source-alive",
+        SourceLeftRunning = "source-left-running",
         SourceNotChecked { cause: Box<Problem> } = "source-not-checked",
         SourceTooSlow = "source-too-slow",
         SourceStillWritten { topics: Vec<String> } = "source-still-written",
@@ -263,6 +264,8 @@ impl Notice {
                 | Notice::RewindsUnknown { .. }
                 | Notice::RareWrites { .. }
                 | Notice::ApplicationsWroteEarlier { .. }
+                | Notice::RunningTopicsExcluded { .. }
+                | Notice::SourceLeftRunning
                 | Notice::SourceStillWritten { .. }
                 | Notice::TransactionTorn { .. }
                 | Notice::RemovalsUnknown { .. }

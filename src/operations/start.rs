@@ -112,15 +112,21 @@ pub fn is_incomparable(preview: &TopicPreview) -> bool {
 }
 
 /// A note about running topics that the exclude patterns match: the mirror stops them, which makes
-/// them writable here.
-pub async fn to_be_stopped(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> Option<Note> {
-    let excluded = PatternSet::new(request.exclude).ok().filter(|set| !set.is_empty())?;
-    let rows = admin.describe(Some(request.mirror)).await.ok()?;
+/// them writable. Call this before the start, because they may be stopping right after it.
+pub async fn to_be_stopped(
+    admin: &MirrorAdmin,
+    request: &TopicRequest<'_>,
+) -> Result<Option<Note>> {
+    if request.exclude.is_empty() {
+        return Ok(None);
+    }
+    let excluded = PatternSet::new(request.exclude)?;
+    let rows = admin.describe(Some(request.mirror)).await?;
     let running = rows.iter().filter(|row| !row.has_left_source());
     let running: BTreeSet<&str> = running.map(|row| &*row.topic).collect();
     let stopped = running.into_iter().filter(|topic| excluded.matches(topic));
     let stopped = Vec::from_iter(stopped.map(str::to_owned));
-    (!stopped.is_empty()).then_some(Note::RunningTopicsExcluded(stopped))
+    Ok((!stopped.is_empty()).then_some(Note::RunningTopicsExcluded(stopped)))
 }
 
 /// Sums up the response to a start of `topics`.

@@ -7,6 +7,7 @@ use client::text::plural;
 use operations::admin::TopicOutcome;
 use operations::export::{Event, Export, Position, Rollback, StartError, StopFailure, Truncation};
 use operations::rows::PartitionRow;
+use wording::importance::Verbosity;
 
 use crate::progress::{LINE_PERIOD, Progress};
 
@@ -103,18 +104,22 @@ fn rollback_text(rollback: &Rollback) -> String {
 }
 
 /// Shows the progress of an export on standard error.
-#[derive(Default)]
 pub struct View {
+    verbosity: Verbosity,
     partitions: i64,
     bar: Option<Progress>,
 }
 
 impl View {
+    pub fn new(verbosity: Verbosity) -> View {
+        View { verbosity, partitions: 0, bar: None }
+    }
+
     pub fn show(&mut self, event: Event<'_>) {
         match event {
             Event::Began { partitions } => {
                 self.partitions = i64::try_from(partitions).unwrap_or(i64::MAX);
-                self.bar = Some(Progress::new("saved", LINE_PERIOD, |line| eprint!("{line}")));
+                self.bar = Some(Progress::on_stderr("saved", LINE_PERIOD, self.verbosity));
             }
             Event::Searching(position) => self.update("looking for transactions in", position),
             Event::Saving { position, records } => {

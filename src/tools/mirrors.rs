@@ -1,9 +1,14 @@
 //! `heliograph kafka-mirrors`: creates mirrors and manages their topics, with the options, texts
 //! and columns of KIP-1279. The operations themselves are in `operations`.
+//!
+//! Results go to standard output. Notes go to standard error, and [`wording::importance`] decides
+//! which of them need `--verbose`.
 
 mod arguments;
+mod describe;
 mod dry_run;
 mod export;
+mod findings;
 mod list;
 mod plan;
 mod printout;
@@ -25,15 +30,15 @@ use operations::admin::MirrorAdmin;
 use operations::request::{LocalRecordsPolicy, TopicRequest};
 use operations::selection::Filter;
 use operations::{bootstrap, pause, resume, start};
+use wording::importance::Verbosity;
 use wording::notes::Mode;
 use wording::text::printable;
-use wording::{problems, syncs};
 
 pub use self::arguments::Arguments;
 use self::plan::{Action, Plan, StartMode, UsageError};
 use self::printout::{Messages, Printout, success};
 use crate::interrupt::{Interrupt, without_signals};
-use crate::layout::{fit, paragraph};
+use crate::layout::fit;
 use crate::{cluster, terminal_width};
 
 /// The exit code if `--verify` finds a difference.
@@ -45,17 +50,20 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         Ok(plan) => plan,
         Err(refusal) => return refuse(&refusal),
     };
+    let verbosity = arguments.verbosity();
     match cluster::block_on(connect_and_perform(arguments, &plan)) {
         // The JSON of --describe is the array that KIP-1279 defines.
-        Ok(outcome) if arguments.json && !arguments.describe => report(&outcome.into_json()),
-        Ok(outcome) => report(&outcome),
+        Ok(outcome) if arguments.json && !arguments.describe => {
+            report(&outcome.into_json(), verbosity)
+        }
+        Ok(outcome) => report(&outcome, verbosity),
         Err(error) => {
             let message = explain(&error, arguments);
             eprintln!("Error while executing mirror command : {}", printable(&message));
             if arguments.json && !arguments.describe {
                 let failures = Messages::uncoded([message]);
                 let json = Printout { failures, ..Printout::default() }.into_json();
-                report(&success(json.output));
+                report(&success(json.output), verbosity);
             }
             ExitCode::FAILURE
         }
@@ -71,11 +79,11 @@ fn refuse(refusal: &UsageError) -> ExitCode {
     ExitCode::FAILURE
 }
 
-fn report(outcome: &Printout) -> ExitCode {
+fn report(outcome: &Printout, verbosity: Verbosity) -> ExitCode {
     let mut stdout = std::io::stdout().lock();
     let written = stdout.write_all(outcome.output.as_bytes()).and_then(|()| stdout.flush());
     let terminal = terminal_width();
-    for text in outcome.notes.iter().chain(outcome.failures.iter()) {
+    for text in outcome.notes.shown(verbosity).iter().chain(outcome.failures.iter()) {
         eprint!("{}", fit(text, terminal));
     }
     if outcome.differs {
@@ -91,7 +99,10 @@ fn report(outcome: &Printout) -> ExitCode {
 /// no signal handlers.
 pub async fn execute(admin: &MirrorAdmin, arguments: &Arguments) -> Result<ExitCode> {
     Ok(match plan::plan(arguments) {
-        Ok(plan) => report(&without_signals(Box::pin(perform(admin, arguments, &plan))).await?),
+        Ok(plan) => {
+            let printout = without_signals(Box::pin(perform(admin, arguments, &plan))).await?;
+            report(&printout, arguments.verbosity())
+        }
         Err(refusal) => refuse(&refusal),
     })
 }
@@ -104,16 +115,17 @@ async fn connect_and_perform(arguments: &Arguments, plan: &Plan) -> Result<Print
 
 async fn perform(admin: &MirrorAdmin, arguments: &Arguments, plan: &Plan) -> Result<Printout> {
     let redirect_clients = arguments.redirect_clients;
+    let verbosity = arguments.verbosity();
     match &plan.action {
         Action::Create { mirror, config } => create(admin, mirror, config).await,
         Action::Start { mirror, topics, exclude, mode } => {
             let request =
                 TopicRequest { mirror, topics, exclude, redirect_clients, from: arguments.from };
-            Box::pin(start_topics(admin, &request, mode, arguments.wait)).await
+            Box::pin(start_topics(admin, &request, mode, arguments.wait, verbosity)).await
         }
         Action::Stop { mirror, topics, mode } => {
             let request = TopicRequest { redirect_clients, ..TopicRequest::new(mirror, topics) };
-            Box::pin(stop::run(admin, &request, *mode, arguments.json)).await
+            Box::pin(stop::run(admin, &request, *mode, arguments.json, verbosity)).await
         }
         Action::Pause { mirror, topics } => {
             Ok(Printout::new(mirror, pause(admin, mirror, topics).await?))
@@ -135,13 +147,15 @@ async fn perform(admin: &MirrorAdmin, arguments: &Arguments, plan: &Plan) -> Res
                 topics: topics.as_ref(),
                 only_failed: arguments.failed,
             };
-            match arguments.watch {
-                true => Box::pin(watch::run(admin, filter, arguments.json)).await,
-                false => describe(admin, filter, arguments.json).await,
+            if arguments.watch {
+                Box::pin(watch::run(admin, filter, arguments.json, verbosity)).await
+            } else {
+                Box::pin(describe::run(admin, filter, arguments.json)).await
             }
         }
         Action::Verify { mirror, config, topics, rate_mb } => {
-            Box::pin(verify::run(admin, mirror, config, topics, *rate_mb, arguments.complete))
+            let complete = arguments.complete;
+            Box::pin(verify::run(admin, mirror, config, topics, *rate_mb, complete, verbosity))
                 .await
         }
     }
@@ -170,8 +184,12 @@ async fn start_topics(
     request: &TopicRequest<'_>,
     mode: &StartMode,
     waits: bool,
+    verbosity: Verbosity,
 ) -> Result<Printout> {
     let mirror = request.mirror;
+    if !matches!(mode, StartMode::DryRun { .. }) {
+        warn_of_exclusions(admin, request).await?;
+    }
     let mut outcome = match mode {
         StartMode::Keep => {
             Printout::new(mirror, start::run(admin, request, LocalRecordsPolicy::Keep).await?)
@@ -181,7 +199,7 @@ async fn start_topics(
         }
         StartMode::Export(file) => {
             let interrupt = Interrupt::listen(|| {})?;
-            Box::pin(export::start(admin, request, file, interrupt)).await?
+            Box::pin(export::start(admin, request, file, interrupt, verbosity)).await?
         }
         StartMode::DryRun { discard } => return dry_run::start(admin, request, *discard).await,
     };
@@ -193,14 +211,20 @@ async fn start_topics(
         let port_notes = bootstrap::start_notes(admin, request, &started, false).await;
         outcome.notes.add(port_notes);
     }
-    if !outcome.started.is_empty() {
-        let excluded = start::to_be_stopped(admin, request).await;
-        outcome.notes.add(wording::notes::notices(excluded.as_slice(), Mode::Real));
-        if waits {
-            outcome = Box::pin(wait::until_caught_up(admin, mirror, outcome)).await?;
-        }
+    if waits && !outcome.started.is_empty() {
+        outcome = Box::pin(wait::until_caught_up(admin, mirror, outcome, verbosity)).await?;
     }
     Ok(outcome)
+}
+
+/// Names the running topics that `--exclude` stops. It prints at once, because the exclusion can
+/// take effect even if the command then fails or is interrupted.
+async fn warn_of_exclusions(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> Result<()> {
+    let excluded = start::to_be_stopped(admin, request).await?;
+    for line in wording::notes::lines(excluded.as_slice(), Mode::Real, Clusters::MIRROR) {
+        eprint!("{}", fit(&line, terminal_width()));
+    }
+    Ok(())
 }
 
 async fn create(admin: &MirrorAdmin, mirror: &str, config: &Path) -> Result<Printout> {
@@ -213,57 +237,15 @@ async fn create(admin: &MirrorAdmin, mirror: &str, config: &Path) -> Result<Prin
 async fn delete(admin: &MirrorAdmin, mirror: &str) -> Result<Printout> {
     let had_topics = !admin.describe(Some(mirror)).await?.is_empty();
     admin.delete(mirror).await?;
-    let deleted = success(format!("Deleted mirror {mirror}\n"));
+    let mut deleted = success(format!("Deleted mirror {mirror}\n"));
     if !had_topics {
         return Ok(deleted);
     }
     let note = "Now that the mirror is deleted, a failback cannot tell which records the \
          destination and the source have in common. If you later want to mirror the topics from \
          the destination back to the source, you must first delete them at the source.";
-    let notes = Messages::uncoded([note.to_owned()]);
-    Ok(Printout { notes, ..deleted })
-}
-
-async fn describe(admin: &MirrorAdmin, filter: Filter<'_>, json: bool) -> Result<Printout> {
-    let (mut description, unmatched) = filter.describe(admin).await?;
-    let failures = Messages::uncoded(wording::outcome::unmatched_filters(&unmatched));
-    operations::gaps::add_groups(admin, &mut description.rows).await;
-    if json {
-        // Rows carry what is known of their mirror; only mirrors without rows need a note.
-        let mut problems = description.problems();
-        let rows = description.rows;
-        problems.retain(|mirror, _| !rows.iter().any(|row| row.mirror == *mirror));
-        let notes = Messages::uncoded(problems::lines(&[], &problems));
-        return Ok(Printout { notes, failures, ..success(render::json(&rows)?) });
-    }
-    if filter.only_failed && description.rows.is_empty() {
-        return Ok(Printout { failures, ..success("No partition is FAILED\n".to_owned()) });
-    }
-    if let Some(warning) = problems::state_topic_warning(admin.state_topic_replicas().await?) {
-        eprint!("{}", paragraph(&warning, terminal_width()));
-    }
-    let terminal = terminal_width();
-    let mut text = render::table(&description.rows, terminal);
-    let mut states = description.protection();
-    if states.len() < description.mirrors.len() && filter.topics.is_none() {
-        // A mirror without topics has no rows.
-        states = admin.protection(filter.mirror).await?;
-    }
-    let below = [
-        wording::check::lines(&states),
-        wording::bootstrap::lines(&description),
-        render::round_trips(&description.rows),
-        problems::stopped_patterns(&description),
-        syncs::lines(&description),
-        wording::line::printed(&syncs::offset_copies(&description.rows), Clusters::MIRROR),
-        problems::all(&description),
-    ]
-    .concat();
-    if !below.is_empty() {
-        text.push('\n');
-        text.extend(below.iter().map(|line| paragraph(line, terminal)));
-    }
-    Ok(Printout { failures, ..success(text) })
+    deleted.notes.add_details([note.to_owned()]);
+    Ok(deleted)
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use tokio::task::JoinHandle;
+use wording::importance::Verbosity;
 
 /// The usual interval between lines of progress.
 pub const LINE_PERIOD: Duration = Duration::from_secs(10);
@@ -34,6 +35,14 @@ impl Progress {
         let template = format!("  {label} {{bar:20}} {{wide_msg}}");
         let style = ProgressStyle::with_template(&template).expect("labels hold no braces");
         Progress::Bar(ProgressBar::new(1).with_style(style))
+    }
+
+    /// Progress on standard error. Without a terminal, it is shown only if verbose.
+    pub fn on_stderr(label: &str, period: Duration, verbosity: Verbosity) -> Progress {
+        match verbosity {
+            Verbosity::Normal => Progress::new(label, period, |_| {}),
+            Verbosity::Verbose => Progress::new(label, period, |line| eprint!("{line}")),
+        }
     }
 
     /// Shows that `done` of `total` is done. The last line is never left out.

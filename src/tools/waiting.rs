@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use operations::wait::{WaitOptions, WaitStatus};
+use wording::importance::Verbosity;
 
 use crate::cluster::warn;
 use crate::interrupt::Interrupt;
@@ -14,13 +15,25 @@ const LINE_PERIOD: Duration = Duration::from_secs(5);
 
 /// A wait that shows how many partitions are done, after `label`.
 pub fn with_progress(label: &'static str, timeout: Duration) -> WaitOptions<WaitStatus> {
+    with_verbosity(label, timeout, Verbosity::Verbose)
+}
+
+/// Like [`with_progress`]. Unless it is verbose, it shows only a bar on a terminal, and erases
+/// that at the end.
+pub fn with_verbosity(
+    label: &'static str,
+    timeout: Duration,
+    verbosity: Verbosity,
+) -> WaitOptions<WaitStatus> {
     let mut progress = None;
     interruptible(timeout, move |status: WaitStatus| {
-        let begin = || Progress::new(label, LINE_PERIOD, |line| eprint!("{line}"));
+        let begin = || Progress::on_stderr(label, LINE_PERIOD, verbosity);
         let [done, total] =
             [status.done, status.total].map(|count| count.try_into().unwrap_or(i64::MAX));
         progress.get_or_insert_with(begin).show(done, total, &wording::wait::progress(&status));
-        if let Some(progress) = progress.take_if(|_| status.is_over) {
+        if let Some(progress) = progress.take_if(|_| status.is_over)
+            && verbosity == Verbosity::Verbose
+        {
             progress.finish();
         }
     })

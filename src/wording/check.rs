@@ -1,12 +1,14 @@
 //! Describes the state of a mirror, and whether applications could fail over.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use client::text::plural;
-use mirror::problem::{Clusters, Problem};
+use mirror::problem::{Clusters, Item, Problem};
 use operations::check::{Cause, Finding, Protection, Readiness, Severity, Subject, Verdict};
 use operations::notice::Notice;
+use operations::rows::PartitionRow;
 
+use crate::importance::{Importance, of_problem};
 use crate::timestamp::utc;
 
 /// What must come before all else, if anything: what has happened to the source and how complete
@@ -229,6 +231,45 @@ pub fn preview_notes(readiness: &Readiness) -> Vec<Notice> {
     age(readiness).filter(|_| is_old).into_iter().chain(notices).collect()
 }
 
+/// The findings that are warnings, concern the topics of `rows`, and are known only to the check.
+/// The caller shows the problems of the rows, and those in `shown`, by itself.
+pub fn further_warnings<'a>(
+    findings: &'a [Finding],
+    rows: &[PartitionRow],
+    shown: &[&Problem],
+) -> Vec<&'a Finding> {
+    let of_rows = rows.iter().flat_map(|row| row.topic_status.problems.iter().chain(&row.reason));
+    let known: BTreeSet<&str> = of_rows.chain(shown.iter().copied()).map(Problem::code).collect();
+    let topics: BTreeSet<&str> = rows.iter().map(|row| row.topic.as_str()).collect();
+    let further = findings.iter().filter(|finding| {
+        let repeats_description = matches!(
+            finding.problem,
+            Problem::TopicsAffected { .. }
+                | Problem::SyncIncomplete { .. }
+                | Problem::DirectWrites { .. }
+        );
+        of_problem(&finding.problem) == Importance::Warning
+            && !repeats_description
+            && !known.contains(finding.problem.code())
+            && may_concern(finding, &topics)
+    });
+    further.collect()
+}
+
+/// False only for a finding about the copies of other topics.
+fn may_concern(finding: &Finding, topics: &BTreeSet<&str>) -> bool {
+    let is_elsewhere = |item: &Item| {
+        let (Item::Topic { name } | Item::Partition { topic: name, .. }) = item else {
+            return false;
+        };
+        !topics.contains(name.as_str())
+    };
+    finding.subject != Subject::Copy
+        || finding.items.is_empty()
+        || finding.count > finding.items.len()
+        || !finding.items.iter().all(is_elsewhere)
+}
+
 /// A duration, rounded up.
 fn span(ms: i64) -> String {
     match ms.unsigned_abs().div_ceil(1_000).max(1) {
@@ -240,7 +281,24 @@ fn span(ms: i64) -> String {
 
 #[cfg(test)]
 mod tests {
+    use operations::rows::row;
+
     use super::*;
+
+    #[test]
+    fn further_warnings_leave_out_details_repetitions_and_other_topics() {
+        let offline = |topic| Finding::about_topics(Problem::PartitionsOffline, [topic]).unwrap();
+        let findings = [
+            offline("selected"),
+            offline("other"),
+            Problem::NeverCompared.into(),
+            Problem::SourceDown { seconds: 8 }.into(),
+            Problem::NoController.into(),
+        ];
+        let shown = Problem::SourceDown { seconds: 7 };
+        let further = further_warnings(&findings, &[row("selected", 0, 0)], &[&shown]);
+        assert_eq!(further, [&findings[0], &findings[4]]);
+    }
 
     /// The verdict knows nothing of gaps, which the same report may list below it.
     #[test]

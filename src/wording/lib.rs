@@ -13,6 +13,7 @@ pub mod direct_clients;
 pub mod drain;
 pub mod failback;
 pub mod failover;
+pub mod importance;
 pub mod notes;
 pub mod outcome;
 pub mod problems;

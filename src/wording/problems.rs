@@ -1,4 +1,4 @@
-//! Formats the problems that servers report as lines below the `--describe` table: one per
+//! Formats the problems that servers report as lines beside the `--describe` table: one per
 //! problem, with the partitions it affects.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,11 +8,12 @@ use mirror::MirroringState;
 use mirror::backfill::BackfillPhase;
 use mirror::problem::{List, Problem, escape};
 use mirror::verdict::direct_writers;
-use operations::admin::STATE_TOPIC;
+use operations::admin::{STATE_TOPIC, StateReplication};
 use operations::description::{Description, MirrorProblems};
 use operations::notice::Notice;
 use operations::rows::{MinIsr, PartitionRow, Retries};
 
+use crate::importance::{Remark, of_notice, of_problem};
 use crate::text::{partitions_of, places_of};
 use crate::timestamp::utc;
 use crate::{gaps, syncs};
@@ -21,39 +22,53 @@ use crate::{gaps, syncs};
 const STATE_REPLICAS_MIN: usize = 3;
 
 /// One sentence per problem of the mirrors, their syncs and their partitions.
-pub fn all(description: &Description) -> Vec<String> {
+pub fn all(description: &Description) -> Vec<Remark> {
     let mut problems = description.problems();
     for (mirror, status) in &description.mirrors {
         problems.entry(mirror.clone()).or_default().extend(syncs::problems(&status.syncs));
     }
     for (mirror, port) in description.ports() {
-        let of_port =
-            port.problems.iter().map(|it| Problem::PortAffected { cause: it.clone().into() });
+        let of_port = port
+            .problems
+            .iter()
+            .map(|cause| Problem::PortAffected { cause: cause.clone().into() });
         problems.entry(mirror.clone()).or_default().extend(of_port);
     }
-    let mut lines = lines(&description.rows, &problems);
+    let mut all = remarks(&description.rows, &problems);
     for rows in description.rows.chunk_by(|a, b| a.mirror == b.mirror) {
         let mirror = &rows[0].mirror;
-        lines.extend(of_topics(rows).iter().map(|line| format!("Mirror {mirror}, {line}")));
-        lines.extend(delayed_deletions(rows).map(|line| format!("Mirror {mirror}, {line}")));
-        lines.extend(gaps::notices(rows).iter().map(|line| format!("Mirror {mirror}, {line}")));
-        lines.extend(source_growth(rows).map(|line| format!("Mirror {mirror}, {line}")));
-        lines.extend(backfills(rows).map(|line| format!("Mirror {mirror}, {line}")));
-        let direct = rows[0]
-            .mirror_status
-            .protection
-            .as_ref()
-            .and_then(|it| direct_writers(it.forwarding.as_ref()?));
-        lines.extend(direct.map(|finding| format!("Mirror {mirror}: {finding}")));
-        let stale = rows.iter().filter(|row| row.is_silent() || row.has_left_source());
-        let stale = Vec::from_iter(stale.filter(|row| row.backfill.is_none()));
-        if !stale.is_empty() {
-            let places = places_of(&stale);
-            let when = last_heard(stale.iter().map(|row| row.source.heard_ms));
-            lines.push(format!("Mirror {mirror}, {places}: the source last responded {when}"));
+        for Remark { importance, text } in of_copy(rows) {
+            all.push(Remark { importance, text: format!("Mirror {mirror}, {text}") });
+        }
+        let protection = rows[0].mirror_status.protection.as_ref();
+        let forwarding = protection.and_then(|protection| protection.forwarding.as_ref());
+        if let Some(finding) = forwarding.and_then(direct_writers) {
+            let text = format!("Mirror {mirror}: {finding}");
+            all.push(Remark { importance: of_problem(&finding.problem), text });
         }
     }
-    lines
+    all
+}
+
+/// The remarks on the topics and logs of one mirror.
+fn of_copy(rows: &[PartitionRow]) -> Vec<Remark> {
+    let mut remarks: Vec<Remark> = of_topics(rows).iter().map(remark).collect();
+    remarks.extend(delayed_deletions(rows).map(Remark::detail));
+    remarks.extend(gaps::notices(rows).iter().map(remark));
+    remarks.extend(source_growth(rows).map(Remark::warning));
+    remarks.extend(backfills(rows).map(Remark::warning));
+    let stale = rows.iter().filter(|row| row.is_silent() || row.has_left_source());
+    let stale: Vec<&PartitionRow> = stale.filter(|row| row.backfill.is_none()).collect();
+    if !stale.is_empty() {
+        let places = places_of(&stale);
+        let when = last_heard(stale.iter().map(|row| row.source.heard_ms));
+        remarks.push(Remark::detail(format!("{places}: the source last responded {when}")));
+    }
+    remarks
+}
+
+fn remark(notice: &Notice) -> Remark {
+    Remark { importance: of_notice(notice), text: notice.to_string() }
 }
 
 /// For each mirror, the patterns that a stop has removed, and that a failback starts again.
@@ -68,10 +83,17 @@ pub fn stopped_patterns(description: &Description) -> Vec<String> {
 
 /// One sentence per problem of a mirror or its partitions.
 pub fn lines(rows: &[PartitionRow], problems: &MirrorProblems) -> Vec<String> {
+    remarks(rows, problems).into_iter().map(|remark| remark.text).collect()
+}
+
+fn remarks(rows: &[PartitionRow], problems: &MirrorProblems) -> Vec<Remark> {
     let of_mirrors = problems.iter().flat_map(|(mirror, problems)| {
-        problems.iter().map(move |problem| format!("Mirror {mirror}: {problem}"))
+        problems.iter().map(move |problem| Remark {
+            importance: of_problem(problem),
+            text: format!("Mirror {mirror}: {problem}"),
+        })
     });
-    of_mirrors.chain(of_partitions(rows).iter().map(Notice::to_string)).collect()
+    of_mirrors.chain(of_partitions(rows).iter().map(remark)).collect()
 }
 
 /// One notice per problem, with the partitions that it affects.
@@ -218,11 +240,12 @@ pub fn last_heard(times_ms: impl Iterator<Item = Option<i64>> + Clone) -> Notice
     }
 }
 
-/// A warning, if the mirrors' state has too few replicas.
-pub fn state_topic_warning(replicas: Option<usize>) -> Option<String> {
-    replicas.filter(|count| *count < STATE_REPLICAS_MIN).map(|count| {
+/// A warning, if the mirrors' state has too few replicas although there are brokers for more.
+pub fn state_topic_warning(replication: &StateReplication) -> Option<String> {
+    let advisable = STATE_REPLICAS_MIN.min(replication.brokers);
+    replication.replicas.filter(|count| *count < advisable).map(|count| {
         format!(
-            "Warning: {STATE_TOPIC} has {}, fewer than {STATE_REPLICAS_MIN}. If you lose {}, the \
+            "Warning: {STATE_TOPIC} has {}, fewer than {advisable}. If you lose {}, the \
              mirrors' saved progress is lost. If you have added nodes, run 'heliograph rebalance' \
              to add replicas.",
             plural(count, "replica"),
@@ -237,6 +260,17 @@ mod tests {
     use operations::rows::{DelayedDeletion, row};
 
     use super::*;
+
+    #[test]
+    fn few_replicas_of_the_state_are_a_warning_only_if_there_are_more_brokers() {
+        let warning =
+            |replicas, brokers| state_topic_warning(&StateReplication { replicas, brokers });
+        assert_eq!(
+            [warning(Some(1), 1), warning(Some(3), 5), warning(None, 3)],
+            [None, None, None]
+        );
+        assert!(warning(Some(1), 3).unwrap().contains("has 1 replica, fewer than 3."));
+    }
 
     #[test]
     fn unknown_minimum_isr_is_a_problem() {

@@ -81,9 +81,7 @@ fn reference_entry(row: &Row) -> String {
     let fields =
         if fields.is_empty() { String::new() } else { format!(" ({})", fields.join(", ")) };
     let mut lines = vec![format!("- `{}`", column("text").unwrap())];
-    lines.extend(
-        row.column("help").map(str::to_owned).or(column("advice")).as_deref().map(wrapped),
-    );
+    lines.extend(column("help").or(column("advice")).as_deref().map(wrapped));
     lines.push(format!("Code: `{code}`{fields}\n"));
     lines.join("\\\n  ")
 }

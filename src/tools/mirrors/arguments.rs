@@ -4,6 +4,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use wording::importance::Verbosity;
+
+/// The heading of the options that KIP-1279 does not have.
+const ADDITIONS: &str = "Options that Heliograph adds to KIP-1279";
 
 const SHORT_EXAMPLES: &str = "\
 Examples:
@@ -38,6 +42,11 @@ Examples:
 A mirror copies topics from a source cluster to a destination cluster.
 source.properties needs at least bootstrap.servers, the source's addresses.
 
+Output:
+Results go to standard output. A line goes to standard error only if something
+is wrong, or if the command can lose or expose data. --verbose adds the rest,
+and so does --dry-run.
+
 Selecting topics:
 Patterns are Java regular expressions without look-around or back-references.
 The mirror also copies new topics that match a pattern. To end that, pass the
@@ -55,8 +64,7 @@ nothing is deleted until the file is complete. Both options also work for a
 partition that is FAILED because the source has lost records.
 
 Checking a mirror:
-`heliograph standby status` says whether applications could fail over now. It
-works on any mirror.
+--describe --verbose says whether applications could fail over now.
 
 --verify compares the records of both clusters, batch by batch. The column
 EXPIRED counts offsets that one cluster has already deleted. A copy that only
@@ -92,7 +100,7 @@ The setting mirror.bootstrap.port opens a port that sends clients to the source.
 This tool changes where the port sends them only if you add --redirect-clients,
 and the command succeeds for every topic. While --drain waits to redirect
 clients, the port refuses connections. Clients that are connected to a running
-source stay there. --describe shows whether they still write to it.
+source stay there. --describe warns if they still write to it.
 
 Going back:
 Do not --delete a mirror if you may want to go back to the source. The mirror
@@ -147,9 +155,6 @@ pub struct Arguments {
     /// Resume mirroring paused topics
     #[arg(long)]
     pub(super) resume: bool,
-    /// Retry FAILED partitions now. This does not allow the mirror to discard records
-    #[arg(long, hide_short_help = true)]
-    pub(super) recover: bool,
     /// Delete a mirror whose topics are all stopped. Keep it if you may want to fail back
     #[arg(long)]
     pub(super) delete: bool,
@@ -159,9 +164,6 @@ pub struct Arguments {
     /// Show state, offsets and lag of each mirrored partition
     #[arg(long)]
     pub(super) describe: bool,
-    /// Compare mirrored topics with their source
-    #[arg(long, hide_short_help = true)]
-    pub(super) verify: bool,
     /// Name of the mirror; required except with --list and --describe
     #[arg(long, value_name = "NAME")]
     pub(super) mirror: Option<String>,
@@ -180,58 +182,73 @@ pub struct Arguments {
     /// Print the result of --describe, --verify, --stop or --dry-run as one line of JSON
     #[arg(long)]
     pub(super) json: bool,
+
+    /// Also print times, advice, progress, and whether applications could fail over
+    #[arg(long, hide_short_help = true, help_heading = ADDITIONS)]
+    pub(super) verbose: bool,
+    /// Retry FAILED partitions now. This does not allow the mirror to discard records
+    #[arg(long, hide_short_help = true, help_heading = ADDITIONS)]
+    pub(super) recover: bool,
+    /// Compare mirrored topics with their source
+    #[arg(long, hide_short_help = true, help_heading = ADDITIONS)]
+    pub(super) verify: bool,
     /// Repeat --describe every 2 s until Ctrl-C, with rates and the time to catch up
-    #[arg(long, hide_short_help = true)]
+    #[arg(long, hide_short_help = true, help_heading = ADDITIONS)]
     pub(super) watch: bool,
     /// With --describe: show only FAILED partitions
-    #[arg(long, hide_short_help = true)]
+    #[arg(long, hide_short_help = true, help_heading = ADDITIONS)]
     pub(super) failed: bool,
     /// With --start: where to begin copying topics that the destination does not have yet. Use
     /// earliest, latest, a duration such as 1h, or a time such as 2026-12-23T21:00:00Z [default:
     /// mirror.start.position]
-    #[arg(long, hide_short_help = true, value_name = "POSITION")]
+    #[arg(long, hide_short_help = true, help_heading = ADDITIONS, value_name = "POSITION")]
     pub(super) from: Option<config::StartPosition>,
     /// Show what --start or --stop would create, discard or miss, without doing it
-    #[arg(long, hide_short_help = true)]
+    #[arg(long, hide_short_help = true, help_heading = ADDITIONS)]
     pub(super) dry_run: bool,
     /// With --start: delete records that only the destination has. Use --dry-run to see how many
-    #[arg(long, hide_short_help = true)]
+    #[arg(long, hide_short_help = true, help_heading = ADDITIONS)]
     pub(super) discard_local_records: bool,
     /// Save the records that only the source has to this new file, if no action is given.
     /// With --start, save the records that --discard-local-records deletes
-    #[arg(long, hide_short_help = true, value_name = "FILE")]
+    #[arg(long, hide_short_help = true, help_heading = ADDITIONS, value_name = "FILE")]
     pub(super) export: Option<PathBuf>,
     /// Wait until all topics have caught up (with --start) or are writable (with --stop), and
     /// print a summary
-    #[arg(long, hide_short_help = true)]
+    #[arg(long, hide_short_help = true, help_heading = ADDITIONS)]
     pub(super) wait: bool,
     /// With --stop: first wait until clients have stopped using the source and everything is
     /// copied; implies --wait
-    #[arg(long, hide_short_help = true)]
+    #[arg(long, hide_short_help = true, help_heading = ADDITIONS)]
     pub(super) drain: bool,
     /// Make the mirror's bootstrap port send clients to the destination (with --stop), or to the
     /// source again (with --start)
-    #[arg(long, hide_short_help = true)]
+    #[arg(long, hide_short_help = true, help_heading = ADDITIONS)]
     pub(super) redirect_clients: bool,
     /// How long --drain must see no activity, such as 500ms or 30s [default: for each partition,
     /// twice the longest gap between its latest batches, from 1s to 1m]
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
-    #[arg(hide_short_help = true)]
+    #[arg(hide_short_help = true, help_heading = ADDITIONS)]
     pub(super) quiet_period: Option<Duration>,
     /// With --drain: give up after this long, without stopping the mirror [default: no limit]
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
-    #[arg(hide_short_help = true)]
+    #[arg(hide_short_help = true, help_heading = ADDITIONS)]
     pub(super) timeout: Option<Duration>,
     /// With --verify: report offsets that only the source has as a difference
-    #[arg(long, hide_short_help = true)]
+    #[arg(long, hide_short_help = true, help_heading = ADDITIONS)]
     pub(super) complete: bool,
     /// MB per second that --verify reads from each cluster [default: 20]
     #[arg(long, value_name = "MB", value_parser = clap::value_parser!(u32).range(1..))]
-    #[arg(hide_short_help = true)]
+    #[arg(hide_short_help = true, help_heading = ADDITIONS)]
     pub(super) rate: Option<u32>,
 }
 
 impl Arguments {
+    /// A preview exists to be read, so it prints all that it has found.
+    pub(super) fn verbosity(&self) -> Verbosity {
+        if self.verbose || self.dry_run { Verbosity::Verbose } else { Verbosity::Normal }
+    }
+
     /// The definition of this subcommand, for its help text.
     pub(super) fn subcommand() -> clap::Command {
         Arguments::augment_args(

@@ -51,7 +51,7 @@ pub(super) async fn start(
     if !existing.is_empty() {
         outcome.notes.add([Notice::WouldFollowDeletions]);
     }
-    let excluded = to_be_stopped(admin, request).await;
+    let excluded = to_be_stopped(admin, request).await?;
     outcome.notes.add(wording::notes::notices(excluded.as_slice(), Mode::Preview));
     let policy = if discard { LocalRecordsPolicy::Discard } else { LocalRecordsPolicy::Keep };
     if is_blocked(&previews, policy) {

@@ -13,6 +13,7 @@ use operations::notice::Notice;
 use operations::request::{TopicRequest, TopicSelector};
 use standby::backfill::{DivergedLogs, Error};
 use standby::codes::FailbackFailure;
+use wording::importance::Verbosity;
 
 use super::printout::{Messages, Printout};
 use super::source::{other_cluster_text, source_client};
@@ -27,9 +28,10 @@ pub(super) async fn start(
     request: &TopicRequest<'_>,
     path: &Path,
     interrupt: Interrupt,
+    verbosity: Verbosity,
 ) -> Result<Printout> {
     let file = ExportFile::create(path)?;
-    let view = RefCell::new(View::default());
+    let view = RefCell::new(View::new(verbosity));
     let on_event = |event: Event<'_>| view.borrow_mut().show(event);
     let started = export::start(admin, request, file, interrupt.received(), &on_event);
     let report = Box::pin(started).await.map_err(explain)?;

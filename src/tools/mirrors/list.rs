@@ -6,10 +6,9 @@ use operations::dialect;
 
 use super::printout::{Printout, success};
 use super::render;
-use crate::layout::paragraph;
 use crate::terminal_width;
 
-/// KIP-1279's table, and each mirror's state below it.
+/// KIP-1279's table, with each mirror's state as a detail.
 pub(super) async fn run(admin: &MirrorAdmin) -> Result<Printout> {
     let rows = admin.list().await?;
     let width = terminal_width();
@@ -17,7 +16,7 @@ pub(super) async fn run(admin: &MirrorAdmin) -> Result<Printout> {
         return Ok(success(render::list(&rows, width)));
     }
     let states = admin.protection(None).await?;
-    let below: String =
-        wording::check::lines(&states).iter().map(|line| paragraph(line, width)).collect();
-    Ok(success(format!("{}\n{below}", render::list(&rows, width))))
+    let mut printout = success(render::list(&rows, width));
+    printout.notes.add_details(wording::check::lines(&states));
+    Ok(printout)
 }

@@ -6,6 +6,7 @@ use mirror::problem::{Clusters, Problem};
 use operations::notice::Notice;
 use operations::outcome::{Change, Outcome};
 use serde_json::{Value, json};
+use wording::importance::{Importance, Remark, Verbosity, of_notice};
 use wording::notes::{self, Mode};
 
 /// The result of an action: text for standard output, additional notes, and a line per failure.
@@ -48,6 +49,8 @@ pub(super) fn success(output: String) -> Printout {
 #[derive(Debug, Default)]
 pub(super) struct Messages {
     lines: Vec<String>,
+    /// The lines that are printed without `--verbose`.
+    warnings: Vec<String>,
     json: Vec<Value>,
 }
 
@@ -66,16 +69,47 @@ impl Messages {
     }
 
     pub fn add(&mut self, notices: impl IntoIterator<Item = Notice>) {
-        let notices = Vec::from_iter(notices);
-        self.lines.extend(wording::line::printed(&notices, Clusters::MIRROR));
-        self.json.extend(notices.iter().map(|notice| json!(notice)));
+        for notice in notices {
+            for line in wording::line::printed(std::slice::from_ref(&notice), Clusters::MIRROR) {
+                self.push(line, of_notice(&notice));
+            }
+            self.json.push(json!(notice));
+        }
     }
 
     /// Adds the errors of lower layers, or the lines of an action that has no JSON for them.
     pub fn add_uncoded(&mut self, lines: impl IntoIterator<Item = String>) {
-        for line in lines {
-            self.json.push(json!(Problem::other(&line)));
-            self.lines.push(line);
+        self.add_remarks(lines.into_iter().map(Remark::warning));
+    }
+
+    /// Like [`Messages::add_uncoded`], for lines that only `--verbose` prints.
+    pub fn add_details(&mut self, lines: impl IntoIterator<Item = String>) {
+        self.add_remarks(lines.into_iter().map(Remark::detail));
+    }
+
+    pub fn add_remarks(&mut self, remarks: impl IntoIterator<Item = Remark>) {
+        for Remark { importance, text } in remarks {
+            self.json.push(json!(Problem::other(&text)));
+            self.push(text, importance);
+        }
+    }
+
+    fn push(&mut self, line: String, importance: Importance) {
+        if importance == Importance::Warning {
+            self.warnings.push(line.clone());
+        }
+        self.lines.push(line);
+    }
+
+    /// Has the details so far printed without `--verbose` too.
+    pub fn show_all(&mut self) {
+        self.warnings.clone_from(&self.lines);
+    }
+
+    pub fn shown(&self, verbosity: Verbosity) -> &[String] {
+        match verbosity {
+            Verbosity::Normal => &self.warnings,
+            Verbosity::Verbose => &self.lines,
         }
     }
 }
@@ -95,6 +129,17 @@ mod tests {
     use operations::stop::activity::Activity;
 
     use super::*;
+
+    #[test]
+    fn details_are_in_the_json_but_printed_only_if_verbose() {
+        let notes =
+            vec![Note::PatternsKept(vec!["a.*".into()]), Note::SourceAhead(vec!["a".into()])];
+        let printout = Printout::new("m", Outcome { notes, ..Outcome::default() }).into_json();
+        assert_eq!(printout.json["notes"].as_array().unwrap().len(), 2);
+        assert_eq!(printout.notes.shown(Verbosity::Verbose).len(), 2);
+        let [warning] = printout.notes.shown(Verbosity::Normal) else { panic!("not one") };
+        assert!(warning.starts_with("The source has newer records"), "{warning}");
+    }
 
     #[test]
     fn json_has_one_coded_object_for_each_note_and_failure() {

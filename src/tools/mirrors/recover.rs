@@ -48,7 +48,7 @@ pub(super) async fn run(
         let names = names.join(", ");
         printout.output = format!("Retrying {count} in mirror {mirror}: [{names}]\n");
         let note = "Run --describe --failed to see which partitions fail again, and why.";
-        printout.notes.add_uncoded([note.to_owned()]);
+        printout.notes.add_details([note.to_owned()]);
     }
     Ok(printout)
 }

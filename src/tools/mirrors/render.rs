@@ -63,8 +63,8 @@ pub fn table(rows: &[PartitionRow], terminal: Option<usize>) -> String {
     text
 }
 
-/// The lag as one word, because scripts split the rows at spaces. The lines below the table say
-/// why it is unknown or only a minimum.
+/// The lag as one word, because scripts split the rows at spaces. A warning says why it is
+/// unknown or only a minimum.
 fn lag(row: &PartitionRow) -> String {
     let is_paused = row.is(MirroringState::Pausing) || row.is(MirroringState::Paused);
     if is_paused || row.has_left_source() {

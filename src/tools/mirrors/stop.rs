@@ -1,15 +1,19 @@
 //! `--stop` in its four modes: how long each waits, and what it shows.
 
+use std::io::IsTerminal;
 use std::time::Duration;
 
 use anyhow::Result;
-use mirror::problem::Clusters;
 use operations::admin::MirrorAdmin;
+use operations::notice::Notice;
 use operations::request::TopicRequest;
-use operations::stop;
 use operations::stop::drain::DrainProgress;
+use operations::stop::{self, Stopped};
+use wording::check::further_warnings;
+use wording::importance::Verbosity;
 use wording::notes::Mode;
 
+use super::findings;
 use super::plan::StopMode;
 use super::printout::{Messages, Printout};
 use crate::layout::{fit, paragraph, table};
@@ -25,14 +29,16 @@ pub(super) async fn run(
     request: &TopicRequest<'_>,
     mode: StopMode,
     is_json: bool,
+    verbosity: Verbosity,
 ) -> Result<Printout> {
     let timeout = if mode == StopMode::Briefly { WAIT_TIMEOUT } else { Duration::MAX };
-    let options = waiting::with_progress("stopped", timeout);
+    let options = waiting::with_verbosity("stopped", timeout, verbosity);
     let stopped = match mode {
         StopMode::DryRun => Box::pin(stop::preview(admin, request)).await?,
         StopMode::Briefly | StopMode::UntilStopped => stop::run(admin, request, options).await?,
         StopMode::Drain { quiet_period, timeout } => {
-            let draining = waiting::interruptible(timeout.unwrap_or(Duration::MAX), show_drain);
+            let on_progress = move |progress| show_drain(progress, verbosity);
+            let draining = waiting::interruptible(timeout.unwrap_or(Duration::MAX), on_progress);
             stop::after_drain(admin, request, quiet_period, draining, options).await?
         }
     };
@@ -44,23 +50,50 @@ pub(super) async fn run(
     }
     let note_mode = if mode == StopMode::DryRun { Mode::Preview } else { Mode::Real };
     let mut notes = Messages::of(wording::stop::notes(&stopped, note_mode));
-    let below = match mode {
-        StopMode::UntilStopped | StopMode::Drain { .. } if !is_json => {
-            let (lines, details) = wording::stop::summary(&stopped, Clusters::MIRROR);
-            table(lines, &[0], terminal_width()) + &fit(&details, terminal_width())
+    if mode != StopMode::DryRun {
+        Box::pin(add_warnings(admin, &stopped, mode, &mut notes)).await;
+    }
+    if mode != StopMode::DryRun || is_json {
+        notes.add(stopped.report.iter().flat_map(wording::report::details));
+    }
+    // A stop of a pattern that has no topics has nothing else to print.
+    if stopped.outcome.change.is_none() {
+        notes.show_all();
+    }
+    let below = match (mode, &stopped.report) {
+        (StopMode::DryRun, _) => fit(&wording::stop::forecast(&stopped), terminal_width()),
+        (StopMode::UntilStopped | StopMode::Drain { .. }, Some(report)) if !is_json => {
+            table(wording::report::table(report), &[0], terminal_width())
         }
-        StopMode::DryRun if !is_json => fit(&wording::stop::forecast(&stopped), terminal_width()),
-        // Without a report in the output, the details go among the notes.
-        StopMode::Briefly | StopMode::UntilStopped | StopMode::Drain { .. } | StopMode::DryRun => {
-            notes.add(stopped.report.iter().flat_map(wording::report::details));
-            String::new()
-        }
+        (StopMode::Briefly | StopMode::UntilStopped | StopMode::Drain { .. }, _) => String::new(),
     };
     let printout = Printout::new(request.mirror, stopped.outcome);
     Ok(Printout { json, notes, output: format!("{}{below}", printout.output), ..printout })
 }
 
-fn show_drain(progress: DrainProgress) {
+/// Adds the warning that the source is alive, and the warnings that only the mirror's check has.
+async fn add_warnings(
+    admin: &MirrorAdmin,
+    stopped: &Stopped,
+    mode: StopMode,
+    notes: &mut Messages,
+) {
+    let Some(report) = &stopped.report else { return };
+    // A drain has seen the clients leave the source.
+    let is_drained = matches!(mode, StopMode::Drain { .. });
+    if report.source.status.heard_ms >= 0 && stopped.has_running_topics && !is_drained {
+        notes.add([Notice::SourceLeftRunning]);
+    }
+    let rows = &report.description.rows;
+    let findings = findings::read(admin, rows, notes).await;
+    let further = further_warnings(&findings, rows, &[]).into_iter();
+    notes.add(further.map(|finding| Notice::CheckWarning { finding: finding.clone().into() }));
+}
+
+fn show_drain(progress: DrainProgress, verbosity: Verbosity) {
+    if verbosity == Verbosity::Normal && !std::io::stderr().is_terminal() {
+        return;
+    }
     match progress {
         DrainProgress::Began => {
             eprintln!(

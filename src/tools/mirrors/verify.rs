@@ -17,6 +17,7 @@ use operations::source;
 use operations::verify::{self, Findings, PartitionReport, Verifier};
 use serde_json::{Value, json};
 use wording::difference;
+use wording::importance::Verbosity;
 
 use super::printout::{Messages, Printout};
 use super::source::{other_cluster_text, source_client};
@@ -33,9 +34,10 @@ pub(super) async fn run(
     topics: &TopicSelector,
     rate_mb: u32,
     complete: bool,
+    verbosity: Verbosity,
 ) -> Result<Printout> {
     let source = &source_client(config, "verify")?;
-    let mut bar = Progress::new("compared", LINE_PERIOD, |line| eprint!("{line}"));
+    let mut bar = Progress::on_stderr("compared", LINE_PERIOD, verbosity);
     let result = {
         let verifier = Verifier { admin, source, rate_mb, on_progress: &show_on(&mut bar) };
         Box::pin(verifier.compare_mirror(mirror, topics)).await

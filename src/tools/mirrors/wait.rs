@@ -8,11 +8,12 @@ use operations::admin::MirrorAdmin;
 use operations::notice::Notice;
 use operations::request::TopicRequest;
 use operations::{catch_up, unmatched};
+use wording::importance::Verbosity;
 
 use super::printout::Printout;
 use crate::layout::table;
 use crate::terminal_width;
-use crate::waiting::{interrupted, with_progress};
+use crate::waiting::{interrupted, with_verbosity};
 
 /// Adds the patterns that have started no topic. They are failures if the operator `waits`,
 /// because success would then mean that their topics are copied.
@@ -43,9 +44,10 @@ pub(super) async fn until_caught_up(
     admin: &MirrorAdmin,
     mirror: &str,
     mut outcome: Printout,
+    verbosity: Verbosity,
 ) -> Result<Printout> {
     let topics = &outcome.started;
-    let options = with_progress("caught up", Duration::MAX);
+    let options = with_verbosity("caught up", Duration::MAX, verbosity);
     let Some(caught_up) = catch_up::wait(admin, mirror, topics, options).await? else {
         let failure =
             "Interrupted. Mirroring continues by itself; run --describe to see its progress.";

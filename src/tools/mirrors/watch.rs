@@ -12,6 +12,7 @@ use operations::admin::MirrorAdmin;
 use operations::description::Description;
 use operations::selection::Filter;
 use terminal::Term;
+use wording::importance::Verbosity;
 use wording::timestamp::utc;
 
 use self::rates::Rates;
@@ -24,18 +25,28 @@ use crate::interrupt::Interrupt;
 const PERIOD: Duration = Duration::from_secs(2);
 
 /// Shows one mirror, or all, until the process is interrupted. Lines of JSON if `json` is set.
-pub(super) async fn run(admin: &MirrorAdmin, filter: Filter<'_>, json: bool) -> Result<Printout> {
+pub(super) async fn run(
+    admin: &MirrorAdmin,
+    filter: Filter<'_>,
+    json: bool,
+    verbosity: Verbosity,
+) -> Result<Printout> {
     let interrupt = Interrupt::listen(|| {})?;
     tokio::select! {
-        outcome = watch(admin, filter, json) => outcome?,
+        outcome = watch(admin, filter, json, verbosity) => outcome?,
         () = interrupt.received() => {}
     }
     Ok(success(String::new()))
 }
 
 /// Ends when nobody reads the output any more.
-async fn watch(admin: &MirrorAdmin, filter: Filter<'_>, json: bool) -> Result<()> {
-    let mut screen = Screen { terminal: Term::buffered_stdout(), lines: 0 };
+async fn watch(
+    admin: &MirrorAdmin,
+    filter: Filter<'_>,
+    json: bool,
+    verbosity: Verbosity,
+) -> Result<()> {
+    let mut screen = Screen { terminal: Term::buffered_stdout(), lines: 0, verbosity };
     let mut rates = Rates::default();
     let (mut last, mut responded_at) = (None::<Description>, Instant::now());
     loop {
@@ -76,6 +87,7 @@ struct Screen {
     terminal: Term,
     /// Lines of the last table, which the next one replaces.
     lines: usize,
+    verbosity: Verbosity,
 }
 
 impl Screen {
@@ -87,7 +99,7 @@ impl Screen {
     ) -> std::io::Result<()> {
         let size = self.terminal.size_checked().filter(|_| self.terminal.is_term());
         let size = size.map(|(rows, columns)| Size { rows: rows.into(), columns: columns.into() });
-        let text = view::text(description, rates, problem, size);
+        let text = view::text(description, rates, problem, size, self.verbosity);
         if size.is_none() {
             return self.print(&format!("{}\n{text}\n", utc(crate::now().0)));
         }

@@ -641,11 +641,19 @@ class Mirrors:
                               timeout=timeout)
 
     def must(self, *arguments, timeout=60):
+        """The standard output of a command that must succeed."""
+        return self.succeed(*arguments, timeout=timeout).stdout
+
+    def notes(self, *arguments):
+        """Its standard error: the warnings, and with --verbose the details too."""
+        return self.succeed(*arguments).stderr
+
+    def succeed(self, *arguments, timeout=60):
         done = self.run(*arguments, timeout=timeout)
         assert done.returncode == 0, (
             f"kafka-mirrors {arguments} exited {done.returncode}\n{done.stdout}\n{done.stderr}"
             f"\n--- server ---\n{self.cluster.tail()}")
-        return done.stdout
+        return done
 
     def standby_command(self, action, mirror, *arguments, on=None):
         """The command line of `heliograph standby` for a mirror of this cluster."""

@@ -71,7 +71,7 @@ def assert_closed(connection):
 def draining(standby, log, *options):
     drain = harness.Process([standby.binary, "kafka-mirrors", "--bootstrap-server",
                              standby.bootstrap, "--stop", "--drain", "--quiet-period", "1h",
-                             *ORDERS, *options], log)
+                             "--verbose", *ORDERS, *options], log)
     try:
         harness.eventually(lambda: "Draining" in drain.tail(), what="the start of the drain")
         yield drain
@@ -90,7 +90,7 @@ def test_only_a_redirect_turns_the_port_and_it_survives_a_restart(main, tmp_path
             assert "would be sent" in notes(standby, "--stop", *ORDERS, REDIRECT, "--dry-run")
             assert f"--stop with {REDIRECT}" in notes(standby, "--stop", *ORDERS)
             assert wire.metadata(old).cluster_id == main.cluster_id
-            assert "the source is alive" in notes(standby, "--stop", *ORDERS, REDIRECT)
+            assert "the source is alive. Clients" in notes(standby, "--stop", *ORDERS, REDIRECT)
             assert_closed(old)
         wait_behind(addresses, standby)
         produce(standby, "orders", 1)
@@ -111,7 +111,7 @@ def test_only_a_redirect_turns_the_port_and_it_survives_a_restart(main, tmp_path
                      tmp_path / "saved", "--wait")
             assert_closed(old)
         wait_behind(addresses, main)
-        assert f",{addresses[1]}) leads to the source" in cli.must("--describe")
+        assert f",{addresses[1]}) leads to the source" in cli.notes("--describe", "--verbose")
 
 
 @pytest.mark.parametrize("api, settings", [("Produce", {"enable.idempotence": True}),
@@ -187,7 +187,7 @@ def test_describe_reports_growth_at_the_source_unless_it_mirrors_back(main):
         assert "sourceGrowth" not in cli.describe()[0]
         produce(main, "orders", 3)
         harness.eventually(lambda: cli.describe()[0].get("sourceGrowth") == 3)
-        assert "orders 0: the source has grown by 3 records" in cli.must("--describe")
+        assert "orders 0: the source has grown by 3 records" in cli.notes("--describe")
         produce(standby, "orders", 5)
         back.create("back", standby.bootstrap)
         back.start("back", "orders", discard=True)
@@ -202,7 +202,7 @@ def test_port_in_use_is_reported_and_retried_until_the_setting_is_removed(main):
         cli = standby.mirrors()
         with socket.create_server(("127.0.0.1", port)):
             cli.create("m", f"127.0.0.1:1,{main.bootstrap}", **{PORT: port})
-            assert "the bootstrap port on broker 1: " in cli.must("--describe")
+            assert "the bootstrap port on broker 1: " in cli.notes("--describe")
             cli.start("m", "orders")
             assert "unusable on broker 1" in notes(
                 standby, "--stop", "--mirror", "m", "--topics", "orders", REDIRECT, "--dry-run")

@@ -46,7 +46,7 @@ class Mirrored:
         cluster = self.cli.cluster
         process = harness.Process(
             [cluster.binary, "kafka-mirrors", "--bootstrap-server", cluster.bootstrap, "--stop",
-             "--drain", *self.selection, *options], directory / "drain")
+             "--drain", "--verbose", *self.selection, *options], directory / "drain")
         try:
             yield process
         finally:
@@ -288,8 +288,8 @@ def test_drain_without_the_source_times_out_and_loss_is_a_lower_bound(destinatio
         [row] = report["partitions"]
         assert row["recordsLost"] == {"exact": None, "atLeast": 0}
         assert row["sourceHeardMs"] / 1000 > began and not report["source"]["answered"]
-    text = mirrored.cli.must("--describe", *mirrored.selection)
-    assert " -   STOPPED" in text and "the source last responded at 2" in text, text
+    done = mirrored.cli.succeed("--describe", "--verbose", *mirrored.selection)
+    assert " -   STOPPED" in done.stdout and "the source last responded at 2" in done.stderr, done
 
 
 def test_stop_and_verify_report_what_only_the_source_has(source, destination, unique, tmp_path):
@@ -358,7 +358,7 @@ def test_drain_after_a_drill_copies_settings_and_names_what_the_drill_left(
                                       "group.id": topic})) as consumer:
         harness.eventually(
             lambda: consumer.committed([TopicPartition(topic, 0)], 30)[0].offset == 30)
-    harness.eventually(lambda: commit_to(destination, 90) or "have read further" in cli.must(
+    harness.eventually(lambda: commit_to(destination, 90) or "have read further" in cli.notes(
         "--describe", *mirrored.selection), interval=1)
     source_admin = harness.admin(source.bootstrap)
     (change,) = source_admin.alter_configs(
@@ -395,7 +395,7 @@ def test_repeated_drain_fails_only_if_the_source_has_grown(source, destination, 
     mirrored = Mirrored(source, destination, unique("repeated"))
     topic, cli = mirrored.topic, mirrored.cli
     cli.must("--start", "--mirror", topic, "--topics", f"{topic}-.*")
-    done = cli.run("--stop", "--drain", "--mirror", topic, "--topics", ".*")
+    done = cli.run("--stop", "--drain", "--mirror", topic, "--topics", ".*", "--verbose")
     assert done.returncode == 0 and "These patterns are removed" in done.stderr, done
     assert "go on discovering" not in done.stderr, done
     (partition,) = mirrored.json("--stop", "--drain")["partitions"]

@@ -45,7 +45,8 @@ def test_fetches_grow_unless_the_mirror_fixes_their_size(distant, standby, uniqu
     mirrors.start("far", fixed)
     wait_copied(mirrors, "far", fixed, 5 * MEGABYTE)
     assert 800_000 < distant.relay.largest_response < 910_000
-    shown = re.search(r"round trip to the source: (\d+) ms", mirrors.must("--describe"))
+    details = mirrors.notes("--describe", "--verbose")
+    shown = re.search(r"round trip to the source: (\d+) ms", details)
     assert int(shown[1]) >= 80 and mirrors.rows("far", fixed)[0]["roundTripMs"] >= 80
 
     must(standby, "--entity-type", "mirrors", "--entity-name", "far", "--alter",

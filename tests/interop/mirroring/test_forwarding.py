@@ -192,7 +192,7 @@ def test_reports_name_direct_writers_and_count_their_records(source, destination
     write(source, topic, 100)
     cli = mirror(source, destination, topic)
     write(destination, topic, 5)
-    assert "the recovery point is zero" in cli.must("--describe", "--mirror", topic)
+    assert "the recovery point is zero" in cli.notes("--describe", "--verbose", "--mirror", topic)
     assert Scrape(destination).values("mirror_zero_recovery_point", mirror=topic) == [1]
 
     write(source, topic, 7)
@@ -202,7 +202,7 @@ def test_reports_name_direct_writers_and_count_their_records(source, destination
     assert writer["producerId"] == producer_id
     status = cli.status(topic)
     assert status.returncode == 0, status
-    for shown in (cli.must("--describe", "--mirror", topic), status.stdout):
+    for shown in (cli.notes("--describe", "--verbose", "--mirror", topic), status.stdout):
         assert "recovery point is not zero" in shown and f"id {producer_id} (7 records" in shown
     scrape = Scrape(destination)
     names = ("zero_recovery_point", "forwarded_records_total", "direct_records_total")

@@ -78,7 +78,7 @@ def test_group_whose_id_is_taken_locally_is_reported_with_the_remedy(trip):
     confluent.commit(trip.standby, on_standby.name, trip.topic, [1])
     assert on_kafka.alter(3) == 0
     harness.eventually(lambda: "another type has this id" in " ".join(
-        trip.cli.run("--describe", "--mirror", trip.topic).stdout.split()))
+        trip.cli.run("--describe", "--mirror", trip.topic).stderr.split()))
 
 
 def test_start_offset_beyond_the_copy_is_lowered_only_by_a_stop(trip):

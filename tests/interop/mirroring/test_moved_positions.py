@@ -239,7 +239,7 @@ def test_kafka_ends_at_the_same_offset_if_the_last_thing_locally_is_a_commit_mar
     assert [record.offset for record in trip.read(trip.kafka)[-2:]] == [15, 16]
 
     # The start has replaced the backfilled records with Kafka's copies, which is no loss.
-    done = trip.cli.run(*trip.selection(), "--stop", "--wait")
+    done = trip.cli.run(*trip.selection(), "--stop", "--wait", "--verbose")
     assert done.returncode == 0 and "truncated" not in done.stdout + done.stderr, done
 
 

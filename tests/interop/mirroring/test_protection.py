@@ -41,12 +41,14 @@ def test_state_and_check_are_kept_although_nobody_has_asked_for_them():
     with harness.Heliograph(nodes=1) as source, harness.Heliograph(nodes=1) as standby:
         cli = standby.mirrors()
         cli.create("dr", source.bootstrap)
-        assert "Mirror dr is NOT READY: nothing is mirrored yet." in cli.must("--describe")
+        details = cli.notes("--describe", "--verbose")
+        assert "Mirror dr is NOT READY: nothing is mirrored yet." in details
         start(source, standby)
         cli.must("--pause", "--mirror", "dr", "--topics", "a,b")
-        listed = cli.must("--list")
-        assert listed.splitlines()[1].split()[:2] == ["dr", "2"]
-        assert "is NOT READY since " in listed and "topics are paused (a, b)" in listed
+        listed = cli.succeed("--list", "--verbose")
+        assert listed.stdout.splitlines()[1].split()[:2] == ["dr", "2"]
+        assert "is NOT READY since " in listed.stderr
+        assert "topics are paused (a, b)" in listed.stderr
 
         def since():
             return reach(standby, "not-ready", "paused")["sinceMs"]

@@ -27,6 +27,10 @@ def destination():
         yield cluster
 
 
+def details(mirrors, mirror):
+    return mirrors.notes("--describe", "--verbose", "--mirror", mirror)
+
+
 def alter(cluster, entity, operation, setting):
     must(cluster, *entity, "--alter", operation, setting)
 
@@ -47,7 +51,7 @@ def test_mirror_rate_is_set_changed_and_removed_while_mirroring(source, destinat
     wait_copied(mirrors, "rate", fast, 4000)
     assert copied(mirrors, "rate", slow) < 2000
     harness.eventually(
-        lambda: f"1 bytes/s ({RATE})" in mirrors.must("--describe", "--mirror", "rate"),
+        lambda: f"1 bytes/s ({RATE})" in details(mirrors, "rate"),
         what="the rate in describe")
 
     destination.kill()
@@ -85,7 +89,7 @@ def test_a_mirrors_own_throttle_applies_to_first_copies(source, destination, uni
     mirrors.wait_state(mirror, topic, "MIRRORING", partitions=3)
     of_mirror = ["--entity-type", "mirrors", "--entity-name", mirror]
     harness.eventually(
-        lambda: f"1 bytes/s ({RATE})" in mirrors.must("--describe", "--mirror", mirror),
+        lambda: f"1 bytes/s ({RATE})" in details(mirrors, mirror),
         what="the rate in describe")
     assert copied(mirrors, mirror, topic) < 2000
     alter(destination, of_mirror, "--delete-config", REPLICAS)
@@ -142,7 +146,7 @@ def test_a_quota_at_a_real_kafka_delays_the_copy_and_fails_nothing(source, singl
         mirrors.start(mirror, topic)
     wait_copied(mirrors, "free", free, 4000)
     harness.eventually(
-        lambda: "a quota at the source" in mirrors.must("--describe", "--mirror", "limited"),
+        lambda: "a quota at the source" in details(mirrors, "limited"),
         what="the quota in describe")
     assert copied(mirrors, "limited", limited) < 4000
     harness.tool("ConfigCommand", *client, "--delete-config", "consumer_byte_rate")

@@ -33,7 +33,7 @@ class Pair:
         self.kafka, self.standby, self.admin = kafka, standby, User(standby, "admin")
 
     def mirrors(self, *arguments):
-        return self.standby.mirrors().run("--command-config", self.admin.file, *arguments).stdout
+        return self.standby.mirrors().run("--command-config", self.admin.file, *arguments).stderr
 
     def verdicts(self):
         """What the console, the metric of the alerts, and the tool say. None of these requests
@@ -41,7 +41,7 @@ class Pair:
         url, token = self.standby.ready["console"].split("#token=")
         status, _, text = request(url.rstrip("/"), "/api/mirrors", Authorization=f"Bearer {token}")
         assert status == 200, text
-        lines = [self.mirrors(action) for action in ("--list", "--describe")]
+        lines = [self.mirrors(action, "--verbose") for action in ("--list", "--describe")]
         words = [re.search("Mirror m is (NOT READY|READY)", it)[1] for it in lines]
         return [json.loads(text)["mirrors"][0]["protection"]["state"],
                 *(it.labels["state"] for it in Scrape(self.standby).of("mirror_state")),

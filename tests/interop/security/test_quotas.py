@@ -32,7 +32,8 @@ def test_a_quota_for_a_mirrors_fetcher_delays_only_that_mirror(cluster, single, 
         mirrors.start(mirror, topic)
     wait_copied(mirrors, "unlimited", free, 4000)
     harness.eventually(
-        lambda: "a quota at the source" in mirrors.must("--describe", "--mirror", "my-mirror"),
+        lambda: "a quota at the source" in mirrors.notes("--describe", "--verbose",
+                                                         "--mirror", "my-mirror"),
         what="the quota in describe")
     harness.eventually(lambda: 0 < copied(mirrors, "my-mirror", limited) < 1000)
     must(cluster, *client, "--alter", "--delete-config", "consumer_byte_rate")

@@ -312,7 +312,7 @@ def test_missing_permission_on_groups_is_reported_by_the_group_sync(source, issu
                                    login(issuer, "PLAIN", user))
 
         def described():
-            text = destination.mirrors().must("--describe", "--mirror", mirror)
+            text = destination.mirrors().notes("--describe", "--mirror", mirror)
             return " ".join(text.split())
         harness.eventually(lambda: "sync of group offsets: the mirror's user sees no group "
                            "at the source: it needs DESCRIBE on groups" in described(), 20,
@@ -337,7 +337,7 @@ def test_unreachable_advertised_address_is_reported(source, destination, unique)
     cli.create(far, source.listener("FAR"))
     cli.start(far, new)
     problem = f"{new} 0-1: MIRRORING: {NOWHERE} cannot be reached: "
-    harness.eventually(lambda: problem in cli.must("--describe", "--mirror", far), 10,
+    harness.eventually(lambda: problem in cli.notes("--describe", "--mirror", far), 10,
                        "the address in describe")
     unreachable = Scrape(destination).values("mirror_unreachable_partitions", mirror=far)
     assert sum(unreachable) == 2, unreachable
@@ -362,7 +362,7 @@ def test_missing_permission_to_forward_is_reported_before_any_write(source, sync
     def is_reported(action):
         cli = synced.mirrors()
         done = cli.status(mirror) if action == "status" else cli.run(action, "--mirror", mirror)
-        return "needs WRITE" in done.stdout
+        return "needs WRITE" in (done.stdout if action == "status" else done.stderr)
     assert is_reported("status")
     harness.eventually(lambda: is_reported("--describe"), interval=0.2)
     source.set_permissions("alice", [(AclOperation.WRITE, ResourceType.TOPIC)], name=topic)

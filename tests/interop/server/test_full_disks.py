@@ -296,7 +296,7 @@ def test_full_mirror_follows_its_sources_deletions_and_resumes(tmp_path):
         mirrors = cluster.mirrors()
         mirrors.must("--create", "--mirror", "main", "--mirror-config", str(settings))
         mirrors.must("--start", "--mirror", "main", "--topics", topic)
-        harness.eventually(lambda: "broker 1 is full" in mirrors.must("--describe"), 60)
+        harness.eventually(lambda: "broker 1 is full" in mirrors.notes("--describe"), 60)
         wait_for_refusal(cluster, topic, "the disk of broker 1 is full")
         client = harness.admin(source.bootstrap)
         for result in client.delete_records([TopicPartition(topic, 0, 22)]).values():

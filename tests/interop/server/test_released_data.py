@@ -80,7 +80,7 @@ def check_stored_status(standby):
     cli.wait_state("failed", "failed", "FAILED")
     (row,) = cli.rows("failed", "failed")
     assert row["reason"]["code"] == "start-would-remove-records"
-    assert "Stopped patterns of mirror stopped: stop.*" in cli.must("--describe")
+    assert "Stopped patterns of mirror stopped: stop.*" in cli.notes("--describe", "--verbose")
     assert standby.checked_ms("running")
 
 

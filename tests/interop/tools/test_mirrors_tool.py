@@ -60,6 +60,16 @@ def test_tool_runs_under_its_aliases(tmp_path):
         assert run_as(link).returncode == 1
 
 
+def test_help_begins_with_the_options_of_the_kip():
+    text = run_as(harness.heliograph_binary(), "kafka-mirrors", "--help").stdout
+    of_kip, additions = text.split("Options that Heliograph adds to KIP-1279:")
+    assert sorted(re.findall(r"(?m)^  (?:-\w,|   ) --([a-z-]+)", of_kip)) == [
+        "bootstrap-server", "command-config", "create", "delete", "describe", "exclude", "help",
+        "json", "list", "mirror", "mirror-config", "pause", "resume", "start", "stop", "topics",
+        "version"]
+    assert "--verbose" in additions and "--drain" in additions
+
+
 def test_option_errors_are_reported_in_a_fixed_order(cli, tmp_path):
     binary = harness.heliograph_binary()
     bare = run_as(binary, "kafka-mirrors")
@@ -125,10 +135,9 @@ def test_list_and_describe_have_their_columns(cli, source, unique):
                cli.wait_state("columns", topic, "MIRRORING", partitions=2, lag=0)]
     assert sum(offsets) == 10
 
-    assert cli.must("--list").split("\n\n")[0].splitlines() == table(
+    assert cli.must("--list").splitlines() == table(
         LIST, ["columns", 1, source.cluster_id, source.bootstrap])
-    # The mirror's syncs and problems follow after an empty line.
-    assert cli.must("--describe", "--mirror", "columns").split("\n\n")[0].splitlines() == table(
+    assert cli.must("--describe", "--mirror", "columns").splitlines() == table(
         DESCRIBE, *(["columns", topic, partition, offset, offset, 0, "MIRRORING"]
                     for partition, offset in enumerate(offsets)))
 
@@ -191,9 +200,9 @@ def test_mirror_with_an_unreachable_source_can_be_created_and_deleted(cli, sourc
     refused(cli, "--start", "--mirror", "far-away", "--topics", "t.*",
             code=("BROKER_NOT_AVAILABLE", 8))
     problem = "Mirror far-away: the source has not answered for "
-    harness.eventually(lambda: problem in cli.must("--describe", "--mirror", "far-away"), 20,
+    harness.eventually(lambda: problem in cli.notes("--describe", "--mirror", "far-away"), 20,
                        "the problem of a mirror without topics")
-    deleted = cli.run("--delete", "--mirror", "far-away")
+    deleted = cli.run("--delete", "--mirror", "far-away", "--verbose")
     assert (deleted.returncode, deleted.stdout) == (0, "Deleted mirror far-away\n")
     assert not deleted.stderr, "it never had topics to fail back"
     refused(cli, "--delete", "--mirror", "far-away", code=UNKNOWN_MIRROR)
@@ -214,7 +223,7 @@ def test_delete_is_refused_while_mirroring_and_later_removes_all_state(source, u
                                 code=("MIRROR_NOT_EMPTY", 143))
         assert "holding" in cli.must("--list")
         cli.must("--stop", "--mirror", "holding", "--topics", topic, "--wait")
-        deleted = cli.run("--delete", "--mirror", "holding")
+        deleted = cli.run("--delete", "--mirror", "holding", "--verbose")
         assert (deleted.returncode, deleted.stdout) == (0, "Deleted mirror holding\n")
         assert "first delete them at the source" in " ".join(deleted.stderr.split())
         assert cli.must("--list") == "No mirrors found\n"
@@ -227,7 +236,7 @@ def test_delete_is_refused_while_mirroring_and_later_removes_all_state(source, u
 
 
 def test_describe_has_a_line_for_every_problem(unique):
-    """The source is silent and the lag unknown. Above the problems stand the periodic syncs."""
+    """The source is silent and the lag unknown. The periodic syncs need --verbose."""
     settings = {"mirror.metadata.refresh.interval.ms": 1000, "log.retention.ms": 7000000}
     with (harness.Heliograph(nodes=1) as source,
           harness.Heliograph(nodes=1, overrides=settings) as destination):
@@ -236,28 +245,29 @@ def test_describe_has_a_line_for_every_problem(unique):
         produce(source, topic, 10)
         cli.create("watched", source.bootstrap,
                    **{"mirror.topic.properties.exclude": "retention.ms"})
-        started = cli.run("--start", "--mirror", "watched", "--topics", f"{stem}-.*")
+        started = cli.run("--start", "--mirror", "watched", "--topics", f"{stem}-.*", "--verbose")
         assert started.returncode == 0, started.stderr
         assert f"Topic {topic}: Some settings will differ from the source's: retention.ms is " in (
             started.stderr), started.stderr
         cli.wait_state("watched", topic, "MIRRORING", partitions=2, lag=0)
         late = create_topic(source, f"{stem}-2", 1)
         cli.wait_state("watched", late, "MIRRORING", partitions=1, lag=0)
-        assert "Mirror watched, last syncs: topics" in cli.must("--describe")
+        assert "Mirror watched, last syncs: topics" in cli.notes("--describe", "--verbose")
         source.kill()
         rows = cli.wait_state("watched", topic, "MIRRORING", partitions=2, lag=-1)
         assert sum(row["sourceOffset"] for row in rows) == 10
         assert all(row["sourceOffsetAgeMs"] >= 5000 and row["problems"] for row in rows), rows
-        text = cli.must("--describe")
-        for part in (" ?   MIRRORING",
-                     f"{topic} 0-1, {late} 0: the source has not answered a fetch for ",
+        done = cli.succeed("--describe")
+        assert " ?   MIRRORING" in done.stdout and "READY" not in done.stderr, done
+        text = done.stderr
+        for part in (f"{topic} 0-1, {late} 0: the source has not answered a fetch for ",
                      "Mirror watched: the source has not answered for ",
                      "Mirror watched: sync of topics, partitions, settings, "):
             assert part in text, text
         source.restart()
         produce(source, topic, 10, first=10)
         cli.wait_state("watched", topic, "MIRRORING", partitions=2, lag=0)
-        harness.eventually(lambda: "has not answered" not in cli.must("--describe"), 3,
+        harness.eventually(lambda: "has not answered" not in cli.notes("--describe"), 3,
                            "a description without the outage")
 
 
@@ -297,23 +307,36 @@ def test_patterns_match_only_the_mirrors_own_topics(cli, source, unique):
         f"Pattern 'nothing.*' matches no topic of mirror {mirror}.\n")
 
 
+@pytest.mark.parametrize("pattern", ["{}-.*", "{}-matches-nothing.*"])
+def test_start_names_the_running_topics_that_its_exclusion_stops(cli, source, unique, pattern):
+    stem = unique("excluded")
+    eu, _ = (create_topic(source, f"{stem}-{part}", 1) for part in ("eu", "us"))
+    cli.create(stem, source.bootstrap)
+    cli.start(stem, f"{stem}-.*")
+    notes = cli.notes("--start", "--mirror", stem, "--topics", pattern.format(stem),
+                      "--exclude", eu)
+    assert notes.startswith(f"Warning: --exclude matches these running topics: {eu}. "), notes
+    cli.wait_state(stem, eu, "STOPPED")
+
+
 def test_stop_waits_and_prints_a_summary(cli, source, unique):
     topic = create_topic(source, unique("summed"), 2)
     produce(source, topic, 100)
     cli.create("summing", source.bootstrap)
     cli.must("--start", "--mirror", "summing", "--topics", topic, "--wait")
     before = cli.wait_state("summing", topic, "MIRRORING", partitions=2, lag=0)
-    lines = cli.must("--stop", "--mirror", "summing", "--topics", topic, "--wait").splitlines()
+    done = cli.succeed("--stop", "--mirror", "summing", "--topics", topic, "--wait", "--verbose")
+    lines, notes = done.stdout.splitlines(), done.stderr.splitlines()
     assert lines[1].split() == ["TOPIC", "PARTITION", "LAST-MIRRORED-OFFSET", "EPOCH",
                                 "RECORDS-LOST"]
     # On a busy machine, the source's second response may miss the tool's timeout.
     lost = ["0"]
-    if lines[-2].startswith("The source did not report its latest offsets in time"):
-        del lines[-2]
+    if "The source did not report its latest offsets in time" in done.stderr:
         lost = ["at", "least", "0"]
-    assert lines[-2].startswith("The source is alive: it answered at 2"), lines
-    assert lines[-1] == f"The last sync found no offsets of consumer groups to copy in {topic}."
-    for row, line in zip(before, lines[2:-2], strict=True):
+    assert "  2 of 2 partitions" in notes
+    assert "\nThe source is alive: it answered at 2" in done.stderr, notes
+    assert notes[-1] == f"The last sync found no offsets of consumer groups to copy in {topic}."
+    for row, line in zip(before, lines[2:], strict=True):
         last = row["sourceOffset"] - 1
         assert line.split()[:3] == [topic, str(row["partition"]), str(last)], lines
         assert line.split()[4:] == lost
@@ -325,7 +348,9 @@ def test_start_waits_and_prints_a_summary(cli, source, unique):
     produce(source, topic, 20_000, size=1000)
     cli.create(mirror, source.bootstrap)
     start = ("--start", "--mirror", mirror, "--topics", topic, "--wait")
-    lines = cli.must(*start).splitlines()
+    done = cli.succeed(*start)
+    assert not done.stderr, "without a terminal, progress needs --verbose"
+    lines = done.stdout.splitlines()
     assert [line.split() for line in lines[1:]] == [
         ["TOPIC", "PARTITIONS", "CAUGHT-UP", "FAILED", "LAG"], [topic, "2", "2", "0", "0"]]
     rows = cli.rows(mirror, topic)
@@ -347,7 +372,7 @@ def test_ctrl_c_cancels_only_the_wait(cli, source, unique):
     configs(cli.cluster, *rate, "--add-config", "mirror.replication.throttled.rate=1")
     command = [str(part) for part in (
         cli.cluster.binary, "kafka-mirrors", "--bootstrap-server", cli.cluster.bootstrap,
-        "--start", "--mirror", mirror, "--topics", topic, "--wait")]
+        "--start", "--mirror", mirror, "--topics", topic, "--wait", "--verbose")]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE,
                           text=True) as waiting:
         cli.wait_state(mirror, topic, "MIRRORING")

@@ -18,7 +18,7 @@ from harness.commands.guides import Ports, Shell, blocks, page
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(300)]
 
 README = (harness.ROOT / "README.md").read_text()
-USES = dict(zip(["cluster", "test", "chaos-test", "chaos", "admin-port", "standby"],
+USES = dict(zip(["mirror", "cluster", "test", "chaos-test", "chaos", "standby"],
                 blocks("sh", README)[1:], strict=True))
 # pip finds the build backend and the clients among the packages of this test run, and so needs no
 # network. Despite its name, the last variable turns isolation off with 0.
@@ -26,11 +26,10 @@ OFFLINE = (f"PYTHONPATH={shlex.quote(sysconfig.get_path('purelib'))} PIP_NO_INDE
            "PIP_NO_BUILD_ISOLATION=0")
 
 
-# What differs from run to run: times, the free ports of HTTP, which node leads, which records are
-# lost, and whether a new mirror has finished its first comparison.
+# What differs from run to run: times, the free ports of HTTP, which node leads, and which records
+# are lost.
 VARYING = (r"\d+\.\d+s\b|[\d:.]+Z\b|http://127\.0\.0\.1:\d+|node/\d"
-           r"|\d+ records? w\w+ lost|orders-\d@\d+"
-           r"|NOT READY: users, ACLs and quotas have never .*|READY: it has caught up.*")
+           r"|\d+ records? w\w+ lost|orders-\d@\d+")
 
 
 @pytest.fixture
@@ -89,7 +88,7 @@ def test_local_cluster_prints_what_the_readme_shows(paste, ports):
     assert_shown_lines_are_printed(ports.replace(block), output)
 
 
-@pytest.mark.parametrize("use", list(USES)[1:])
+@pytest.mark.parametrize("use", [use for use in USES if use != "cluster"])
 def test_block_runs_on_its_own_and_prints_what_the_readme_shows(paste, ports, use):
     block = USES[use]
     assert_shown_lines_are_printed(ports.replace(block), paste(block))

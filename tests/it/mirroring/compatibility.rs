@@ -316,7 +316,7 @@ async fn stopped_pattern_discovers_no_more_topics() {
         preview.contains("would be removed from mirror.topics.include: unused.*"),
         "{preview}"
     );
-    let stopped = tool(&servers, "--stop --topics ord.*", 0).await;
+    let stopped = tool(&servers, "--stop --topics ord.* --verbose", 0).await;
     assert!(stopped.contains(r"until stopped: new-\d{1,3},unused.*"), "{stopped}");
 
     source.create("orders-2", 1, 1).await;

@@ -24,6 +24,7 @@ use protocol::messages::{
     DescribeMirrorDetailsResponse, FetchResponse, ListOffsetsResponse, PreviewMirrorStartResponse,
     StartMirroringResponse, StopMirrorTopicsResponse, stop_mirror_topics_response,
 };
+use wording::importance::Verbosity;
 
 use crate::mirrors::fake_cluster::FakeCluster;
 use crate::mirrors::printout::Printout;
@@ -162,7 +163,8 @@ fn orders(cluster: &FakeCluster) -> Vec<&'static str> {
 async fn exported(cluster: &FakeCluster, path: &Path) -> anyhow::Result<Printout> {
     let topics = TopicSelector::parse("orders");
     let request = TopicRequest::new("m", &topics);
-    export::start(&cluster.admin(), &request, path, crate::interrupt::Interrupt::never()).await
+    let interrupt = crate::interrupt::Interrupt::never();
+    export::start(&cluster.admin(), &request, path, interrupt, Verbosity::Normal).await
 }
 
 #[tokio::test]
@@ -227,7 +229,7 @@ async fn wait_ends_with_the_failure_reason() {
     let admin = cluster.admin();
     admin.start(&request, LocalRecordsPolicy::Keep).await.unwrap();
     let started = Printout { started: vec!["orders".to_owned()], ..Printout::default() };
-    let outcome = wait::until_caught_up(&admin, "m", started).await.unwrap();
+    let outcome = wait::until_caught_up(&admin, "m", started, Verbosity::Normal).await.unwrap();
     assert!(outcome.output.ends_with("orders 1          0         1      ?\n"));
     let reason =
         "Mirror m, orders 0: FAILED: it would have to truncate (not retried automatically)";

@@ -7,6 +7,7 @@ use client::text::plural;
 use operations::count::Count;
 use operations::description::Description;
 use operations::rows::PartitionRow;
+use wording::importance::{Remark, Verbosity};
 use wording::{problems, syncs};
 
 use super::rates::{Rate, Rates, count};
@@ -49,12 +50,13 @@ pub fn text(
     rates: &Rates,
     problem: Option<String>,
     size: Option<Size>,
+    verbosity: Verbosity,
 ) -> String {
     let width = size.map(|size| size.columns);
-    let states = wording::check::lines(&description.protection());
-    let problems = problem.into_iter().chain(states).chain(problems::all(description));
-    let notes: String =
-        problems.chain(syncs::lines(description)).map(|line| paragraph(&line, width)).collect();
+    let shown =
+        remarks(description).into_iter().filter(|remark| verbosity.shows(remark.importance));
+    let lines = problem.into_iter().chain(shown.map(|remark| remark.text));
+    let notes: String = lines.map(|line| paragraph(&line, width)).collect();
     let mut rows: Vec<Row> =
         description.rows.iter().map(|row| partition(row, rates.of(row))).collect();
     let place = |row: &Row| (row.mirror.clone(), row.topic.clone(), row.partition);
@@ -76,6 +78,14 @@ pub fn text(
     let truncate = |line: &str| line.chars().take(size.columns).chain(['\n']).collect::<String>();
     let notes = notes.iter().take(shown).copied();
     text.lines().chain(notes).chain(last.as_deref()).map(truncate).collect()
+}
+
+fn remarks(description: &Description) -> Vec<Remark> {
+    let states = wording::check::lines(&description.protection());
+    let mut remarks: Vec<Remark> = states.into_iter().map(Remark::detail).collect();
+    remarks.extend(problems::all(description));
+    remarks.extend(syncs::lines(description).into_iter().map(Remark::detail));
+    remarks
 }
 
 /// Says what does not fit on the terminal.
@@ -222,7 +232,13 @@ mod tests {
 
     fn drawn(topics: i32, partitions: i32) -> String {
         let (description, rates) = mirrors(topics, partitions);
-        let text = text(&description, &rates, None, Some(Size { rows: 24, columns: 80 }));
+        let text = text(
+            &description,
+            &rates,
+            None,
+            Some(Size { rows: 24, columns: 80 }),
+            Verbosity::Verbose,
+        );
         assert!(text.lines().count() < 24, "{text}");
         assert!(text.lines().all(|line| line.chars().count() <= 80), "{text}");
         text
@@ -253,7 +269,13 @@ mod tests {
             let status =
                 MirrorStatus { problems, syncs: vec![sync.clone()], ..MirrorStatus::default() };
             description.mirrors.insert("my-mirror".to_owned(), status.into());
-            let text = text(&description, &rates, None, Some(Size { rows: 24, columns: 80 }));
+            let text = text(
+                &description,
+                &rates,
+                None,
+                Some(Size { rows: 24, columns: 80 }),
+                Verbosity::Verbose,
+            );
             assert!(text.lines().count() < 24, "{text}");
             text
         };
@@ -268,7 +290,10 @@ mod tests {
     #[test]
     fn piped_output_lists_every_partition() {
         let (description, rates) = mirrors(40, 3);
-        assert_eq!(text(&description, &rates, None, None).lines().count(), 1 + 120 + 1);
+        assert_eq!(
+            text(&description, &rates, None, None, Verbosity::Normal).lines().count(),
+            1 + 120 + 1
+        );
     }
 
     #[test]
