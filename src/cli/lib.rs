@@ -173,8 +173,9 @@ fn data_threads(nodes: usize) -> usize {
 fn tool_named(name: &OsStr) -> Option<OsString> {
     let name = name.to_str()?;
     let name = name.strip_suffix(".sh").unwrap_or(name);
-    // Apache Kafka is adopting the tool under this name.
-    let name = if name == "kafka-cluster-mirrors" { "kafka-mirrors" } else { name };
+    // Apache Kafka is adopting the tool under the first name. The KIP once uses the second.
+    let is_alias = matches!(name, "kafka-cluster-mirrors" | "kafka-mirror");
+    let name = if is_alias { "kafka-mirrors" } else { name };
     (name.starts_with("kafka-") && Command::has_subcommand(name)).then(|| name.into())
 }
 
