@@ -5,6 +5,7 @@
 //! the results as messages. Fetches bypass it: they read the partition's `ReadView`.
 
 mod follower_ranges;
+mod follower_session;
 pub(crate) mod full_disk;
 pub(crate) mod handle;
 mod isr;
@@ -26,7 +27,7 @@ mod leader;
 mod roles;
 mod set_aside_backoff;
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use ::mirror::forwarding::events::{Event as ForwardingEvent, Sender, WriteId};
@@ -34,9 +35,7 @@ use ::mirror::forwarding::outcome::ForwardOutcome;
 use ::mirror::producer_order::ProducerOrder;
 use bytes::Bytes;
 use protocol::batch::BatchHeader;
-use protocol::ids::{
-    BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch, TimestampMs, TopicName,
-};
+use protocol::ids::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch, TopicName};
 use protocol::transaction::TransactionGuard;
 use ractor::{ActorRef, RpcReplyPort};
 use storage::epochs::EpochStart;
@@ -44,6 +43,7 @@ use storage::{CompactionReach, Lease, LogConfig, Origin, RepairPlan};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+pub use self::follower_session::FollowerSession;
 use self::forwarding::ForwardingRunner;
 pub use self::forwarding::caller::{Caller, ConnectionWrites};
 use self::mirror::services::MirrorServices;
@@ -52,7 +52,6 @@ use self::set_aside_backoff::SetAsideBackoff;
 use crate::error::Error;
 use crate::host::Host;
 use crate::limits::admission::AppendPermit;
-use crate::runtime::clock::SharedMoment;
 use crate::runtime::crash_point::panic_point;
 use crate::runtime::mailbox::respond;
 use crate::runtime::runtimes::AbortOnDrop;
@@ -182,42 +181,6 @@ pub(crate) struct PositionReport {
     pub log_start: Offset,
     /// The session that the partition is in.
     pub session: FollowerSession,
-}
-
-/// A follower's fetch session or replication stream, as the leader of one of its partitions sees
-/// it. Its messages leave out partitions that did not move.
-#[derive(Debug, Clone, Default)]
-pub struct FollowerSession {
-    last_fetch: SharedMoment,
-    /// Dropped when the session removes the partition, or ends.
-    membership: Weak<()>,
-    /// Dropped when the stream ends; `None` for a session.
-    stream: Option<Weak<()>>,
-}
-
-impl FollowerSession {
-    /// A session that last fetched at `last_fetch`, as long as `membership` lives.
-    pub(crate) fn new(last_fetch: &SharedMoment, membership: &Arc<()>) -> FollowerSession {
-        let membership = Arc::downgrade(membership);
-        FollowerSession { last_fetch: last_fetch.clone(), membership, stream: None }
-    }
-
-    /// The same as a part of a stream, which lasts as long as `stream` lives.
-    pub(crate) fn on_stream(self, stream: &Arc<()>) -> FollowerSession {
-        FollowerSession { stream: Some(Arc::downgrade(stream)), ..self }
-    }
-
-    /// When the follower last showed that it follows the partition. A stream ends with its
-    /// connection, which a session survives, so its last message counts even after that.
-    fn last_contact(&self) -> Option<TimestampMs> {
-        let has_closed = self.stream.as_ref().is_some_and(|stream| stream.strong_count() == 0);
-        if has_closed { Some(self.last_fetch.get()) } else { self.last_fetch() }
-    }
-
-    /// When the session last fetched anything; `None` if it no longer has the partition.
-    pub(crate) fn last_fetch(&self) -> Option<TimestampMs> {
-        (self.membership.strong_count() > 0).then(|| self.last_fetch.get())
-    }
 }
 
 /// A request to delete records.

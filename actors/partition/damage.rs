@@ -1,16 +1,22 @@
-//! What a replica reports about damage in its log. `replicas/repair.rs` does the repair.
+//! What a replica does about damage in its log. `replicas/repair.rs` repairs a follower from its
+//! leader, and `repair.rs` repairs a log in place.
 //!
 //! The log forgets damage when it is reopened, but the controller does not. A replica that starts
 //! with that mark reads its whole log: it finds the damage again, or the file was restored.
 
 use std::sync::Arc;
 
+use protocol::ids::LeaderEpoch;
+use ractor::RpcReplyPort;
 use raft::ReplicaFault;
-use storage::{ReadUpTo, ReadView};
+use storage::{ReadUpTo, ReadView, RepairPlan};
 
 use super::leader::send;
 use super::reads::read_cached_first;
+use super::repair::Salvage;
 use super::{PartitionMsg, PartitionState};
+use crate::error::Error;
+use crate::runtime::mailbox::respond;
 use crate::runtime::runtimes::AbortOnDrop;
 
 /// Bytes read at a time.
@@ -43,6 +49,37 @@ impl PartitionState {
     pub(super) fn on_rechecked(&mut self) {
         self.recheck = None;
         self.report_fault();
+    }
+
+    /// Whether a mirror's new leader must wait until its log has taken back the records that it
+    /// has set aside. Begins that if it is due. The source may be down, or may have deleted them.
+    pub(super) fn awaits_salvage(&mut self, leader_epoch: LeaderEpoch) -> bool {
+        let has_loss = self.lease.view.loss().is_some();
+        match self.salvage {
+            Salvage::NotTried if has_loss => self.salvage = Salvage::begin(self, leader_epoch),
+            Salvage::Ended if !has_loss => self.salvage = Salvage::NotTried,
+            Salvage::NotTried | Salvage::Running { .. } | Salvage::Ended => {}
+        }
+        matches!(self.salvage, Salvage::Running { .. })
+    }
+
+    pub(super) fn on_salvage_ended(&mut self) {
+        self.salvage = Salvage::Ended;
+        self.on_image_changed();
+    }
+
+    pub(super) fn on_repair(&self, plan: RepairPlan, reply: RpcReplyPort<Result<(), Error>>) {
+        let log_dir = match self.host.log_dir() {
+            Ok(log_dir) => log_dir,
+            Err(error) => return respond(reply, Err(error)),
+        };
+        let myself = self.myself.clone();
+        let repaired = move |result: Result<(), storage::Error>| {
+            // The log may have grown, and may no longer have a fault to report.
+            send(&myself, PartitionMsg::ImageChanged);
+            respond(reply, result.map_err(Error::from));
+        };
+        log_dir.repair(&self.lease, plan, Box::new(repaired));
     }
 }
 

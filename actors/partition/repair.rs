@@ -7,13 +7,11 @@ use std::sync::Arc;
 
 use protocol::batch::{self, RecordBatch};
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
-use ractor::RpcReplyPort;
 use storage::{ReadView, RepairPlan, Unrestorable};
 
 use super::leader::send;
 use super::{PartitionHandle, PartitionMsg, PartitionState};
 use crate::error::Error;
-use crate::runtime::mailbox::respond;
 use crate::runtime::runtimes::{AbortOnDrop, run_blocking};
 
 /// How many bytes one repair fetches from one place, at most.
@@ -30,44 +28,21 @@ pub(super) enum Salvage {
     Ended,
 }
 
-impl PartitionState {
-    /// Whether a mirror's new leader must wait until its log has taken back the records that it has
-    /// set aside. Begins that if it is due. The source may be down, or may have deleted them.
-    pub(super) fn awaits_salvage(&mut self, leader_epoch: LeaderEpoch) -> bool {
-        if matches!(self.salvage, Salvage::NotTried) && self.lease.view.loss().is_some() {
-            let partition = PartitionHandle::new(self.myself.clone(), Arc::clone(&self.shared));
-            let view = Arc::clone(&self.lease.view);
-            let now = self.host.clock.wall_time();
-            let myself = self.myself.clone();
-            let task = self.host.runtimes.spawn_data(async move {
-                if let Err(error) = salvage(&partition, view, leader_epoch, now).await {
-                    let partition = partition.shared().id();
-                    tracing::warn!(%partition, %error, "the lost records are copied again instead");
-                }
-                send(&myself, PartitionMsg::SalvageEnded);
-            });
-            self.salvage = Salvage::Running { _task: AbortOnDrop::new(task) };
-        }
-        matches!(self.salvage, Salvage::Running { .. })
-    }
-
-    pub(super) fn on_salvage_ended(&mut self) {
-        self.salvage = Salvage::Ended;
-        self.on_image_changed();
-    }
-
-    pub(super) fn on_repair(&self, plan: RepairPlan, reply: RpcReplyPort<Result<(), Error>>) {
-        let log_dir = match self.host.log_dir() {
-            Ok(log_dir) => log_dir,
-            Err(error) => return respond(reply, Err(error)),
-        };
-        let myself = self.myself.clone();
-        let repaired = move |result: Result<(), storage::Error>| {
-            // The log may have grown, and may no longer have a fault to report.
-            send(&myself, PartitionMsg::ImageChanged);
-            respond(reply, result.map_err(Error::from));
-        };
-        log_dir.repair(&self.lease, plan, Box::new(repaired));
+impl Salvage {
+    /// Starts the attempt, which sends the partition a message when it has ended.
+    pub(super) fn begin(state: &PartitionState, leader_epoch: LeaderEpoch) -> Salvage {
+        let partition = PartitionHandle::new(state.myself.clone(), Arc::clone(&state.shared));
+        let view = Arc::clone(&state.lease.view);
+        let now = state.host.clock.wall_time();
+        let myself = state.myself.clone();
+        let task = state.host.runtimes.spawn_data(async move {
+            if let Err(error) = salvage(&partition, view, leader_epoch, now).await {
+                let partition = partition.shared().id();
+                tracing::warn!(%partition, %error, "the lost records are copied again instead");
+            }
+            send(&myself, PartitionMsg::SalvageEnded);
+        });
+        Salvage::Running { _task: AbortOnDrop::new(task) }
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use mirror::WriteAccess;
 use protocol::control::end_transaction_marker;
-use protocol::ids::{LeaderEpoch, NodeId, TopicIdPartition};
+use protocol::ids::{LeaderEpoch, NodeId, ProducerEpoch, TopicIdPartition};
 use raft::{LogEnd, MetadataImage, MirrorRole, PartitionImage, ReplicaFault};
 use storage::{Serving, ServingRole};
 
@@ -177,18 +177,21 @@ impl PartitionState {
     /// after the stop of a mirror that was still copying them: accept the loss, and continue.
     ///
     /// The marker of a transaction that is still open may be among the lost records. That
-    /// transaction is aborted, because its producer's next commit would otherwise include it.
+    /// transaction is aborted, because its producer's next commit would otherwise include it. The
+    /// marker has a higher epoch, so that a producer cannot go on with the aborted transaction.
     fn accept_loss(&mut self) {
         let view = Arc::clone(&self.lease.view);
         let Some(loss) = view.loss() else { return };
         let markers = view.abort_markers(self.host.clock.wall_time());
         tracing::warn!(
             partition = %self.lease.id, log_end = %view.log_end(), ended_at = %loss.log_end,
-            aborted_transactions = markers.len(), "leading without the records that the log has lost"
+            aborted_transactions = markers.len(),
+            "leading without the records that the log has lost"
         );
-        for marker in &markers {
+        for mut marker in markers {
+            marker.producer_epoch = ProducerEpoch(marker.producer_epoch.0.saturating_add(1));
             // The log takes it before any client's write, so nothing has to wait for it.
-            drop(self.append_control(end_transaction_marker(marker), Acks::Leader));
+            drop(self.append_control(end_transaction_marker(&marker), Acks::Leader));
         }
         view.clear_loss();
         self.report_fault();

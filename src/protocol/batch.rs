@@ -31,6 +31,7 @@ use crate::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Times
 use crate::record::{self, Records};
 
 pub use self::builder::BatchBuilder;
+pub use self::checksum::{RunningChecksum, crc32c};
 pub use self::filtered::FilteredBatch;
 pub use self::headers::{headers, prefix_checksum};
 pub use self::produced::{
@@ -39,6 +40,7 @@ pub use self::produced::{
 };
 
 mod builder;
+mod checksum;
 mod filtered;
 mod headers;
 mod produced;
@@ -70,7 +72,8 @@ pub const MAGIC: i8 = 2;
 
 const COMPRESSION_MASK: i16 = 0b111;
 const APPEND_TIME_BIT: i16 = 1 << 3;
-const TRANSACTIONAL_BIT: i16 = 1 << 4;
+/// The attribute of a batch that belongs to a transaction.
+pub const TRANSACTIONAL_BIT: i16 = 1 << 4;
 const CONTROL_BIT: i16 = 1 << 5;
 const DELETE_HORIZON_BIT: i16 = 1 << 6;
 
@@ -568,38 +571,6 @@ fn check_magic(bytes: &[u8]) -> Result<(), Error> {
         MAGIC => Ok(()),
         magic @ 0..MAGIC => Err(Error::OldMagic { base_offset, magic }),
         magic => Err(Error::UnknownMagic { base_offset, magic }),
-    }
-}
-
-/// The CRC-32C (Castagnoli) of `bytes`.
-#[must_use]
-pub fn crc32c(bytes: &[u8]) -> u32 {
-    let checksum = crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, bytes);
-    u32::try_from(checksum).expect("a CRC of 32 bits fits")
-}
-
-/// The checksum of a batch whose records are added a few bytes at a time.
-pub struct RunningChecksum(crc_fast::Digest);
-
-impl RunningChecksum {
-    /// The checksum of a batch with this header and no records yet.
-    #[must_use]
-    pub fn after(header: &BatchHeader) -> RunningChecksum {
-        let mut checksum =
-            RunningChecksum(crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi));
-        checksum.add(&header.to_bytes()[ATTRIBUTES_AT..]);
-        checksum
-    }
-
-    /// Adds the next bytes of the records.
-    pub fn add(&mut self, bytes: &[u8]) {
-        self.0.update(bytes);
-    }
-
-    /// The checksum if the batch ends here.
-    #[must_use]
-    pub fn value(&self) -> u32 {
-        u32::try_from(self.0.finalize()).expect("a CRC of 32 bits fits")
     }
 }
 

@@ -29,13 +29,13 @@ mod strays;
 mod writer;
 
 mod active_segment;
+mod damage_scan;
 pub mod offset_index;
 mod old_bytes;
 mod pending_write;
 mod scan;
 mod segment;
 mod summary;
-mod survey;
 pub mod time_index;
 
 pub mod aborted;

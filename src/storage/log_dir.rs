@@ -290,8 +290,9 @@ impl LogDir {
         self.push_for(lease, Command::DropDamaged { lease: lease.clone(), from, reply });
     }
 
-    /// Carries out a plan for the log's damage, in the background. The segments that it replaces are
-    /// set aside. The offsets in [`RepairPlan::lost`] are given up, so get an operator's consent.
+    /// Carries out a plan for the log's damage, in the background. The segments that it replaces
+    /// are set aside. The offsets in [`RepairPlan::lost`] are given up, so get an operator's
+    /// consent.
     ///
     /// # Errors
     /// [`Error::OutcomeUnknown`] if the plan would lose a transaction's marker.

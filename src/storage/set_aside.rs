@@ -11,8 +11,9 @@
 //! | `.replaced` | an undamaged segment that a damaged log has removed |
 //! | `.truncated.log` | records that the log will not get back |
 //!
-//! `set_aside/review.rs` removes the first three kinds once the log has their intact batches again,
-//! and otherwise turns them into the fourth. Only an operator removes that. The dump tools read it.
+//! `set_aside/review.rs` removes the first three kinds once the log has their intact batches
+//! again, and otherwise turns them into the fourth. Only an operator removes that. The dump tools
+//! read it.
 //!
 //! The same bytes are kept once. If a file of the same name has them already, no other is added,
 //! and a file that has only their beginning is replaced.

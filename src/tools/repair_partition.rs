@@ -110,8 +110,8 @@ pub async fn repair(admin: &Admin, request: &RepairPartitionRequest) -> Result<S
     client::check(&name, response.error_code, response.error_message.as_deref())?;
     if partition.leader.is_none() && !response.is_damaged {
         bail!(
-            "{name} has no leader, but its most complete running replica, on broker {broker}, needs \
-             no repair. Start the brokers that are down, or else elect that replica with \
+            "{name} has no leader, but its most complete running replica, on broker {broker}, \
+             needs no repair. Start the brokers that are down, or else elect that replica with \
              'heliograph kafka-leader-election --election-type unclean'."
         );
     }
@@ -122,7 +122,8 @@ pub async fn repair(admin: &Admin, request: &RepairPartitionRequest) -> Result<S
     Ok(text)
 }
 
-/// Waits a moment for the election that usually follows the repair of a partition without a leader.
+/// Waits a moment for the election that usually follows the repair of a partition without a
+/// leader.
 async fn gets_leader(admin: &Admin, request: &RepairPartitionRequest) -> Result<bool> {
     for _ in 0..ELECTION_CHECKS {
         let topics = admin.topics(std::slice::from_ref(&request.topic_name)).await?;
@@ -181,7 +182,9 @@ fn report(name: &str, broker: i32, response: &RepairPartitionResponse, is_done: 
     });
     if response.is_end_estimated && !response.lost.is_empty() {
         lines.push(
-            "The damage reaches the log's end, so the last offset is an estimate.".to_owned(),
+            "The damage reaches the log's end, so the last offset is an estimate. If the\n\
+             lost batches were compressed, new records may reuse their offsets."
+                .to_owned(),
         );
     }
     if !is_done {

@@ -116,8 +116,8 @@ fn missing_after_election(
     Some(Problem::SurvivorLeads { partitions: List::abbreviated(places).non_empty()? })
 }
 
-/// Names the partitions whose leader is damaged, or has lost records and not copied them again. One
-/// that has a healthy replica in sync hands over.
+/// Names the partitions whose leader is damaged, or has lost records and not copied them again.
+/// One that has a healthy replica in sync hands over.
 fn unrepaired_damage(topic: &TopicImage) -> Option<Problem> {
     let damaged = topic.partitions.iter().filter(|(_, partition)| {
         let fault = partition.leader.and_then(|leader| partition.fault_of(leader));

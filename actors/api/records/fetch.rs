@@ -206,6 +206,10 @@ async fn wait(
     }
 }
 
+/// Kafka's replica id for debugging. A broker that uses it reads any replica up to its log's end,
+/// without counting as a follower.
+pub(super) const INSPECTOR_ID: i32 = -2;
+
 impl ReadOptions {
     fn of(
         context: &RequestContext,
@@ -213,9 +217,12 @@ impl ReadOptions {
         replica: Option<(NodeId, BrokerEpoch)>,
     ) -> ReadOptions {
         let by_rack = context.broker.host.config.selects_replica_by_rack;
+        let is_inspection =
+            request.replica_state.replica_id == INSPECTOR_ID && may_replicate(context);
         ReadOptions {
             up_to: match (replica, request.isolation_level) {
                 (Some(_), _) => ReadUpTo::LogEnd,
+                (None, _) if is_inspection => ReadUpTo::LogEnd,
                 (None, 1) => ReadUpTo::LastStable,
                 (None, _) => ReadUpTo::HighWatermark,
             },

@@ -11,12 +11,13 @@ use protocol::api::Response;
 use protocol::batch::RecordBatch;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{NodeId, Offset, PartitionIndex, TopicIdPartition};
-use protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use protocol::messages::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
 use protocol::messages::repair_partition_response::{LostOffsets, RestoredOffsets};
 use protocol::messages::{FetchRequest, RepairPartitionRequest, RepairPartitionResponse};
 use raft::{MetadataImage, PartitionImage, ReplicaFault};
 use storage::{ReadView, RepairPlan, Unrestorable};
 
+use super::fetch::INSPECTOR_ID;
 use crate::error::{ActorRefusal, Error};
 use crate::host::Host;
 use crate::host::peers::Plane;
@@ -194,8 +195,8 @@ async fn copies_from_source(
     }
 }
 
-/// What another replica has at these offsets. It is read as by a consumer, which a follower serves
-/// too. Returns `None` if the replica does not respond.
+/// What another replica has at these offsets. That includes records above its high watermark,
+/// which is stale after a kill. Returns `None` if the replica cannot be read.
 async fn copies_from_replica(
     host: &Host,
     replica: NodeId,
@@ -214,12 +215,19 @@ async fn copies_from_replica(
             ..FetchPartition::default()
         }];
         let topic = FetchTopic { topic_id: id.topic_id.0, partitions, ..FetchTopic::default() };
-        let request = FetchRequest { topics: vec![topic], ..FetchRequest::default() };
+        let replica_state = ReplicaState { replica_id: INSPECTOR_ID, ..ReplicaState::default() };
+        let request =
+            FetchRequest { topics: vec![topic], replica_state, ..FetchRequest::default() };
         let link = host.peers.link(replica, Plane::Data);
         let Ok(Response::Fetch(response)) = link.call(request.into(), FETCH_TIMEOUT).await else {
             return None;
         };
         let data = response.responses.into_iter().flat_map(|topic| topic.partitions).next()?;
+        let without_copy = [ErrorCode::OffsetOutOfRange, ErrorCode::CorruptMessage];
+        if data.error_code != 0 && !without_copy.iter().any(|code| code.code() == data.error_code)
+        {
+            return None;
+        }
         collector.add(data.records);
     }
     Some(collector.into_copies())

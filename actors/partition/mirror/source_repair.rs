@@ -22,24 +22,23 @@ use crate::runtime::runtimes::AbortOnDrop;
 /// The pauses while the source is down, or lacks the batches.
 const PAUSES: Retries = Retries::doubling_ms(200, 30_000);
 
-impl MirrorRunner {
-    /// Begins a repair if the log has known damage and is still a copy, and ends it otherwise.
-    pub(super) fn repair_from_source(&mut self) {
-        let view = &self.lease.view;
-        if self.desired == DesiredState::Stopped || view.repair_start().is_none() {
-            self.source_repair = None;
-            return;
-        }
-        let repair = SourceRepair {
-            partition: PartitionHandle::new(self.partition.clone(), Arc::clone(&self.shared)),
-            view: Arc::clone(view),
-            services: Arc::clone(&self.services),
-            mirror: self.mirror.clone(),
-            source: self.source.clone(),
-        };
-        self.source_repair
-            .get_or_insert_with(|| AbortOnDrop::new(self.host.runtimes.spawn_data(repair.run())));
+/// Begins a repair if the log has known damage and is still a copy, and ends it otherwise.
+pub(super) fn begin_or_end(runner: &mut MirrorRunner) {
+    let view = &runner.lease.view;
+    if runner.desired == DesiredState::Stopped || view.repair_start().is_none() {
+        runner.source_repair = None;
+        return;
     }
+    let repair = SourceRepair {
+        partition: PartitionHandle::new(runner.partition.clone(), Arc::clone(&runner.shared)),
+        view: Arc::clone(view),
+        services: Arc::clone(&runner.services),
+        mirror: runner.mirror.clone(),
+        source: runner.source.clone(),
+    };
+    runner
+        .source_repair
+        .get_or_insert_with(|| AbortOnDrop::new(runner.host.runtimes.spawn_data(repair.run())));
 }
 
 struct SourceRepair {
@@ -50,8 +49,8 @@ struct SourceRepair {
     source: SourcePartition,
 }
 
-/// What the last plan was made from, and what it could not restore. Each plan reads whole segments,
-/// so another is made only if the damage or the source's batches have changed.
+/// What the last plan was made from, and what it could not restore. Each plan reads whole
+/// segments, so another is made only if the damage or the source's batches have changed.
 #[derive(Default)]
 struct LastPlan {
     damaged_segments: Vec<Offset>,
@@ -67,7 +66,7 @@ impl SourceRepair {
         loop {
             if let Err(error) = self.attempt(&mut last).await {
                 let partition = self.view.id();
-                tracing::warn!(%partition, %error, "the repair from the source failed and is retried");
+                tracing::warn!(%partition, %error, "the repair from the source is retried");
                 last = LastPlan::default();
             }
             pauses.wait().await;
@@ -97,7 +96,8 @@ impl SourceRepair {
             }
             Ok(_) => {}
             Err(error) => {
-                tracing::debug!(partition = %self.view.id(), ?error, "the repair waits for the source");
+                let partition = self.view.id();
+                tracing::debug!(%partition, ?error, "the repair waits for the source");
             }
         }
         Ok(())

@@ -24,7 +24,6 @@ use crate::open_files::Files;
 use crate::producers::ProducerStates;
 use crate::scan::{FoundBatch, Scan};
 use crate::segment::{Indexes, Segment, SegmentFile};
-use crate::survey::DamagedFile;
 use crate::{set_aside, summary};
 
 mod verify;
@@ -395,26 +394,6 @@ impl Walk<'_> {
         }
         set_aborted(&segment, Some(aborted));
         Ok((active, fault.is_none()))
-    }
-
-    /// Whether the last stop explains the bad batch at `position`, in a segment that ends at `end`.
-    fn is_interrupted_write(
-        &self,
-        segment: &Segment,
-        position: u64,
-        end: Offset,
-    ) -> Result<bool, Error> {
-        let mut file = DamagedFile::open(&self.files.disk, segment.path(), segment.bytes())?;
-        if self.may_lack_end {
-            // A power cut can leave holes in what was not durable, also before intact batches.
-            let was_durable = self.known_end > Some(self.next_offset);
-            return Ok(!was_durable && !file.has_overlong_length(position)?);
-        }
-        if end != NO_END {
-            // Only the write to the last segment can have been interrupted.
-            return Ok(false);
-        }
-        file.is_torn_at(position, self.next_offset)
     }
 
     /// Notes the epoch of a checked batch, and writes the batch again if a sync has failed.

@@ -1,9 +1,9 @@
 //! Plans how a log gets rid of its damaged batches, and of nothing else. Planning only reads;
 //! `repair/job.rs` carries a plan out.
 //!
-//! A damaged batch is restored if only the fields before its checksum are damaged, or if the caller
-//! supplies the same batch from elsewhere. Otherwise it is lost: its offsets become a gap, as after
-//! compaction, and all other batches keep their offsets.
+//! A damaged batch is restored if only the fields before its checksum are damaged, or if the
+//! caller supplies the same batch from elsewhere. Otherwise it is lost: its offsets become a gap,
+//! as after compaction, and all other batches keep their offsets.
 //!
 //! Damage is found in two ways, and each has its kind of plan:
 //!
@@ -28,10 +28,10 @@ use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
 
 use self::salvage::Salvage;
 pub use self::salvage::Unrestorable;
+use crate::damage_scan::{Damage, DamageScan, DamagedFile, Expectation, Part};
 use crate::error::Error;
 use crate::read_view::ReadView;
 use crate::segment::Segment;
-use crate::survey::{Damage, DamagedFile, Expectation, Part, Survey};
 
 /// What a repair would change. [`LogDir::repair`](crate::LogDir::repair) carries it out.
 pub struct RepairPlan {
@@ -74,8 +74,8 @@ struct Replacement {
 
 impl RepairPlan {
     /// Plans the repair of the segments in which damage is known, and reads all of them. `copies`
-    /// are batches from another replica or cluster, of which it uses only those that prove to be the
-    /// damaged ones. They should include the batch that follows each damage.
+    /// are batches from another replica or cluster, of which it uses only those that prove to be
+    /// the damaged ones. They should include the batch that follows each damage.
     ///
     /// # Errors
     /// [`Error::Io`] if a damaged segment cannot be read at all.
@@ -89,8 +89,8 @@ impl RepairPlan {
             }
             let extent = SegmentExtent::of(view, segment, segments.get(index + 1));
             let mut replacements = Vec::new();
-            let mut survey = extent.survey(view)?;
-            while let Some(part) = survey.next()? {
+            let mut scan = extent.scan(view)?;
+            while let Some(part) = scan.next()? {
                 if let Part::Damaged(damage) = part {
                     replacements.push(plan.replace(view, damage, copies));
                 }
@@ -103,8 +103,9 @@ impl RepairPlan {
         Ok(RepairPlan { work: Work::Rewrite(rewrites), ..plan })
     }
 
-    /// Plans to make up a log's [loss](ReadView::loss) with what it has set aside, and reads all of
-    /// that. No batch has an epoch above `leader_epoch`. For `copies`, see [`Self::for_damage`].
+    /// Plans to make up a log's [loss](ReadView::loss) with what it has set aside, and reads all
+    /// of that. No batch has an epoch above `leader_epoch`. For `copies`, see
+    /// [`Self::for_damage`].
     ///
     /// # Errors
     /// [`Error::Io`] if a file cannot be read at all.
@@ -210,10 +211,14 @@ impl<'a> SegmentExtent<'a> {
         Self { segment, bytes, end: recorded.map_or(limit, |extent| extent.next_offset) }
     }
 
-    fn survey(&self, view: &ReadView) -> Result<Survey, Error> {
+    fn scan(&self, view: &ReadView) -> Result<DamageScan, Error> {
         let file = DamagedFile::open(&view.files().disk, self.segment.path(), self.bytes)?;
         let epochs = view.with_epochs(Clone::clone);
-        Ok(Survey::new(file, self.segment.base, Expectation::Segment { end: self.end, epochs }))
+        Ok(DamageScan::new(
+            file,
+            self.segment.base,
+            Expectation::Segment { end: self.end, epochs },
+        ))
     }
 }
 

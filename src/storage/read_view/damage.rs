@@ -43,8 +43,8 @@ impl ReadView {
         }
         tracing::error!(
             log = %self.id, %error,
-            "a segment is damaged. It is repaired from another replica, or from a mirror's source. \
-             If neither has an intact copy, see 'heliograph repair-partition --help'"
+            "a segment is damaged. It is repaired from another replica, or from a mirror's \
+             source. If neither has an intact copy, see 'heliograph repair-partition --help'"
         );
         self.was_damaged.store(true, Ordering::Release);
         self.notify_damage_change();

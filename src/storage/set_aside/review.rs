@@ -1,8 +1,8 @@
 //! Decides once an hour what becomes of the files that a log has set aside, by comparing their
 //! intact batches with the log. Runs on a background thread.
 //!
-//! - If the log has them all again, a `.replaced` file is removed. Any other gets the time added to
-//!   its name, and is removed a week later, or when a later one gets its time.
+//! - If the log has them all again, a `.replaced` file is removed. Any other gets the time added
+//!   to its name, and is removed a week later, or when a later one gets its time.
 //! - If the log lacks some although it has no known damage or loss, they will not come back. The
 //!   file becomes a `.truncated.log` file.
 
@@ -15,13 +15,13 @@ use protocol::ids::{LeaderEpoch, TimestampMs};
 
 use super::registry::{DAMAGED, REPLACED, TORN};
 use super::{PendingFile, TRUNCATED, extended, move_aside, pending_files};
+use crate::damage_scan::{DamageScan, DamagedFile, Expectation, Part};
 use crate::disk::{Disk, ReadMode};
 use crate::error::Error;
 use crate::open_files::Files;
 use crate::partition_log::PartitionLog;
 use crate::read_view::{ReadUpTo, ReadView};
 use crate::segment::SegmentFile;
-use crate::survey::{DamagedFile, Expectation, Part, Survey};
 
 /// How long a file that is no longer needed is kept for an operator who wants to examine it.
 const KEPT_MS: i64 = 7 * 24 * 60 * 60 * 1_000;
@@ -105,8 +105,8 @@ impl Review {
             epoch_max: LeaderEpoch(i32::MAX),
         };
         let content = DamagedFile::open_whole(disk, &file.path)?;
-        let mut survey = Survey::new(content, file.base, expectation);
-        while let Some(part) = survey.next()? {
+        let mut scan = DamageScan::new(content, file.base, expectation);
+        while let Some(part) = scan.next()? {
             let batch = match part {
                 Part::Intact(_, batch) => Some(batch),
                 Part::Damaged(damage) => damage.with_restored_prefix(),

@@ -3,7 +3,7 @@ mirror fetches a damaged batch again, and an operator can give up one that nobod
 
 import harness
 import pytest
-from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from harness.clients import load
 from harness.clusters import segments, servers
 from harness.clusters.metrics import Scrape
@@ -157,7 +157,7 @@ def test_damage_that_the_source_lacks_is_reported_until_it_is_given_up(source, n
 
     def says_damaged(*arguments):
         result = mirrors.run("--mirror", "lacked", *arguments)
-        return "damaged records in partition 0" in " ".join((result.stdout + result.stderr).split())
+        return "damaged records in partition 0" in " ".join(result.stderr.split())
 
     harness.eventually(lambda: says_damaged("--describe"), what="the description")
     status = mirrors.status("lacked").stdout
@@ -226,6 +226,51 @@ def test_election_after_a_lost_marker_does_not_commit_the_aborted_record(node):
     values = harness.eventually(
         lambda: [value for _, _, _, value in load.read_all(node.bootstrap, topic, 1)])
     assert values == [b"committed"]
+
+
+@pytest.mark.long
+def test_producer_learns_that_an_election_has_aborted_its_transaction(node):
+    topic = harness.create_topic(node, "ongoing", 1)
+    settings = {"bootstrap.servers": node.bootstrap, "transactional.id": "ongoing", "log_level": 0}
+    producer = Producer(settings)
+    producer.init_transactions(30)
+    producer.begin_transaction()
+    producer.produce(topic, "first")
+    producer.flush(30)
+    produce(node, topic, 1)
+    node.kill(1)
+    damage(directory_of(node, 1, topic), -1, VALUE)
+    node.start(1, wait=False)
+    elect(node, topic)
+    node.wait_in_sync()
+    producer.produce(topic, "second")
+    with pytest.raises(KafkaException):
+        producer.commit_transaction(30)
+
+    producer = Producer(settings)
+    producer.init_transactions(30)
+    producer.begin_transaction()
+    producer.produce(topic, "again")
+    producer.commit_transaction(30)
+    values = harness.eventually(
+        lambda: [value for _, _, _, value in load.read_all(node.bootstrap, topic, 1)])
+    assert values == [b"again"]
+
+
+@pytest.mark.long
+def test_repair_uses_the_copy_of_a_follower_that_was_killed_too():
+    with servers.Cluster((servers.CONTROLLER, *[servers.BROKER] * 2)) as cluster:
+        topic = fill(cluster, "behind", **{"min.insync.replicas": "1"})
+        leader = harness.leader(cluster, topic)
+        follower, = [node for node in cluster.having(servers.BROKER) if node != leader]
+        cluster.kill(follower)
+        produce(cluster, topic, RECORDS, first=RECORDS, **{"batch.num.messages": BATCH_RECORDS})
+        cluster.kill(leader)
+        damage(directory_of(cluster, leader, topic), 5, VALUE)
+        cluster.start(leader, follower, wait=False)
+        assert "No record is lost" in repair_when_ready(cluster, topic, "--execute")
+        cluster.wait_in_sync()
+        assert offsets(cluster, topic) == list(range(2 * RECORDS))
 
 
 @pytest.mark.long

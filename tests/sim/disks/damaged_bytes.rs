@@ -1,6 +1,6 @@
 //! Whole bytes change in the logs of one or more nodes, while they run or after all were killed or
-//! stopped. Every batch that was committed and is still intact somewhere must stay in a log or in a
-//! file that was set aside. Only an operator gives up records, and only those that were damaged.
+//! stopped. Every batch that was committed and is still intact somewhere must stay in a log or in
+//! a file that was set aside. Only an operator gives up records, and only those that were damaged.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -117,7 +117,8 @@ impl Story {
         paths.map(|path| (path.clone(), disk.read(&path).unwrap())).collect()
     }
 
-    /// Overwrites one or two bytes of a batch, most often in its length or elsewhere in its header.
+    /// Overwrites one or two bytes of a batch, most often in its length or elsewhere in its
+    /// header.
     fn damage(&mut self, node: NodeId) {
         let last = self.committed.len() - 1;
         let index = [last, self.below(last), self.below(last)][self.below(3)];
@@ -162,7 +163,8 @@ impl Story {
         self.site.cluster.heal().await;
     }
 
-    /// Whether a leader serves, and all replicas can be read to the same end. Reading finds damage.
+    /// Whether a leader serves, and all replicas can be read to the same end. Reading finds
+    /// damage.
     fn check_repaired(&self) -> Result<(), String> {
         let replicas = self.site.replicas(0);
         let readable = replicas.iter().filter(|(_, log)| is_readable(log) && log.loss().is_none());
@@ -214,7 +216,8 @@ impl Story {
         }
     }
 
-    /// Checks that each replica has all committed batches at their offsets, but for `excused` ones.
+    /// Checks that each replica has all committed batches at their offsets, but for `excused`
+    /// ones.
     fn check_logs(&self, excused: impl Fn(i64) -> bool) {
         for (node, log) in self.site.replicas(0) {
             let held = batches(&log);

@@ -271,7 +271,7 @@ fn copies_restore_damage_that_reaches_the_end_of_the_log() {
 
 #[test]
 fn mirror_takes_its_records_back_with_the_damage_and_restores_that_later() {
-    for byte in [CHECKSUM, 23, 40, RECORDS] {
+    for byte in [CHECKSUM, 22, 23, 40, RECORDS] {
         let (mut bench, _, batches) = filled(unlimited());
         damage(&bench, 3, |bytes| bytes[byte] ^= 0x5a);
         bench.kill();
@@ -286,13 +286,69 @@ fn mirror_takes_its_records_back_with_the_damage_and_restores_that_later() {
 }
 
 #[test]
-fn damage_does_not_return_to_a_log_with_transactions() {
+fn mirror_takes_back_the_damaged_data_of_a_transaction_but_no_damaged_marker() {
+    for (offset, is_marker) in [(0, false), (1, false), (2, true), (3, false), (4, true)] {
+        let mut bench = Bench::new();
+        let lease = interleaved_transactions(&bench);
+        let batches = read_all(&lease);
+        let outcomes = aborted(&lease);
+        damage(&bench, offset, |bytes| bytes[RECORDS] ^= 0xff);
+        bench.kill();
+        let lease = bench.lease_with(unlimited());
+        let kept = plan_for_loss(&lease, &[], Unrestorable::Keep);
+        assert_eq!(kept.is_empty(), is_marker, "offset {offset}");
+        if !is_marker {
+            call(&bench.dir, |reply| bench.dir.repair(&lease, kept, reply)).unwrap();
+            assert_eq!(repair(&bench, &lease, &batches), Ok(Vec::new()), "offset {offset}");
+            assert_eq!((read_all(&lease), aborted(&lease)), (batches, outcomes));
+        }
+    }
+}
+
+#[test]
+fn aborted_transaction_that_the_log_has_forgotten_is_not_restored() {
     let mut bench = Bench::new();
-    interleaved_transactions(&bench);
-    damage(&bench, 0, |bytes| bytes[CHECKSUM + 5] = 0);
+    let lease = bench.lease_with(unlimited());
+    bench.append(&lease, super::client(transactional(1, 0, 1))).unwrap();
+    bench.append(&lease, marker(1, Abort)).unwrap();
+    bench.produce(&lease, records(1, 500).build()).unwrap();
+    advance(&lease, 3);
+    let batches = read_all(&lease);
+    damage(&bench, 0, |bytes| bytes[..bytes_of(&batches[..2]).len()].fill(0));
     bench.kill();
     let lease = bench.lease_with(unlimited());
-    assert!(plan_for_loss(&lease, &[], Unrestorable::Keep).is_empty());
+    let kept = plan_for_loss(&lease, &[], Unrestorable::Keep);
+    call(&bench.dir, |reply| bench.dir.repair(&lease, kept, reply)).unwrap();
+    assert_eq!(repair(&bench, &lease, &batches), Ok(vec![(0, 2)]));
+    assert_eq!(with_records(&lease), batches[2..]);
+}
+
+#[test]
+fn interrupted_repair_goes_on_with_the_older_file() {
+    let (mut bench, _, batches) = filled(unlimited());
+    damage(&bench, 3, |bytes| bytes[RECORDS] ^= 0xff);
+    bench.kill();
+    let lease = bench.lease_with(unlimited());
+    repair(&bench, &lease, &[]).unwrap();
+    // Only a part of the last two batches had been written again.
+    let kept = bytes_of(&read_all(&lease)[..3]).len() + RECORDS;
+    let file = bench.dir.disk().open(&SegmentFile::Log.path(&directory(), Offset(0))).unwrap();
+    file.set_len(kept as u64).unwrap();
+    bench.kill();
+    let lease = bench.lease_with(unlimited());
+    assert_eq!(repair(&bench, &lease, &[]), Ok(Vec::new()));
+    assert_eq!(with_records(&lease), without(&batches, 3));
+}
+
+#[test]
+fn one_damaged_count_of_the_last_batch_costs_exactly_its_offsets() {
+    for byte in [26, 60] {
+        let (mut bench, _, _) = filled(unlimited());
+        damage(&bench, 12, |bytes| bytes[byte] ^= 0x5a);
+        bench.kill();
+        let lease = bench.lease_with(unlimited());
+        assert_eq!(repair(&bench, &lease, &[]), Ok(vec![(12, 15)]), "byte {byte}");
+    }
 }
 
 #[test]
@@ -330,7 +386,8 @@ fn crash_at_any_step_of_a_repair_loses_no_intact_batch() {
     }
 }
 
-/// Producer 1 commits offset 0 at 2 and aborts 3 at 5. Producer 2 aborts 1 at 4 and commits 6 at 7.
+/// Producer 1 commits offset 0 at 2 and aborts 3 at 5. Producer 2 aborts 1 at 4 and commits 6 at
+/// 7.
 fn interleaved_transactions(bench: &Bench) -> Lease {
     let lease = bench.lease_with(unlimited());
     let data = |producer, sequence| super::client(transactional(producer, sequence, 1));

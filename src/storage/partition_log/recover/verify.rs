@@ -18,6 +18,7 @@ use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
 use super::{NO_END, Walk};
 use crate::aborted::AbortedTransactions;
 use crate::active_segment::ActiveSegment;
+use crate::damage_scan::DamagedFile;
 use crate::disk::ReadMode;
 use crate::epochs::LEADER_EPOCH_FILE;
 use crate::error::Error;
@@ -59,6 +60,27 @@ pub(super) enum RecordedGaps {
 }
 
 impl Walk<'_> {
+    /// Whether the last stop explains the bad batch at `position`, in a segment that ends at
+    /// `end`.
+    pub(super) fn is_interrupted_write(
+        &self,
+        segment: &Segment,
+        position: u64,
+        end: Offset,
+    ) -> Result<bool, Error> {
+        let mut file = DamagedFile::open(&self.files.disk, segment.path(), segment.bytes())?;
+        if self.may_lack_end {
+            // A power cut can leave holes in what was not durable, also before intact batches.
+            let was_durable = self.known_end > Some(self.next_offset);
+            return Ok(!was_durable && !file.has_overlong_length(position)?);
+        }
+        if end != NO_END {
+            // Only the write to the last segment can have been interrupted.
+            return Ok(false);
+        }
+        file.is_torn_at(position, self.next_offset)
+    }
+
     pub(super) fn summary(&self, base: Offset) -> Option<Summary> {
         self.summaries.get(&base).copied().flatten()
     }

@@ -3,9 +3,11 @@
 
 use protocol::batch::{BatchHeader, RecordBatch};
 
+use crate::damage_scan::Damage;
 use crate::disk::ReadMode;
+use crate::partition_log::producer_state::replay_batch;
+use crate::producers::ProducerStates;
 use crate::read_view::{ReadUpTo, ReadView};
-use crate::survey::Damage;
 
 /// The batches that `damage` has hit, if `copies` has them all.
 pub(super) fn same_batches(
@@ -18,7 +20,7 @@ pub(super) fn same_batches(
     candidates.sort_by_key(|copy| copy.header.base_offset);
     // Several replicas may have supplied the same batch.
     candidates.dedup();
-    if candidates.is_empty() {
+    if candidates.is_empty() || has_unrecorded_transaction(damage, &candidates) {
         return None;
     }
     if let Some(recognised) = recognise(damage, &candidates) {
@@ -34,6 +36,25 @@ pub(super) fn same_batches(
     is_same.then_some(candidates)
 }
 
+/// Whether the log took the damage back as a batch outside any transaction, while the copies have
+/// a transaction that they do not commit. The log's index lacks it, so readers would get its
+/// records even after an abort.
+fn has_unrecorded_transaction(damage: &Damage, candidates: &[RecordBatch]) -> bool {
+    let Ok(RecordBatch { header, .. }) = RecordBatch::parse(damage.bytes.clone()) else {
+        return false;
+    };
+    if header.is_transactional() || header.has_producer_id() {
+        return false;
+    }
+    let mut producers = ProducerStates::new(damage.offsets.start);
+    for copy in candidates {
+        if !replay_batch(&mut producers, &copy.header, copy.bytes.clone()).is_empty() {
+            return true;
+        }
+    }
+    producers.open_transactions().next().is_some()
+}
+
 fn may_belong(view: &ReadView, damage: &Damage, copy: &RecordBatch) -> bool {
     let header = &copy.header;
     let is_forgotten = header.base_offset >= view.log_end();
@@ -44,8 +65,8 @@ fn may_belong(view: &ReadView, damage: &Damage, copy: &RecordBatch) -> bool {
         && copy.verify_crc().is_ok()
 }
 
-/// Recognises each damaged batch by its checksum, or by its bytes if the checksum is damaged. Skips
-/// the candidates that compaction has removed from this log.
+/// Recognises each damaged batch by its checksum, or by its bytes if the checksum is damaged.
+/// Skips the candidates that compaction has removed from this log.
 fn recognise(damage: &Damage, candidates: &[RecordBatch]) -> Option<Vec<RecordBatch>> {
     let mut rest = &damage.bytes[..];
     let mut recognised = Vec::new();

@@ -1,7 +1,8 @@
-//! Carries out a repair in steps. A background thread prepares each step, and the writer applies it.
+//! Carries out a repair in steps. A background thread prepares each step, and the writer applies
+//! it.
 //!
-//! A segment is rewritten under a temporary name, and renamed over the damaged one once that is set
-//! aside. If a crash follows, the summary no longer describes the segment, and the next start
+//! A segment is rewritten under a temporary name, and renamed over the damaged one once that is
+//! set aside. If a crash follows, the summary no longer describes the segment, and the next start
 //! rebuilds its indexes. The transaction index stays valid, because no offset changes.
 
 use std::path::{Path, PathBuf};
@@ -17,6 +18,7 @@ use super::salvage::{Piece, Salvage};
 use super::{RepairPlan, Rewrite, Work};
 use crate::active_segment::ActiveSegment;
 use crate::config::LogConfig;
+use crate::damage_scan::DamagedFile;
 use crate::disk::ReadMode;
 use crate::disk_space::WritePriority;
 use crate::error::Error;
@@ -31,7 +33,6 @@ use crate::scan::size_of_batch;
 use crate::segment::Segment;
 use crate::set_aside;
 use crate::summary::Order;
-use crate::survey::DamagedFile;
 
 /// Bytes written at a time.
 const WRITE_BYTES: u64 = 1 << 20;

@@ -1,8 +1,9 @@
 //! Writes the transaction markers again that were among lost batches. Without its marker, a
 //! transaction would share the outcome of its producer's next one.
 //!
-//! The log recorded each outcome when it appended the marker. Its transaction index has the aborted
-//! transactions with the offsets of their markers, and all others that have ended were committed.
+//! The log recorded each outcome when it appended the marker. Its transaction index has the
+//! aborted transactions with the offsets of their markers, and all others that have ended were
+//! committed.
 
 use std::collections::BTreeMap;
 
@@ -14,11 +15,11 @@ use protocol::ids::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 
 use super::{Replacement, SegmentExtent, directory_of};
 use crate::aborted::AbortedTransaction;
+use crate::damage_scan::{Damage, Part};
 use crate::error::Error;
 use crate::partition_log::producer_state::{replay_batch, states_at};
 use crate::producers::{OpenTransaction, ProducerStates};
 use crate::read_view::ReadView;
-use crate::survey::{Damage, Part};
 
 /// The size of the largest control batch that ends transactions, which is a mirror's gap.
 const CONTROL_BYTES_MAX: usize = 82;
@@ -60,8 +61,8 @@ pub(super) fn rewrite_lost(
         states_at(view.files(), directory_of(segment), &view.segments(), segment.base)?;
     let mut replacements = replacements.iter_mut();
     let mut last_timestamp = TimestampMs::NONE;
-    let mut survey = extent.survey(view)?;
-    while let Some(part) = survey.next()? {
+    let mut scan = extent.scan(view)?;
+    while let Some(part) = scan.next()? {
         let batches = match part {
             Part::Intact(_, batch) => vec![batch],
             Part::Damaged(_) => {
@@ -98,8 +99,8 @@ impl Outcomes {
         let mut intact = BTreeMap::new();
         // In this order, so that a transaction that is aborted meanwhile is in one of the lists.
         let still_open = view.open_transactions();
-        let mut survey = extent.survey(view)?;
-        while let Some(part) = survey.next()? {
+        let mut scan = extent.scan(view)?;
+        while let Some(part) = scan.next()? {
             if let Part::Intact(_, batch) = part
                 && batch.header.is_control()
                 && let Ok(Some(ControlRecord::EndTransaction { end, .. })) =
@@ -140,8 +141,8 @@ impl Outcomes {
         Ok(markers)
     }
 
-    /// Whether a transaction was committed, and the next intact marker from `offset` on does not say
-    /// so. If its own marker is only in a later segment, an earlier commit does no harm.
+    /// Whether a transaction was committed, and the next intact marker from `offset` on does not
+    /// say so. If its own marker is only in a later segment, an earlier commit does no harm.
     fn needs_commit_before(&self, transaction: &OpenTransaction, offset: Offset) -> bool {
         let OpenTransaction { producer_id, first_offset, .. } = *transaction;
         let is_open = self

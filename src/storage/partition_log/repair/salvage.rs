@@ -1,24 +1,26 @@
 //! Plans to append again what a log has set aside behind its damage.
 //!
-//! The recovery that ended the log has also removed what the log knew about the later transactions.
-//! So unlike a rewrite, this cannot replace a lost marker, and refuses to give it up.
+//! The recovery that ended the log has also removed what the log knew about the later
+//! transactions. So unlike a rewrite, this cannot replace a lost marker, and refuses to give it
+//! up.
 
 use std::cmp::Reverse;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use protocol::batch::{BatchHeader, RecordBatch};
+use protocol::batch::{BatchHeader, RecordBatch, TRANSACTIONAL_BIT};
 use protocol::ids::{LeaderEpoch, Offset, ProducerId, TimestampMs};
 
 use super::{RepairPlan, Replacement, Work, directory_of, markers};
+use crate::damage_scan::{Damage, DamageScan, DamagedFile, Expectation, Part, countable_offsets};
+use crate::disk::ReadMode;
 use crate::error::Error;
 use crate::partition_log::producer_state::replay_batch;
 use crate::producers::ProducerStates;
-use crate::read_view::ReadView;
+use crate::read_view::{ReadUpTo, ReadView};
 use crate::set_aside::{PendingFile, pending_files};
-use crate::survey::{Damage, DamagedFile, Expectation, Part, Survey, countable_offsets};
 
 /// Bytes to append at a time, so that other logs do not wait long.
 const PIECE_BYTES: u64 = 4 << 20;
@@ -31,7 +33,7 @@ pub enum Unrestorable {
     /// The same, except behind the last intact batch, from where a mirror goes on copying.
     GiveUpExceptAtEnd,
     /// They return to the log as damage, for a mirror to fetch them again. The plan ends before
-    /// damage at the end, and before any in a log with transactions.
+    /// damage at the end, and before damage that may have hit a transaction's marker.
     Keep,
 }
 
@@ -62,7 +64,7 @@ pub(super) fn plan(
 ) -> Result<RepairPlan, Error> {
     let from = view.log_end();
     let lost_end = view.loss().map_or(from, |loss| loss.log_end);
-    let producers = view.with_producers(ProducerStates::clone);
+    let files = files_behind(view)?;
     let mut planner = Planner {
         view,
         copies,
@@ -75,13 +77,17 @@ pub(super) fn plan(
             leader_epoch,
             now,
         },
-        may_keep_damage: !producers.has_markers() && producers.open_transactions().len() == 0,
-        producers,
+        producers: view.with_producers(ProducerStates::clone),
+        transactional_producers: match unrestorable {
+            Unrestorable::Keep => transactional_producers(view, &files)?,
+            Unrestorable::GiveUp | Unrestorable::GiveUpExceptAtEnd => BTreeSet::new(),
+        },
+        may_keep_damage: true,
+        last_batch: last_batch(view),
         last_timestamp: now,
         damage: None,
         first_kept: None,
     };
-    let files = files_behind(view)?;
     let likely_ends: Vec<Offset> = files.iter().map(|file| file.base).chain([lost_end]).collect();
     for file in &files {
         let continues_log = file.base >= planner.plan.log_end;
@@ -91,7 +97,7 @@ pub(super) fn plan(
             epoch_max: leader_epoch,
         };
         let content = DamagedFile::open_whole(&view.files().disk, &file.path)?;
-        planner.add_file(file, Survey::new(content, file.base, expectation))?;
+        planner.add_file(file, DamageScan::new(content, file.base, expectation))?;
     }
     if unrestorable == Unrestorable::GiveUp {
         planner.give_up_end(lost_end);
@@ -100,16 +106,49 @@ pub(super) fn plan(
 }
 
 /// The files that can continue a log, in their order. Of several that begin at the same offset, or
-/// within the log, the older ones are left from earlier repairs and may have another history.
+/// within the log, the newest comes first. An older one reaches further if a crash has interrupted
+/// an earlier repair.
 fn files_behind(view: &ReadView) -> Result<Vec<PendingFile>, Error> {
     let disk = &view.files().disk;
     let mut files = pending_files(disk, directory_of(&view.segments()[0]))?;
-    let first_new_offset = |file: &PendingFile| file.base.max(view.log_end());
     files.sort_by_cached_key(|file| {
-        (first_new_offset(file), Reverse(disk.modified(&file.path).ok()), Reverse(file.base))
+        let first_new_offset = file.base.max(view.log_end());
+        (first_new_offset, Reverse(disk.modified(&file.path).ok()), Reverse(file.base))
     });
-    files.dedup_by_key(|file| first_new_offset(file));
     Ok(files)
+}
+
+fn last_batch(view: &ReadView) -> Option<BatchHeader> {
+    let last_offset = Offset(view.log_end().0 - 1);
+    let read = view.read(last_offset, 1, ReadUpTo::LogEnd, true, ReadMode::MayBlock).ok()?;
+    BatchHeader::parse(&read.bytes).ok()
+}
+
+/// The producers that have an open transaction in the log, or an intact transactional batch in one
+/// of the files.
+fn transactional_producers(
+    view: &ReadView,
+    files: &[PendingFile],
+) -> Result<BTreeSet<ProducerId>, Error> {
+    let open = view.open_transactions();
+    let mut producers: BTreeSet<ProducerId> = open.iter().map(|open| open.producer_id).collect();
+    for file in files {
+        let expectation = Expectation::SetAside {
+            likely_ends: Vec::new(),
+            epoch_min: LeaderEpoch::NONE,
+            epoch_max: LeaderEpoch(i32::MAX),
+        };
+        let content = DamagedFile::open_whole(&view.files().disk, &file.path)?;
+        let mut scan = DamageScan::new(content, file.base, expectation);
+        while let Some(part) = scan.next()? {
+            if let Part::Intact(_, batch) = part
+                && batch.header.is_transactional()
+            {
+                producers.insert(batch.header.producer_id);
+            }
+        }
+    }
+    Ok(producers)
 }
 
 /// The state of the log after the pieces so far.
@@ -120,9 +159,12 @@ struct Planner<'a> {
     plan: RepairPlan,
     salvage: Salvage,
     producers: ProducerStates,
-    /// False in a log with transactions, which would record their outcomes without the damaged
-    /// batch, and if nothing is left by which to recognise that batch.
+    /// Known only if damage is kept.
+    transactional_producers: BTreeSet<ProducerId>,
+    /// False if the log would record the outcomes of transactions without a damaged marker, and if
+    /// nothing is left by which to recognise a damaged batch.
     may_keep_damage: bool,
+    last_batch: Option<BatchHeader>,
     last_timestamp: TimestampMs,
     /// The damage at the log's end, until the next intact batch shows how far it reaches.
     damage: Option<Damage>,
@@ -132,17 +174,21 @@ struct Planner<'a> {
 
 impl Planner<'_> {
     /// Adds the batches of a file that continue the log.
-    fn add_file(&mut self, file: &PendingFile, mut survey: Survey) -> Result<(), Error> {
+    fn add_file(&mut self, file: &PendingFile, mut scan: DamageScan) -> Result<(), Error> {
         let mut follows_missing_offsets = file.base > self.plan.log_end;
-        while let Some(part) = survey.next()? {
+        while let Some(part) = scan.next()? {
             match part {
                 Part::Damaged(damage) if damage.offsets.end > self.plan.log_end => {
-                    // A second one continues the damage that has ended the previous file.
                     self.damage = Some(match self.damage.take() {
-                        None => damage,
-                        Some(_) => Damage::missing(damage.offsets, damage.leader_epoch),
+                        // It continues the damage that has ended the previous file.
+                        Some(earlier) if earlier.offsets.start < damage.offsets.start => {
+                            Damage::missing(damage.offsets, damage.leader_epoch)
+                        }
+                        Some(earlier) if earlier.bytes.len() >= damage.bytes.len() => earlier,
+                        Some(_) | None => damage,
                     });
                 }
+                Part::Intact(_, batch) if self.has_other_history(&batch.header) => break,
                 Part::Intact(position, batch) if self.is_continued_by(&batch) => {
                     if self.damage.is_some() || follows_missing_offsets {
                         self.skip_to(batch.header.base_offset);
@@ -154,6 +200,15 @@ impl Planner<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Whether a file's batch differs from the one that ends the log, at the same offsets.
+    fn has_other_history(&self, header: &BatchHeader) -> bool {
+        self.last_batch.is_some_and(|last| {
+            let overlaps =
+                (header.base_offset..header.next_offset()).contains(&last.last_offset());
+            overlaps && last.record_count > 0 && last.crc != header.crc
+        })
     }
 
     fn is_continued_by(&self, batch: &RecordBatch) -> bool {
@@ -176,7 +231,8 @@ impl Planner<'_> {
         self.skip_to(end);
     }
 
-    /// Deals with the offsets from the log's end up to `end`, for which no file has an intact batch.
+    /// Deals with the offsets from the log's end up to `end`, for which no file has an intact
+    /// batch.
     fn skip_to(&mut self, end: Offset) {
         let offsets = self.plan.log_end..end;
         let found = self.damage.take();
@@ -212,6 +268,8 @@ impl Planner<'_> {
     /// Puts the damaged bytes back as one batch. Its header is made plausible, so that the log can
     /// hold it, but keeps the checksum, so that no reader gets it.
     fn keep_damaged(&mut self, replacement: &mut Replacement) {
+        self.may_keep_damage &= self.transactional_producers.is_empty()
+            || !markers::may_have_marker(&replacement.damage);
         let Damage { offsets, leader_epoch, bytes, .. } = &replacement.damage;
         self.first_kept.get_or_insert((self.salvage.pieces.len(), offsets.start));
         let records = i32::try_from(offsets.end.since(offsets.start)).ok();
@@ -220,15 +278,19 @@ impl Planner<'_> {
             self.may_keep_damage = false;
             return;
         };
-        self.may_keep_damage &= !damaged.header.is_transactional();
+        // The batch may begin a transaction. Only intact batches can confirm its producer.
+        let is_transactional = damaged.header.is_transactional()
+            && self.transactional_producers.contains(&damaged.header.producer_id);
+        let producer_id =
+            if is_transactional { damaged.header.producer_id } else { ProducerId::NONE };
         let header = BatchHeader {
             base_offset: offsets.start,
             leader_epoch: *leader_epoch,
-            attributes: 0,
+            attributes: if is_transactional { TRANSACTIONAL_BIT } else { 0 },
             last_offset_delta: records - 1,
             base_timestamp: self.last_timestamp,
             max_timestamp: self.last_timestamp,
-            producer_id: ProducerId::NONE,
+            producer_id,
             record_count: records,
             ..damaged.header
         };
@@ -282,6 +344,6 @@ impl Planner<'_> {
         self.plan.log_end = batch.header.next_offset();
         self.plan.last_epoch = self.plan.last_epoch.max(batch.header.leader_epoch);
         self.last_timestamp = batch.header.max_timestamp;
-        self.may_keep_damage &= !batch.header.is_transactional();
+        self.last_batch = Some(batch.header);
     }
 }

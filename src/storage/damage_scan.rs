@@ -23,7 +23,7 @@ const WINDOW_BYTES: u64 = 1 << 20;
 const BLOCK_BYTES: usize = 4_096;
 /// Longer damage is not loaded into memory, so it can only be given up.
 const DAMAGE_BYTES_MAX: u64 = 64 << 20;
-/// How far a survey looks for the true length of a damaged batch.
+/// How far a scan looks for the true length of a damaged batch.
 const SEARCHED_BYTES_MAX: u64 = 16 << 20;
 /// The size of the smallest record that is not compressed.
 const RECORD_BYTES_MIN: u64 = 7;
@@ -239,7 +239,7 @@ impl Damage {
 }
 
 /// A pass over the parts of a file, in their order.
-pub(crate) struct Survey {
+pub(crate) struct DamageScan {
     file: DamagedFile,
     expectation: Expectation,
     position: u64,
@@ -248,7 +248,7 @@ pub(crate) struct Survey {
     last_epoch: LeaderEpoch,
 }
 
-impl Survey {
+impl DamageScan {
     /// Begins at the start of a file whose batches have the offsets from `base` on.
     pub(crate) fn new(file: DamagedFile, base: Offset, expectation: Expectation) -> Self {
         let (end, last_epoch) = match &expectation {
@@ -381,10 +381,21 @@ impl Survey {
 /// How many offsets damaged bytes had, if they are one batch whose header still shows that.
 pub(crate) fn countable_offsets(bytes: &Bytes) -> Option<i64> {
     let batch = RecordBatch::parse_ignoring_prefix(bytes)?;
-    let offsets = i64::from(batch.header.last_offset_delta) + 1;
+    let header = batch.header;
     let is_confirmed = RecordBatch::parse(bytes.clone()).is_ok()
-        && offsets == i64::from(batch.header.record_count);
-    (offsets > 0 && (is_confirmed || batch.verify_crc().is_ok())).then_some(offsets)
+        && i64::from(header.last_offset_delta) + 1 == i64::from(header.record_count);
+    // If one of the two counts is damaged, the other one makes the checksum valid again.
+    let candidates = [
+        header,
+        BatchHeader { last_offset_delta: header.record_count.wrapping_sub(1), ..header },
+        BatchHeader { record_count: header.last_offset_delta.wrapping_add(1), ..header },
+    ];
+    let original = candidates.into_iter().find(|candidate| {
+        let mut checksum = RunningChecksum::after(candidate);
+        checksum.add(&batch.payload());
+        is_confirmed || checksum.value() == header.crc
+    })?;
+    Some(i64::from(original.last_offset_delta) + 1).filter(|offsets| *offsets > 0)
 }
 
 /// How many records fit into these bytes without compression.

@@ -1,0 +1,43 @@
+//! How a leader learns that a follower is still there, although its partition does not move.
+
+use std::sync::{Arc, Weak};
+
+use protocol::ids::TimestampMs;
+
+use crate::runtime::clock::SharedMoment;
+
+/// A follower's fetch session or replication stream, as the leader of one of its partitions sees
+/// it. Its messages leave out partitions that did not move.
+#[derive(Debug, Clone, Default)]
+pub struct FollowerSession {
+    last_fetch: SharedMoment,
+    /// Dropped when the session removes the partition, or ends.
+    membership: Weak<()>,
+    /// Dropped when the stream ends; `None` for a session.
+    pub(super) stream: Option<Weak<()>>,
+}
+
+impl FollowerSession {
+    /// A session that last fetched at `last_fetch`, as long as `membership` lives.
+    pub(crate) fn new(last_fetch: &SharedMoment, membership: &Arc<()>) -> FollowerSession {
+        let membership = Arc::downgrade(membership);
+        FollowerSession { last_fetch: last_fetch.clone(), membership, stream: None }
+    }
+
+    /// The same as a part of a stream, which lasts as long as `stream` lives.
+    pub(crate) fn on_stream(self, stream: &Arc<()>) -> FollowerSession {
+        FollowerSession { stream: Some(Arc::downgrade(stream)), ..self }
+    }
+
+    /// When the follower last showed that it follows the partition. A stream ends with its
+    /// connection, which a session survives, so its last message counts even after that.
+    pub(super) fn last_contact(&self) -> Option<TimestampMs> {
+        let has_closed = self.stream.as_ref().is_some_and(|stream| stream.strong_count() == 0);
+        if has_closed { Some(self.last_fetch.get()) } else { self.last_fetch() }
+    }
+
+    /// When the session last fetched anything; `None` if it no longer has the partition.
+    pub(crate) fn last_fetch(&self) -> Option<TimestampMs> {
+        (self.membership.strong_count() > 0).then(|| self.last_fetch.get())
+    }
+}
