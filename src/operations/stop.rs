@@ -151,6 +151,7 @@ async fn stop(
         }
     }
     gaps::add_groups(admin, &mut description.rows).await;
+    keep_gap_reasons(&before, &mut description.rows);
     let report = Report::new(description, source, removals);
     if is_drained && report.source_has_more() {
         outcome.failures.push(OperationError::WrittenAfterDrain);
@@ -162,6 +163,18 @@ async fn stop(
         report: Some(report),
         ..Stopped::default()
     })
+}
+
+/// A gap at the start of a log shows only in its partition's reason, which a stop clears.
+fn keep_gap_reasons(before: &[PartitionRow], rows: &mut [PartitionRow]) {
+    for earlier in before.iter().filter(|row| matches!(row.reason, Some(Problem::Gap { .. }))) {
+        let same = rows
+            .iter_mut()
+            .find(|row| row.topic == earlier.topic && row.partition == earlier.partition);
+        if let Some(row) = same.filter(|row| row.reason.is_none()) {
+            row.reason.clone_from(&earlier.reason);
+        }
+    }
 }
 
 /// What [`run`] would do, and whether applications would work here. Changes nothing.

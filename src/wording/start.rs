@@ -57,9 +57,9 @@ fn local_records(preview: &TopicPreview) -> Option<Notice> {
 /// The commands and options that deal with records which block a start.
 pub(crate) fn ways_out(Clusters { source, .. }: Clusters) -> [String; 4] {
     [
-        format!("  heliograph standby failback            copy the new records to {source}"),
+        format!("  --discard-local-records --export FILE  start, and save those {source} lacks"),
         "  --discard-local-records                start, and discard them".to_owned(),
-        format!("  --discard-local-records --export FILE  first save those that {source} lacks"),
+        format!("  heliograph standby failback            copy the new records to {source}"),
         "  --stop                                 make a FAILED topic writable again".to_owned(),
     ]
 }

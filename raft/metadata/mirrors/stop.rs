@@ -17,7 +17,7 @@ use crate::metadata::decision::Decision;
 use crate::metadata::error::Error;
 use crate::metadata::image::{MetadataImage, MirrorTopic, TopicImage};
 use crate::metadata::mirror_name::MirrorName;
-use crate::metadata::records::{MetadataRecord, MirrorDesired, MirrorTopicState};
+use crate::metadata::records::{Listing, MetadataRecord, MirrorDesired, MirrorTopicState};
 
 /// The outcome for each topic: its name, and why it was refused.
 type Outcomes = Vec<(String, Result<(), Error>)>;
@@ -139,8 +139,11 @@ impl MetadataImage {
         let named = request.topics.iter().map(|t| (t.topic_name.clone(), TopicId(t.topic_id)));
         let (mut records, outcomes) =
             self.change_topics(&mirror, named, |topic, member| match member.desired {
-                MirrorDesired::Active | MirrorDesired::Paused => {
-                    topic.check_not_frozen().map(|()| MirrorDesired::Active)
+                MirrorDesired::Active => topic.check_not_frozen().map(|()| MirrorDesired::Active),
+                MirrorDesired::Paused => {
+                    topic.check_not_frozen()?;
+                    self.check_not_excluded(&mirror, topic)?;
+                    Ok(MirrorDesired::Active)
                 }
                 MirrorDesired::Stopped => {
                     Err(Error::MirrorTopicNotPaused { topic: topic.name.clone() })
@@ -153,6 +156,21 @@ impl MetadataImage {
         let mirror_name = mirror.to_string();
         let response = ResumeMirrorTopicsResponse { mirror_name, topics, ..Default::default() };
         Ok(Decision::new(records, response))
+    }
+
+    /// The mirror stops an excluded topic as soon as it runs, however far its copy is behind.
+    fn check_not_excluded(&self, mirror: &MirrorName, topic: &TopicImage) -> Result<(), Error> {
+        let name = &topic.name;
+        let patterns = self.topic_patterns(mirror);
+        let is_excluded = patterns.is_some_and(|patterns| patterns.exclude.matches(name));
+        if !is_excluded || self.mirrors.listing(mirror, name) == Some(Listing::Explicit) {
+            return Ok(());
+        }
+        let reason = format!(
+            "Topic '{name}' matches the mirror's mirror.topics.exclude, so a resume would stop it \
+             and make it writable. Remove that exclusion first, or stop the topic."
+        );
+        Err(Error::InvalidRequest { reason })
     }
 
     /// Gives each topic the desired state that `decide` returns, once even if it is named twice.

@@ -106,7 +106,7 @@ Going back:
 Do not --delete a mirror if you may want to go back to the source. The mirror
 stores the offsets up to which both clusters have the same records. A failback
 needs those offsets. A mirror in the opposite direction needs them too, or else
-it must discard its records and copy everything again.
+you must first delete the topics on the old source.
 
 To go back to a source that cannot mirror, such as Apache Kafka, run
 `heliograph standby failback`.

@@ -4,6 +4,7 @@ use std::io::IsTerminal;
 use std::time::Duration;
 
 use anyhow::Result;
+use mirror::problem::Problem;
 use operations::admin::MirrorAdmin;
 use operations::notice::Notice;
 use operations::request::TopicRequest;
@@ -86,6 +87,9 @@ async fn add_warnings(
     }
     let rows = &report.description.rows;
     let findings = findings::read(admin, rows, notes).await;
+    // While a mirror runs, this is only a choice. After a stop, those groups have no position.
+    let left_out = findings.iter().filter(|finding| finding.problem == Problem::GroupsLeftOut);
+    notes.add_uncoded(left_out.map(|finding| format!("Warning: {finding}")));
     let further = further_warnings(&findings, rows, &[]).into_iter();
     notes.add(further.map(|finding| Notice::CheckWarning { finding: finding.clone().into() }));
 }

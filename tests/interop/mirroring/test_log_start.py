@@ -112,6 +112,8 @@ def test_retention_overtaking_the_copy_leaves_a_reported_gap(source, destination
     assert "gap: offsets 100 to 149 were gone at the source" in row["reason"]["text"], row
     found = load.read_all(destination.bootstrap, topic, 1)
     assert [offset for _, offset, _, _ in found] == list(range(150, 200))
+    stopped = " ".join(cli.notes("--stop", "--mirror", "a-to-b", "--topics", topic).split())
+    assert "gap: offsets 100 to 149 were gone at the source" in stopped, stopped
 
 
 def test_copy_continues_after_a_gap_while_the_delay_keeps_older_records(

@@ -13,6 +13,7 @@ from harness.clusters.topics import create_topic, produce
 from harness.commands.configs_tool import must as configs
 from harness.commands.dump_log import mirror_states
 from harness.commands.terminal import Terminal
+from harness.mirroring.commits import commit
 
 pytestmark = pytest.mark.mirroring
 
@@ -317,6 +318,17 @@ def test_start_names_the_running_topics_that_its_exclusion_stops(cli, source, un
                       "--exclude", eu)
     assert notes.startswith(f"Warning: --exclude matches these running topics: {eu}. "), notes
     cli.wait_state(stem, eu, "STOPPED")
+
+
+def test_stop_names_the_groups_whose_offsets_were_not_copied(cli, source, unique):
+    topic = create_topic(source, unique("ungrouped"), 1)
+    commit(source, topic, topic, 0, "")
+    cli.create(topic, source.bootstrap, **{"mirror.groups.include": ""})
+    cli.start(topic, topic)
+    stop = ("--stop", "--mirror", topic, "--topics", topic)
+    warning = f"offsets of groups that read these topics are not copied: {topic}"
+    harness.eventually(lambda: warning in " ".join(cli.notes(*stop, "--dry-run").split()))
+    assert warning in " ".join(cli.notes(*stop).split())
 
 
 def test_stop_waits_and_prints_a_summary(cli, source, unique):
