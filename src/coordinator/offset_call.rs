@@ -25,6 +25,8 @@ pub type LocalPositions = BTreeMap<TopicIdPartition, LocalPosition>;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LocalPosition {
     pub position: Position,
+    /// See [`protocol::offset_origin::OffsetOrigin::metadata_end`].
+    pub metadata_end: i64,
     /// A source with a lower offset than this has lost commits, or has never received them.
     pub floor: i64,
     /// The offsets of unanswered commits that a reset has replaced. They may still arrive.

@@ -4,12 +4,13 @@
 //! From version 10 on both name topics by id. Missing topics and partitions get UNKNOWN_TOPIC_ID
 //! or UNKNOWN_TOPIC_OR_PARTITION here, and the rest of the request proceeds without them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use coordinator::groups::offset_fetch::{groups_of, refused, response_of};
 use coordinator::{GroupCommand, GroupResponse};
 use futures_util::future::ready;
 use protocol::api::Request;
+use protocol::commit_metadata::may_count_offsets;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{LeaderEpoch, PartitionIndex, TopicId, TopicIdPartition};
 use protocol::messages::offset_commit_request::OffsetCommitRequestTopic;
@@ -25,6 +26,8 @@ use protocol::messages::offset_fetch_response::{
 use protocol::messages::{
     OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest, OffsetFetchResponse,
 };
+use protocol::offset_origin::OffsetOrigin;
+use protocol::queries::LATEST;
 use raft::acl::{Operation, ResourceType};
 use raft::{MetadataImage, StopState};
 use uuid::Uuid;
@@ -220,6 +223,7 @@ async fn fetch_group(
         // A mirror's sync and a failback, which request origins, need the offsets as stored.
         Ok(GroupResponse::FetchOffsets(result, _)) if includes_origins => result,
         Ok(GroupResponse::FetchOffsets(mut result, mirrored)) => {
+            Box::pin(hide_metadata_beyond_logs(context, &image, &mut result)).await;
             // A consumer names its partitions, and must wait for their leaders. Tools need not.
             match raise_to_log_starts(context, &mut result, &mirrored).await {
                 false if group.topics.is_some() => {
@@ -240,6 +244,44 @@ async fn fetch_group(
         topics.extend(failed);
     }
     OffsetFetchResponseGroup { group_id, topics, error_code }
+}
+
+/// Hides copied metadata until the log here has all records that it may describe. A consumer or
+/// another mirror could store it again, where no stop would know that it has to remove it.
+///
+/// `image` must be older than `offsets`, so that any stop in it has been applied to them.
+async fn hide_metadata_beyond_logs(
+    context: &RequestContext,
+    image: &MetadataImage,
+    offsets: &mut OffsetFetchResponseGroup,
+) {
+    let mut copies = BTreeMap::new();
+    for topic in &mut offsets.topics {
+        for committed in &mut topic.partitions {
+            let metadata_end = OffsetOrigin::decode(&committed.origin).metadata_end;
+            if metadata_end < 0 || !committed.metadata.as_deref().is_some_and(may_count_offsets) {
+                continue;
+            }
+            let partition = PartitionIndex(committed.partition_index);
+            let id = TopicIdPartition { topic_id: TopicId(topic.topic_id), partition };
+            let stop = image.topics.partition(id).map(|partition| &partition.stop);
+            if !matches!(stop, Some(StopState::Stopped(_))) {
+                copies.entry(id).or_insert_with(Vec::new).push((metadata_end, committed));
+            }
+        }
+    }
+    if copies.is_empty() {
+        return;
+    }
+    let ids = copies.keys().copied().collect();
+    let log_ends = leader_offsets::query(&context.broker.host, image, &ids, LATEST).await;
+    for (id, commits) in copies {
+        for (metadata_end, committed) in commits {
+            if log_ends.get(&id).is_none_or(|log_end| *log_end < metadata_end) {
+                committed.metadata = Some(String::new());
+            }
+        }
+    }
 }
 
 /// Raises the offsets in `mirrored` partitions to the starts of their logs. The source may have

@@ -14,6 +14,7 @@ from harness.mirroring.commits import (
     OFTEN,
     commit,
     committed,
+    end_throttle,
     start_lagging_mirror,
     wait_committed,
     write_backlog,
@@ -60,12 +61,27 @@ def test_failover_of_a_lagging_mirror_keeps_no_metadata_about_uncopied_records(t
     commit(trip.kafka, inside, topic, 2, "3-199")
     commit(trip.kafka, beyond, topic, BACKLOG - 10, "191-199")
     commit(trip.kafka, streams, topic, 2, STREAM_TIME)
-    wait_committed(trip.standby, inside, topic, 2, "3-199")
+    # Whoever could read the metadata now could also store it where the stop does not remove it.
+    wait_committed(trip.standby, inside, topic, 2, "")
     wait_committed(trip.standby, streams, topic, 2, STREAM_TIME)
     wait_committed(trip.standby, beyond, topic, end, "")
     trip.must("--stop", "--wait")
     assert committed(trip.standby, inside, topic) == (2, "")
     assert committed(trip.standby, streams, topic) == (2, STREAM_TIME)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("settings", [{}, {"mirror.writes": "forward"}], ids=["copy", "forward"])
+def test_metadata_is_served_only_once_its_records_have_been_copied(trip, settings):
+    topic = trip.topic
+    write_backlog(trip)
+    start_lagging_mirror(trip, settings)
+    commit(trip.kafka, topic, topic, 2, "3-199")
+    wait_committed(trip.standby, topic, topic, 2, "")
+    end_throttle(trip)
+    wait_committed(trip.standby, topic, topic, 2, "3-199")
+    trip.must("--stop", *DRAIN)
+    assert committed(trip.standby, topic, topic) == (2, "3-199")
 
 
 @pytest.mark.long

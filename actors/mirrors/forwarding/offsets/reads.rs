@@ -9,6 +9,7 @@ use coordinator::offset_call::{
 use mirror::watermarks::Watermark;
 use net::Connection;
 use protocol::api::{ApiKey, Request};
+use protocol::commit_metadata::may_count_offsets;
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicIdPartition;
 use protocol::messages::offset_fetch_request::{
@@ -17,7 +18,7 @@ use protocol::messages::offset_fetch_request::{
 use protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
 use protocol::queries::LATEST;
 use raft::{MetadataImage, TopicImage};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{SourceGroup, TIMEOUT};
 use crate::host::{Host, leader_offsets};
@@ -30,6 +31,8 @@ use crate::mirrors::source::{self, check_cluster};
 /// How long a read waits for the logs here to reach its offsets. After that, its client retries.
 const LOG_WAIT_MAX: Duration = Duration::from_millis(500);
 pub(super) const LOG_WAIT_PAUSE: Duration = Duration::from_millis(50);
+/// How long a read waits for the source's log ends, if only the metadata depends on them.
+const METADATA_ENDS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The offsets of the partitions for which the source has answered without an error.
 #[derive(Default)]
@@ -65,6 +68,7 @@ impl SourceGroup<'_> {
         for id in Box::pin(self.await_logs(&found)).await {
             found.remove(&id);
         }
+        Box::pin(self.remove_metadata_beyond_logs(&mut found, local)).await;
         Ok(OffsetReport { found, ..OffsetReport::default() })
     }
 
@@ -159,6 +163,52 @@ impl SourceGroup<'_> {
                 targets.entry(id).and_modify(|offset| *offset = end.min(*offset));
             }
         }
+        self.await_targets(targets).await
+    }
+
+    /// Removes the metadata that may describe records which the logs here still lack. The consumer
+    /// would commit it again, and skip other records at those offsets after a failover.
+    async fn remove_metadata_beyond_logs(
+        &self,
+        positions: &mut Positions,
+        local: &LocalPositions,
+    ) {
+        let mut targets = BTreeMap::new();
+        let mut without_end = BTreeSet::new();
+        for (id, position) in &*positions {
+            if !may_count_offsets(&position.metadata) {
+                continue;
+            }
+            let copy = &local[id];
+            if *position != copy.position {
+                without_end.insert(*id);
+            } else if copy.metadata_end >= 0 {
+                targets.insert(*id, copy.metadata_end);
+            }
+        }
+        if !without_end.is_empty() {
+            let query = Box::pin(source_ends(&self.context, self.image, &without_end));
+            let ends = timeout(METADATA_ENDS_TIMEOUT, query).await.unwrap_or_default();
+            for (id, end) in ends {
+                if without_end.remove(&id) {
+                    targets.insert(id, end);
+                }
+            }
+        }
+        remove_reached(&self.context.host, &mut targets).await;
+        let behind = self.await_targets(targets).await;
+        for (id, position) in positions {
+            if behind.contains(id) || without_end.contains(id) {
+                position.metadata.clear();
+            }
+        }
+    }
+
+    /// Waits for the logs here to reach their targets, and returns the partitions that have not.
+    async fn await_targets(
+        &self,
+        mut targets: BTreeMap<TopicIdPartition, i64>,
+    ) -> BTreeSet<TopicIdPartition> {
         let until = Instant::now() + LOG_WAIT_MAX;
         while !targets.is_empty() && Instant::now() < until {
             sleep(LOG_WAIT_PAUSE).await;

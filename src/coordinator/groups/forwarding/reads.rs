@@ -78,11 +78,13 @@ impl GroupMachine {
         let positions = owned.into_iter().map(|(id, place)| {
             let current = self.current_offset(group_id, id, &place);
             let floor = current.as_ref().map_or(0, |current| self.floor(id, current));
+            let metadata_end = current.as_ref().map_or(-1, |current| current.origin.metadata_end);
             let (offset, metadata) =
                 current.map_or((-1, String::new()), |it| (it.offset, it.metadata));
             let revoked = late_commits.revoked(id).filter(|late| *late > offset).collect();
             let lost = self.lost_offsets(group_id, id, &place);
-            (id, LocalPosition { position: Position { offset, metadata }, floor, revoked, lost })
+            let position = Position { offset, metadata };
+            (id, LocalPosition { position, metadata_end, floor, revoked, lost })
         });
         positions.collect()
     }

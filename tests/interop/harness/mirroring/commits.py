@@ -65,14 +65,20 @@ def write_backlog(trip):
     trip.write(trip.kafka, BACKLOG, size=20_000, **{"batch.num.messages": 10, "linger.ms": 1000})
 
 
-def start_lagging_mirror(trip):
+def start_lagging_mirror(trip, settings=None):
     """Starts a mirror whose throttle lets it copy a single response, with less than half of the
     backlog. Returns the end of the copy. The throttle applies to the whole standby."""
     must(trip.standby, "--entity-type", "brokers", "--entity-default", "--alter",
          "--add-config", "mirror.replication.throttled.rate=1")
-    trip.cli.create(trip.topic, trip.kafka.bootstrap, **OFTEN,
+    trip.cli.create(trip.topic, trip.kafka.bootstrap, **OFTEN, **(settings or {}),
                     **{"mirror.replication.throttled.replicas": "*"})
     trip.must("--start")
     end = harness.eventually(lambda: copied(trip.cli, trip.topic, trip.topic), what="a response")
     assert 10 <= end < BACKLOG // 2
     return end
+
+
+def end_throttle(trip):
+    """Lets a lagging mirror catch up."""
+    must(trip.standby, "--entity-type", "brokers", "--entity-default", "--alter",
+         "--delete-config", "mirror.replication.throttled.rate")
