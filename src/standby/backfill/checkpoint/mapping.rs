@@ -69,20 +69,25 @@ pub fn ranges(checkpoint: &Checkpoint) -> Vec<MappedRange> {
 }
 
 /// Whether every record behind the position `old` on the standby is known to lie at the same
-/// distance from its translation `new` at the source.
+/// distance from its translation `new` at the source. A consumer may also have read aborted
+/// records, which are not backfilled. Their offsets must be occupied, or new records take them.
 pub fn keeps_distances(checkpoint: &Checkpoint, old: StandbyOffset, new: SourceOffset) -> bool {
-    let &Checkpoint { records, after_last, after_last_on_standby, .. } = checkpoint;
+    let &Checkpoint { start, next, records, after_last, after_last_on_standby, .. } = checkpoint;
     let mut retried = checkpoint.retried.iter();
     if retried.any(|range| {
         old < range.offset + range.count && range.source_offset - new != range.offset - old
     }) {
         return false;
     }
-    if old >= after_last_on_standby {
-        return true;
-    }
     if records == checkpoint.equal_records {
-        return old.same_at_source() == new;
+        let is_end_occupied = checkpoint.source_end >= next.same_at_source();
+        // No consumer reads the control record of the stop.
+        let has_only_stop = next == start + 1 && checkpoint.unstable_tail.is_none();
+        return old.same_at_source() == new && (is_end_occupied || has_only_stop);
+    }
+    // Once offsets have shifted, no fillers are written behind the last record.
+    if old >= after_last_on_standby || next > after_last_on_standby {
+        return false;
     }
     // If the source has no gaps from `new` on, and as many offsets, then neither has the standby.
     let source_first = checkpoint.first_shifted() + checkpoint.stranded_records;
@@ -147,7 +152,7 @@ mod tests {
     #[test]
     fn distances_are_kept_only_if_all_later_records_shift_alike() {
         let keeps = |origin, records: &[(i64, i64)], old, new| {
-            keeps_distances(&checkpoint_of(origin, records, 20), standby(old), source(new))
+            keeps_distances(&checkpoint_of(origin, records, 15), standby(old), source(new))
         };
         assert!(keeps(10, &[(11, 11), (14, 14)], 5, 5));
         let gap_on_standby = [(11, 60), (13, 61), (14, 62)];
@@ -155,6 +160,24 @@ mod tests {
         assert!(!keeps(60, &gap_on_standby, 11, 60));
         assert!(keeps(60, &gap_on_standby, 13, 61));
         assert!(!keeps(60, &[(11, 60), (13, 61), (14, 63)], 11, 60));
+    }
+
+    #[test]
+    fn distances_are_not_kept_if_new_records_could_replace_aborted_ones_at_the_end() {
+        // An aborted transaction has the offsets from 13 to 18 on the standby.
+        let shifted = checkpoint_of(10, &[(11, 10), (12, 11)], 19);
+        assert!(!keeps_distances(&shifted, standby(12), source(11)));
+        assert!(!keeps_distances(&shifted, standby(13), source(12)));
+
+        let mut equal = checkpoint_of(10, &[(11, 11), (12, 12)], 19);
+        assert!(!keeps_distances(&equal, standby(12), source(12)));
+        assert!(!keeps_distances(&equal, standby(13), source(13)));
+        equal.source_end = source(19);
+        assert!(keeps_distances(&equal, standby(12), source(12)));
+        assert!(keeps_distances(&equal, standby(13), source(13)));
+
+        assert!(!keeps_distances(&checkpoint_of(10, &[], 19), standby(8), source(8)));
+        assert!(keeps_distances(&checkpoint_of(10, &[], 11), standby(8), source(8)));
     }
 
     #[test]
