@@ -135,7 +135,9 @@ pub(super) async fn query_ends(
         }
     }
     // The ends stay unknown if the leader does not respond, which holds the round back.
-    let ends = source::log_ends_at_leaders(&context.client, scan, &partitions).await;
+    let ends =
+        source::log_ends_at_leaders(&context.client, scan, &partitions, source::SOURCE_TIMEOUT)
+            .await;
     for partition in partitions {
         if let Some(end) = ends.get(&partition.id()).filter(|end| **end >= Offset::ZERO) {
             watermarks.0.insert((partition.topic, partition.partition), Watermark::At(*end));

@@ -415,6 +415,7 @@ pub(super) async fn log_ends_at_leaders(
     client: &Client,
     scan: &MetadataScan,
     partitions: &[SourcePartition],
+    timeout: Duration,
 ) -> BTreeMap<TopicIdPartition, Offset> {
     let mut by_leader: BTreeMap<i32, Vec<&SourcePartition>> = BTreeMap::new();
     for partition in partitions {
@@ -422,7 +423,7 @@ pub(super) async fn log_ends_at_leaders(
             by_leader.entry(leader).or_default().push(partition);
         }
     }
-    let queries = by_leader.iter().map(|(id, led)| log_ends(client, led, *id, SOURCE_TIMEOUT));
+    let queries = by_leader.iter().map(|(id, led)| log_ends(client, led, *id, timeout));
     join_all(Vec::from_iter(queries)).await.into_iter().flatten().flatten().collect()
 }
 

@@ -60,8 +60,7 @@ pub(super) async fn commit(
     committed.errors.extend(located.errors);
     let mut ready = due.clone();
     remove_moved_metadata(&mut ready, &located.offsets);
-    let ends_set = Box::pin(metadata::set_ends(context, &mut ready, release)).await;
-    committed.errors.extend(ends_set.err());
+    Box::pin(metadata::set_ends(context, &mut ready, release, &mut committed)).await;
     Box::pin(guard_rewinds(context, &mut ready, known)).await;
     let image = context.host.image();
     for offsets in ready.values_mut() {

@@ -2,6 +2,7 @@
 //! explains why metadata must never describe other records than those it was written for.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use mirror::problem::Problem;
 use protocol::commit_metadata::may_count_offsets;
@@ -9,10 +10,14 @@ use protocol::ids::{Offset, TopicIdPartition};
 
 use super::groups::{GroupOffsets, SourceOffset};
 use super::rounds::Release;
+use super::stored::Committed;
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::error::Error;
-use crate::mirrors::source::{self, SOURCE_TIMEOUT};
+use crate::mirrors::source;
 use crate::partition::mirror::services::SourcePartition;
+
+/// The time for each query about the source's log ends. The commits of all groups wait for them.
+const ENDS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Removes the metadata that this cluster would refuse, so that a group at least gets its offset.
 /// Returns an error for each such group.
@@ -33,40 +38,49 @@ pub(super) fn remove_oversized(context: &MirrorContext, groups: &mut GroupOffset
 }
 
 /// Sets [`SourceOffset::metadata_end`] where the metadata may describe records that have not been
-/// copied yet. Such a commit is removed if the source does not report the end of its partition.
-/// The commits of a released round need no end, because their records are here already.
-///
-/// # Errors
-/// The source does not list its topics.
+/// copied yet. If the source does not report the end of a partition, only the offsets are copied,
+/// and the partition is incomplete.
 pub(super) async fn set_ends(
     context: &MirrorContext,
     groups: &mut GroupOffsets,
     release: Option<&Release>,
-) -> Result<(), Error> {
-    let needs_end = |group: &str, id: TopicIdPartition, commit: &SourceOffset| {
-        let released = release.and_then(|release| release.offset(group, id));
-        may_count_offsets(&commit.metadata) && released != Some(commit)
-    };
-    let mut partitions = BTreeSet::new();
-    for (group, commits) in &*groups {
-        let unbounded = commits.iter().filter(|(id, commit)| needs_end(group, **id, commit));
-        partitions.extend(unbounded.map(|(id, _)| *id));
-    }
-    if partitions.is_empty() {
-        return Ok(());
-    }
-    let ends = source_ends(context, &partitions).await;
-    for (group, commits) in groups {
-        commits.retain(|id, commit| {
-            if !needs_end(group, *id, commit) {
-                return true;
+    committed: &mut Committed,
+) {
+    let mut commits = Vec::new();
+    for (group, offsets) in groups {
+        for (id, commit) in offsets {
+            // The commits of a released round need no end, because their records are here already.
+            let released = release.and_then(|release| release.offset(group, *id));
+            if may_count_offsets(&commit.metadata) && released != Some(&*commit) {
+                commits.push((*id, commit));
             }
-            let end = ends.as_ref().ok().and_then(|ends| ends.get(id));
-            commit.metadata_end = end.map_or(-1, |end| end.0);
-            commit.metadata_end >= 0
-        });
+        }
     }
-    ends.map(drop)
+    if commits.is_empty() {
+        return;
+    }
+    let partitions = commits.iter().map(|(id, _)| *id).collect();
+    let ends = source_ends(context, &partitions).await.unwrap_or_else(|error| {
+        committed.errors.push(error);
+        BTreeMap::new()
+    });
+    committed.incomplete.extend(apply_ends(commits, &ends));
+}
+
+/// Returns the partitions without an end, in which the metadata was removed.
+fn apply_ends(
+    commits: Vec<(TopicIdPartition, &mut SourceOffset)>,
+    ends: &BTreeMap<TopicIdPartition, Offset>,
+) -> BTreeSet<TopicIdPartition> {
+    let mut without_end = BTreeSet::new();
+    for (id, commit) in commits {
+        commit.metadata_end = ends.get(&id).map_or(-1, |end| end.0);
+        if commit.metadata_end < 0 {
+            commit.metadata.clear();
+            without_end.insert(id);
+        }
+    }
+    without_end
 }
 
 async fn source_ends(
@@ -83,7 +97,27 @@ async fn source_ends(
         }
     }
     names.dedup();
-    let scan = source::scan(&context.client, Some(&names), SOURCE_TIMEOUT).await?;
+    let scan = source::scan(&context.client, Some(&names), ENDS_TIMEOUT).await?;
     let scan = scan.with_local_ids(&image);
-    Ok(source::log_ends_at_leaders(&context.client, &scan, &partitions).await)
+    Ok(source::log_ends_at_leaders(&context.client, &scan, &partitions, ENDS_TIMEOUT).await)
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::ids::{PartitionIndex, TopicId};
+
+    use super::*;
+
+    #[test]
+    fn commit_keeps_only_its_offset_if_the_end_of_its_partition_is_unknown() {
+        let id =
+            |index| TopicIdPartition { topic_id: TopicId::ZERO, partition: PartitionIndex(index) };
+        let mut with_end = SourceOffset::new(2, "3-9".to_owned());
+        let mut without_end = with_end.clone();
+        let commits = vec![(id(0), &mut with_end), (id(1), &mut without_end)];
+        let incomplete = apply_ends(commits, &BTreeMap::from([(id(0), Offset(10))]));
+        assert_eq!(incomplete, BTreeSet::from([id(1)]));
+        assert_eq!((with_end.metadata.as_str(), with_end.metadata_end), ("3-9", 10));
+        assert_eq!(without_end, SourceOffset::new(2, String::new()));
+    }
 }

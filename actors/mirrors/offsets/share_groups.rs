@@ -230,7 +230,7 @@ async fn log_ends(
     let scan = MetadataScan::new(expect(client.call(broker, request, SOURCE_TIMEOUT).await)?);
     let mut seen = BTreeSet::new();
     let distinct = Vec::from_iter(partitions.iter().filter(|it| seen.insert(it.id())).cloned());
-    let ends = source::log_ends_at_leaders(client, &scan, &distinct).await;
+    let ends = source::log_ends_at_leaders(client, &scan, &distinct, SOURCE_TIMEOUT).await;
     // With a log end missing, a group would seem to have been rewound.
     if ends.len() < seen.len() {
         return Err(Problem::ShareLogEndsMissing.into());
