@@ -19,6 +19,7 @@ use operations::source::{self, OtherCluster};
 use operations::start;
 use operations::stop::{INCLUDE, await_writable};
 use operations::wait::WaitOptions;
+use protocol::api::ApiKey;
 
 use self::permissions::{MissingPermissions, Needs};
 use super::applications::Application;
@@ -93,6 +94,8 @@ pub struct Plan {
     pub exposures: Vec<Exposure>,
     /// Whether the source cannot describe its ACLs, so that it may have any.
     pub are_source_acls_unknown: bool,
+    /// Whether the source cannot describe the settings of its topics, which a failback needs.
+    pub are_source_settings_unknown: bool,
     /// The start that the plan ends with.
     start: TopicSelector,
 }
@@ -115,14 +118,13 @@ pub async fn plan(admin: &MirrorAdmin, source: &Admin, request: Request) -> Resu
     let available = Vec::from_iter(available.into_iter().map(|topic| topic.name));
     let acl_rules = split_list(settings.get(ACL_INCLUDE).map_or("", String::as_str));
     let authorizer = source_has_authorizer(source, &acl_rules).await.map_err(Error::Source)?;
-    let source_has_acls = authorizer == Some(true);
     let standby_has_acls = has_authorizer(&admin.admin).await?;
     let is_new = !admin.list().await?.iter().any(|row| row.mirror == mirror);
     let mut stored = StoredSettings::default();
     let mut rows = Vec::new();
     if is_new {
         check_clusters_differ(admin, source)?;
-        add_defaults(&mut settings, &available, source_has_acls && standby_has_acls)?;
+        add_defaults(&mut settings, &available, authorizer == Some(true) && standby_has_acls)?;
     } else {
         source::check_cluster(admin, &mirror, source.client()).await?;
         stored = StoredSettings::of(admin, &mirror).await?;
@@ -142,7 +144,9 @@ pub async fn plan(admin: &MirrorAdmin, source: &Admin, request: Request) -> Resu
         tool_topics::exclude(&mut settings, &stored, topics.as_ref(), &available, &rows)?;
     let mut exposures = Vec::new();
     exposures.extend((source_has_login && !standby_has_login).then_some(Exposure::NoLogins));
+    let source_has_acls = may_restrict_access(authorizer, source_has_login);
     exposures.extend((source_has_acls && !standby_has_acls).then_some(Exposure::NoAcls));
+    let are_source_settings_unknown = Box::pin(lacks_describe_configs(source)).await;
     let mut plan = Plan {
         mirror,
         is_new,
@@ -151,11 +155,12 @@ pub async fn plan(admin: &MirrorAdmin, source: &Admin, request: Request) -> Resu
         tool_topics,
         exposures,
         are_source_acls_unknown: authorizer.is_none(),
+        are_source_settings_unknown,
         ..Plan::default()
     };
     plan.remove_default_ids();
     plan.find_leaving_topics(&rows, &stored)?;
-    if source_has_acls {
+    if authorizer != Some(false) {
         Box::pin(plan.check_permissions(source, topics.as_ref(), &available, &rows)).await?;
     }
     // An earlier run may have been interrupted before it started any topic.
@@ -166,6 +171,17 @@ pub async fn plan(admin: &MirrorAdmin, source: &Admin, request: Request) -> Resu
         plan.change_topics(&topics, &available, &rows, &stored)?;
     }
     Ok(plan)
+}
+
+/// Whether the source may keep some clients from what the mirror reads. If it cannot say whether
+/// it has an authorizer, only a mirror that needs no login shows that everybody may read there.
+fn may_restrict_access(has_authorizer: Option<bool>, has_login: bool) -> bool {
+    has_authorizer.unwrap_or(has_login)
+}
+
+async fn lacks_describe_configs(source: &Admin) -> bool {
+    let versions = source.client().versions(source.timeout()).await;
+    versions.is_ok_and(|versions| versions.pick(ApiKey::DescribeConfigs).is_none())
 }
 
 /// The running topics of a mirror that has caught up, or will do so by itself. If anything else is
@@ -460,5 +476,18 @@ impl Plan {
         }
         let request = TopicRequest::new(&self.mirror, &self.start);
         start::run(admin, &request, LocalRecordsPolicy::Keep).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn source_with_a_login_is_assumed_to_check_the_acls_that_it_cannot_describe() {
+        assert!(may_restrict_access(None, true));
+        assert!(!may_restrict_access(None, false));
+        assert!(may_restrict_access(Some(true), false));
+        assert!(!may_restrict_access(Some(false), true));
     }
 }

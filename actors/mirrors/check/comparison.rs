@@ -320,6 +320,7 @@ impl Comparer<'_> {
         let min_isr = |all: &ExplicitSettings| all.get(settings::MIN_ISR)?.parse::<i32>().ok();
         TopicSettings {
             has_lower_min_isr: min_isr(local) < min_isr(&at_source.effective),
+            is_unknown: at_source.is_unknown(),
             topic: name.to_owned(),
             is_read_only,
             stricter: settings::differences(local, &stricter, false),

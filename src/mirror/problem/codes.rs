@@ -128,6 +128,7 @@ codes! {
         SettingsEqual = "settings-equal",
         SettingsStricter = "settings-stricter",
         SettingsDiffer = "settings-differ",
+        SettingsNotCompared = "settings-not-compared",
         SettingsNotCopied { settings: List<Item> } = "settings-not-copied",
         SettingsCopyFailed { cause: Box<Problem> } = "settings-copy-failed",
         SettingsDelayed { settings: List<Item> } = "settings-delayed",

@@ -17,8 +17,8 @@ pub enum Differences {
     Users(Vec<Item>),
     /// The destination's authorizer, if any, while the source has none.
     NoSourceAuthorizer(Option<Authorizer>),
-    /// The source does not support DescribeAcls.
-    SourceAclsUnknown,
+    /// The destination's authorizer, if any, while the source does not support DescribeAcls.
+    SourceAclsUnknown(Option<Authorizer>),
     /// Only the source has an authorizer.
     NoDestinationAuthorizer,
     Acls(AclFacts),
@@ -83,6 +83,8 @@ pub struct TopicSettings {
     pub stricter: Vec<Item>,
     pub others: Vec<Item>,
     pub has_lower_min_isr: bool,
+    /// Whether the source has not described the topic, so that nothing was compared.
+    pub is_unknown: bool,
 }
 
 /// The state of the destination's authorizer.
@@ -91,6 +93,12 @@ pub struct Authorizer {
     /// The value of `allow.everyone.if.no.acl.found`.
     pub allows_by_default: bool,
     pub has_acls: bool,
+}
+
+impl Authorizer {
+    fn denies_everybody(self) -> bool {
+        !self.allows_by_default && !self.has_acls
+    }
 }
 
 /// How the ACLs differ, if both clusters have an authorizer.
@@ -132,10 +140,16 @@ impl Differences {
                 or_ok([Finding::about(Problem::UsersMissing, missing)], Problem::UsersComplete)
             }
             Self::NoSourceAuthorizer(None) => vec![Problem::NoSourceAuthorizer.into()],
-            Self::NoSourceAuthorizer(Some(Authorizer { allows_by_default, has_acls })) => {
-                vec![Problem::AclsNeeded { locked: !allows_by_default && !has_acls }.into()]
+            Self::NoSourceAuthorizer(Some(local)) => {
+                vec![Problem::AclsNeeded { locked: local.denies_everybody() }.into()]
             }
-            Self::SourceAclsUnknown => vec![Problem::SourceAclsUnknown.into()],
+            Self::SourceAclsUnknown(Some(local)) if local.denies_everybody() => {
+                vec![
+                    Problem::AclsNeeded { locked: true }.into(),
+                    Problem::SourceAclsUnknown.into(),
+                ]
+            }
+            Self::SourceAclsUnknown(_) => vec![Problem::SourceAclsUnknown.into()],
             Self::NoDestinationAuthorizer => vec![Problem::NoAuthorizer.into()],
             Self::Acls(facts) => acls(facts),
             Self::Quotas { missing, overridden } => {
@@ -195,6 +209,11 @@ fn groups(facts: GroupFacts) -> Vec<Finding> {
 fn settings(topics: Vec<TopicSettings>) -> Vec<Finding> {
     let lower = topics.iter().filter(|settings| settings.has_lower_min_isr);
     let note = Finding::about_topics(Problem::MinIsrLower, lower.map(|it| &it.topic));
+    let unknown = topics.iter().filter(|settings| settings.is_unknown);
+    let not_compared = Finding::about_topics(
+        Problem::SettingsNotCompared,
+        unknown.map(|settings| &settings.topic),
+    );
     let mut refusing = Vec::new();
     let mut differing = Vec::new();
     for TopicSettings { topic, is_read_only, mut stricter, mut others, .. } in topics {
@@ -210,6 +229,7 @@ fn settings(topics: Vec<TopicSettings>) -> Vec<Finding> {
     let faults = [
         Finding::about(Problem::SettingsStricter, refusing),
         Finding::about(Problem::SettingsDiffer, differing),
+        not_compared,
     ];
     or_ok(faults, Problem::SettingsEqual).into_iter().chain(note).collect()
 }
@@ -241,7 +261,36 @@ fn transactions(probe: Option<TransactionProbe>, unforwarded_ids: &[String]) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::verdict::Severity::{Blocker, Ok, Warning};
+    use crate::verdict::Severity::{self, Blocker, Ok, Warning};
+
+    fn rated(differences: Differences) -> Vec<(Problem, Severity)> {
+        let findings = differences.findings().into_iter();
+        findings.map(|finding| (finding.problem, finding.severity)).collect()
+    }
+
+    #[test]
+    fn destination_that_denies_everybody_is_a_blocker_even_if_the_sources_acls_are_unknown() {
+        let with_acls = |has_acls| {
+            Differences::SourceAclsUnknown(Some(Authorizer { allows_by_default: false, has_acls }))
+        };
+        let unknown = (Problem::SourceAclsUnknown, Warning);
+        let locked = (Problem::AclsNeeded { locked: true }, Blocker);
+        assert_eq!(rated(with_acls(false)), [locked, unknown.clone()]);
+        assert_eq!(rated(with_acls(true)), [unknown]);
+    }
+
+    #[test]
+    fn settings_that_were_not_read_are_not_called_equal() {
+        let unknown = Differences::Settings(vec![TopicSettings {
+            topic: "t".into(),
+            is_read_only: true,
+            stricter: Vec::new(),
+            others: Vec::new(),
+            has_lower_min_isr: false,
+            is_unknown: true,
+        }]);
+        assert_eq!(rated(unknown), [(Problem::SettingsNotCompared, Warning)]);
+    }
 
     #[test]
     fn differences_lead_to_the_findings_of_the_table() {
@@ -257,6 +306,7 @@ mod tests {
                 stricter: one(),
                 others: Vec::new(),
                 has_lower_min_isr: false,
+                is_unknown: false,
             }])
         };
         let open_source = |allows_by_default, has_acls| {

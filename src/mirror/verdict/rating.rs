@@ -109,7 +109,7 @@ pub(super) fn row(problem: &Problem) -> Option<(Subject, Severity, Option<Remedy
 
         P::SettingsEqual => (Settings, Ok, None),
         P::SettingsStricter => (Settings, Blocker, Some(Remedy::AlterTopics)),
-        P::SettingsDiffer => (Settings, Warning, None),
+        P::SettingsDiffer | P::SettingsNotCompared => (Settings, Warning, None),
 
         P::UsersComplete => (Logins, Ok, None),
         P::UsersMissing => (Logins, Blocker, Some(Remedy::CreateUsers)),

@@ -81,7 +81,7 @@ impl MissingPermissions {
 }
 
 impl Needs<'_> {
-    /// Queries the source, which must have an authorizer.
+    /// Queries the source, which may have an authorizer.
     pub(super) async fn check(&self) -> Result<MissingPermissions> {
         let ignored = PatternSet::new(&self.list(config::CHECK_EXCLUDE))?;
         let mut missing = MissingPermissions::default();

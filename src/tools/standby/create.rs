@@ -348,6 +348,15 @@ fn show_missing_permissions(dialog: &Dialog, connection: &Connection, kafka: &Ka
             "Kafka cannot describe its ACLs, so none are copied. It may restrict access in ways \
              that the standby does not. Create the ACLs that you need on the standby yourself.",
         );
+        if plan.exposures.contains(&Exposure::NoAcls) {
+            dialog.say("Because Kafka requires a login, it is assumed to check ACLs.");
+        }
+    }
+    if plan.are_source_settings_unknown {
+        dialog.say(
+            "Kafka does not support DescribeConfigs. 'heliograph standby failback' needs that \
+             request, so it cannot bring records back to this Kafka after a failover.",
+        );
     }
     if plan.missing_permissions.are_groups_unchecked {
         dialog.say(

@@ -217,6 +217,7 @@ pub fn of_problem(problem: &Problem) -> Importance {
         | Problem::OffsetCopyLacksCoordinator
         | Problem::AclsNotCopied { .. }
         | Problem::SourceAclsUnknown
+        | Problem::SettingsNotCompared
         | Problem::DenialsOmitted { .. }
         | Problem::InvalidAclsSkipped { .. }
         | Problem::WritingDenied

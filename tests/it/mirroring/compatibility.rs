@@ -283,10 +283,12 @@ async fn standby_of_a_source_without_describe_acls_warns_and_copies_none() {
     assert!(refusal.contains("does not support DescribeAcls"), "{refusal}");
     let created = output_of(create("--copy-acls=false"), 0).await;
     assert!(created.contains("It may restrict access"), "{created}");
+    assert!(created.contains("'heliograph standby failback' needs that request"), "{created}");
     let mut status = standby("status");
     status.arg("--all");
     let status = output_of(status, 0).await;
     assert!(status.contains("cannot describe its ACLs"), "{status}");
+    assert!(status.contains("neither copied nor compared"), "{status}");
     destination.cluster.stop().await;
     source.cluster.stop().await;
 }

@@ -141,16 +141,16 @@ impl Comparer<'_> {
 
     pub(super) async fn acls(&self) -> Compared {
         let authorizer = self.context.host.config.authorizer.as_ref();
+        let local = authorizer.map(|authorizer| Authorizer {
+            allows_by_default: authorizer.allow_everyone_if_no_acl_found,
+            has_acls: self.image.acls.iter().next().is_some(),
+        });
         let described = match acls::describe(self.context).await {
             Err(Error::Problem(Problem::NoSourceAuthorizer)) => {
-                let local = authorizer.map(|authorizer| Authorizer {
-                    allows_by_default: authorizer.allow_everyone_if_no_acl_found,
-                    has_acls: self.image.acls.iter().next().is_some(),
-                });
                 return Ok(Differences::NoSourceAuthorizer(local));
             }
             Err(Error::Problem(Problem::SourceAclsUnknown)) => {
-                return Ok(Differences::SourceAclsUnknown);
+                return Ok(Differences::SourceAclsUnknown(local));
             }
             response => response?,
         };
