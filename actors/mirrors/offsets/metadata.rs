@@ -17,7 +17,7 @@ use crate::mirrors::source;
 use crate::partition::mirror::services::SourcePartition;
 
 /// The time for each query about the source's log ends. The commits of all groups wait for them.
-const ENDS_TIMEOUT: Duration = Duration::from_secs(2);
+const ENDS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Removes the metadata that this cluster would refuse, so that a group at least gets its offset.
 /// Returns an error for each such group.

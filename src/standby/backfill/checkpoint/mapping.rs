@@ -79,8 +79,13 @@ pub fn keeps_distances(checkpoint: &Checkpoint, old: StandbyOffset, new: SourceO
     }) {
         return false;
     }
+    if old >= next {
+        // The group has read everything, so its metadata describes no later record.
+        return true;
+    }
     if records == checkpoint.equal_records {
-        let is_end_occupied = checkpoint.source_end >= next.same_at_source();
+        let is_end_occupied = checkpoint.source_end >= next.same_at_source()
+            && checkpoint.exported_end <= start.same_at_source();
         // No consumer reads the control record of the stop.
         let has_only_stop = next == start + 1 && checkpoint.unstable_tail.is_none();
         return old.same_at_source() == new && (is_end_occupied || has_only_stop);
@@ -168,6 +173,7 @@ mod tests {
         let shifted = checkpoint_of(10, &[(11, 10), (12, 11)], 19);
         assert!(!keeps_distances(&shifted, standby(12), source(11)));
         assert!(!keeps_distances(&shifted, standby(13), source(12)));
+        assert!(keeps_distances(&shifted, standby(19), source(12)));
 
         let mut equal = checkpoint_of(10, &[(11, 11), (12, 12)], 19);
         assert!(!keeps_distances(&equal, standby(12), source(12)));
