@@ -429,7 +429,7 @@ impl MirrorRunner {
             MirrorInput::WriteFailed(producer_id) => {
                 partition.producer_order.forget_refusals(producer_id)
             }
-            MirrorInput::DamageChanged => source_repair::begin_or_end(self),
+            MirrorInput::DamageChanged => self.repair_from_source(),
             MirrorInput::Describe(reply) => respond(reply, self.report(partition)),
         }
     }

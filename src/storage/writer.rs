@@ -260,7 +260,7 @@ impl Writer {
                 reply(self.remove_records(&lease, |log| log.reset(start, follows)));
             }
             Command::DropDamaged { lease, from, reply } => reply(self.drop_damaged(&lease, from)),
-            Command::Repair { lease, plan, reply } => self.on_repair(lease, *plan, reply),
+            Command::Repair { lease, plan, reply } => repairs::begin(self, lease, *plan, reply),
             Command::SetLogStart { lease, start, reply } => {
                 self.on_log_start(&lease, start, reply);
             }
@@ -337,7 +337,7 @@ impl Writer {
             Outcome::Compacted(outcome) => self.on_compacted(*outcome),
             Outcome::CleanerFree => self.compact(),
             Outcome::Seeded(outcome) => self.on_seeded(*outcome),
-            Outcome::RepairPrepared(job, step) => self.on_repair_prepared(job, step),
+            Outcome::RepairPrepared(job, step) => repairs::on_step_prepared(self, job, step),
             Outcome::Swapped(slot) => self.on_swapped(slot),
             Outcome::Panicked(panic) => std::panic::resume_unwind(panic),
         }

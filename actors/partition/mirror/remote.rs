@@ -6,7 +6,8 @@ use std::sync::Arc;
 use mirror::problem::Problem;
 use mirror::removal::StartPlan;
 use mirror::{
-    LogEvent, MirrorEvent, MirroringState, SourceEvent, StopEvent, StoreEvent, StoredState,
+    DesiredState, LogEvent, MirrorEvent, MirroringState, SourceEvent, StopEvent, StoreEvent,
+    StoredState,
 };
 use protocol::ids::{LeaderEpoch, Offset, TopicIdPartition};
 use protocol::messages::record_mirror_stops_request::StoppedPartition;
@@ -14,11 +15,31 @@ use raft::{MetadataImage, MirrorDesired, MirrorRole};
 use tokio::time::Instant;
 
 use super::services::StoreError;
+use super::source_repair::SourceRepair;
 use super::{MirrorRunner, own_log, removal};
+use crate::partition::PartitionHandle;
 use crate::runtime::crash_point::crash_point_of;
 use crate::runtime::runtimes::AbortOnDrop;
 
 impl MirrorRunner {
+    /// Begins a repair if the log has known damage and is still a copy, and ends it otherwise.
+    pub(super) fn repair_from_source(&mut self) {
+        let view = &self.lease.view;
+        if self.desired == DesiredState::Stopped || view.repair_start().is_none() {
+            self.source_repair = None;
+            return;
+        }
+        let repair = SourceRepair {
+            partition: PartitionHandle::new(self.partition.clone(), Arc::clone(&self.shared)),
+            view: Arc::clone(view),
+            services: Arc::clone(&self.services),
+            mirror: self.mirror.clone(),
+            source: self.source.clone(),
+        };
+        self.source_repair
+            .get_or_insert_with(|| AbortOnDrop::new(self.host.runtimes.spawn_data(repair.run())));
+    }
+
     fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
         self.host.runtimes.spawn_data(work);
     }

@@ -5,48 +5,27 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use mirror::DesiredState;
 use protocol::batch::RecordBatch;
 use protocol::ids::Offset;
 use raft::MirrorName;
 use storage::{ReadView, RepairPlan};
 
-use super::MirrorRunner;
 use super::services::{MirrorServices, SourcePartition};
 use crate::error::Error;
 use crate::partition::PartitionHandle;
 use crate::partition::repair::plan_off_thread;
 use crate::runtime::retries::Retries;
-use crate::runtime::runtimes::AbortOnDrop;
 
 /// The pauses while the source is down, or lacks the batches.
 const PAUSES: Retries = Retries::doubling_ms(200, 30_000);
 
-/// Begins a repair if the log has known damage and is still a copy, and ends it otherwise.
-pub(super) fn begin_or_end(runner: &mut MirrorRunner) {
-    let view = &runner.lease.view;
-    if runner.desired == DesiredState::Stopped || view.repair_start().is_none() {
-        runner.source_repair = None;
-        return;
-    }
-    let repair = SourceRepair {
-        partition: PartitionHandle::new(runner.partition.clone(), Arc::clone(&runner.shared)),
-        view: Arc::clone(view),
-        services: Arc::clone(&runner.services),
-        mirror: runner.mirror.clone(),
-        source: runner.source.clone(),
-    };
-    runner
-        .source_repair
-        .get_or_insert_with(|| AbortOnDrop::new(runner.host.runtimes.spawn_data(repair.run())));
-}
-
-struct SourceRepair {
-    partition: PartitionHandle,
-    view: Arc<ReadView>,
-    services: Arc<dyn MirrorServices>,
-    mirror: MirrorName,
-    source: SourcePartition,
+/// The task that repairs one partition.
+pub(super) struct SourceRepair {
+    pub(super) partition: PartitionHandle,
+    pub(super) view: Arc<ReadView>,
+    pub(super) services: Arc<dyn MirrorServices>,
+    pub(super) mirror: MirrorName,
+    pub(super) source: SourcePartition,
 }
 
 /// What the last plan was made from, and what it could not restore. Each plan reads whole
@@ -60,7 +39,7 @@ struct LastPlan {
 
 impl SourceRepair {
     /// Runs until the partition aborts it.
-    async fn run(self) {
+    pub(super) async fn run(self) {
         let mut pauses = PAUSES;
         let mut last = LastPlan::default();
         loop {

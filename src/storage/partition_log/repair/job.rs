@@ -175,140 +175,142 @@ impl RepairStep {
     }
 }
 
-impl PartitionLog {
-    /// Makes the log ready for a repair. The caller then writes the checkpoints.
-    pub(crate) fn begin_repair(&mut self, plan: &RepairPlan) -> Result<(), Error> {
-        self.check_plan(plan)?;
-        match &plan.work {
-            Work::Rewrite(rewrites) => {
-                let active = &self.active.segment;
-                if rewrites.iter().any(|rewrite| Arc::ptr_eq(&rewrite.segment, active)) {
-                    self.roll(self.next_offset)?;
-                }
-                self.make_durable()
+/// Makes the log ready for a repair. The caller then writes the checkpoints.
+pub(crate) fn begin_repair(log: &mut PartitionLog, plan: &RepairPlan) -> Result<(), Error> {
+    check_plan(log, plan)?;
+    match &plan.work {
+        Work::Rewrite(rewrites) => {
+            let active = &log.active.segment;
+            if rewrites.iter().any(|rewrite| Arc::ptr_eq(&rewrite.segment, active)) {
+                log.roll(log.next_offset)?;
             }
-            Work::Salvage(Salvage { from, .. }) if *from != self.next_offset => {
-                Err(Error::OtherEnd { expected: *from, log_end: self.next_offset })
-            }
-            Work::Salvage(_) => {
-                // After a crash in between, the log must not lead with only some of the records.
-                let reason = format!("the repair of {} has not ended", self.dir.display());
-                self.view.add_loss(Loss { log_end: plan.log_end, reason: reason.into() });
-                Ok(())
-            }
+            make_durable(log)
+        }
+        Work::Salvage(Salvage { from, .. }) if *from != log.next_offset => {
+            Err(Error::OtherEnd { expected: *from, log_end: log.next_offset })
+        }
+        Work::Salvage(_) => {
+            // After a crash in between, the log must not lead with only some of the records.
+            let reason = format!("the repair of {} has not ended", log.dir.display());
+            log.view.add_loss(Loss { log_end: plan.log_end, reason: reason.into() });
+            Ok(())
         }
     }
+}
 
-    /// Checks that the log can still take the next step of a plan.
-    pub(crate) fn check_plan(&mut self, plan: &RepairPlan) -> Result<(), Error> {
-        self.flush()?;
-        self.check_open()?;
-        if let Some(refusal) = &plan.refusal {
-            return Err(refusal.clone());
-        }
-        if plan.truncations != self.view.truncations() {
-            return Err(Error::Contended { truncations: self.view.truncations() });
-        }
-        Ok(())
+/// Checks that the log can still take the next step of a plan.
+fn check_plan(log: &mut PartitionLog, plan: &RepairPlan) -> Result<(), Error> {
+    log.flush()?;
+    log.check_open()?;
+    if let Some(refusal) = &plan.refusal {
+        return Err(refusal.clone());
     }
+    if plan.truncations != log.view.truncations() {
+        return Err(Error::Contended { truncations: log.view.truncations() });
+    }
+    Ok(())
+}
 
-    /// Applies a step that `job` has prepared.
-    pub(crate) fn apply_repair_step(
-        &mut self,
-        job: &mut RepairJob,
-        step: RepairStep,
-    ) -> Result<(), Error> {
-        if let Err(error) = self.check_plan(&job.plan) {
-            step.discard(&self.files);
-            return Err(error);
+/// Applies a step that `job` has prepared.
+pub(crate) fn apply_repair_step(
+    log: &mut PartitionLog,
+    job: &mut RepairJob,
+    step: RepairStep,
+) -> Result<(), Error> {
+    if let Err(error) = check_plan(log, &job.plan) {
+        step.discard(&log.files);
+        return Err(error);
+    }
+    match (step, &mut job.plan.work) {
+        (RepairStep::Replace(rewritten), _) => {
+            replace_segment(log, rewritten)?;
+            job.plan.truncations = log.view.truncations();
         }
-        match (step, &mut job.plan.work) {
-            (RepairStep::Replace(rewritten), _) => {
-                self.replace_segment(rewritten)?;
-                job.plan.truncations = self.view.truncations();
-            }
-            (RepairStep::Append(batches), Work::Salvage(salvage)) => {
-                self.append_salvaged(batches, salvage)?;
-                salvage.from = self.next_offset;
-            }
-            (RepairStep::Finish, Work::Salvage(salvage)) => self.finish_salvage(salvage)?,
-            (RepairStep::Append(_) | RepairStep::Finish, Work::Rewrite(_)) => {}
+        (RepairStep::Append(batches), Work::Salvage(salvage)) => {
+            append_salvaged(log, batches, salvage)?;
+            salvage.from = log.next_offset;
         }
-        self.check_in_debug();
-        Ok(())
+        (RepairStep::Finish, Work::Salvage(salvage)) => finish_salvage(log, salvage)?,
+        (RepairStep::Append(_) | RepairStep::Finish, Work::Rewrite(_)) => {}
     }
+    log.check_in_debug();
+    Ok(())
+}
 
-    fn finish_salvage(&mut self, salvage: &Salvage) -> Result<(), Error> {
-        self.make_durable()?;
-        for &offset in &salvage.kept_damaged {
-            // The read fails, and so marks the segment.
-            let _ = self.view.read(offset, 1, ReadUpTo::LogEnd, true, ReadMode::MayBlock);
-        }
-        if self.view.loss().is_some_and(|loss| loss.log_end <= self.next_offset) {
-            self.view.clear_loss();
-        }
-        Ok(())
+fn finish_salvage(log: &mut PartitionLog, salvage: &Salvage) -> Result<(), Error> {
+    make_durable(log)?;
+    for &offset in &salvage.kept_damaged {
+        // The read fails, and so marks the segment.
+        let _ = log.view.read(offset, 1, ReadUpTo::LogEnd, true, ReadMode::MayBlock);
     }
+    if log.view.loss().is_some_and(|loss| loss.log_end <= log.next_offset) {
+        log.view.clear_loss();
+    }
+    Ok(())
+}
 
-    fn make_durable(&mut self) -> Result<(), Error> {
-        let synced = self.sync_all();
-        self.or_close(synced)?;
-        self.recovery_point = self.next_offset;
-        Ok(())
-    }
+fn make_durable(log: &mut PartitionLog) -> Result<(), Error> {
+    let synced = log.sync_all();
+    log.or_close(synced)?;
+    log.recovery_point = log.next_offset;
+    Ok(())
+}
 
-    fn append_salvaged(&mut self, batches: Bytes, salvage: &Salvage) -> Result<(), Error> {
-        let append = Append {
-            batches,
-            leader_epoch: salvage.leader_epoch,
-            origin: Origin::Replica,
-            log_end: Some(salvage.from),
-            now: salvage.now,
-            compacted: Vec::new(),
-            // A batch that returns as damage has a wrong checksum on purpose.
-            crc_verified: true,
-            guard: TransactionGuard::None,
-            reset: None,
-        };
-        let _space = self.claim_space(&append)?;
-        self.try_stage(&append)?;
-        self.flush()
-    }
+fn append_salvaged(
+    log: &mut PartitionLog,
+    batches: Bytes,
+    salvage: &Salvage,
+) -> Result<(), Error> {
+    let append = Append {
+        batches,
+        leader_epoch: salvage.leader_epoch,
+        origin: Origin::Replica,
+        log_end: Some(salvage.from),
+        now: salvage.now,
+        compacted: Vec::new(),
+        // A batch that returns as damage has a wrong checksum on purpose.
+        crc_verified: true,
+        guard: TransactionGuard::None,
+        reset: None,
+    };
+    let _space = log.claim_space(&append)?;
+    log.try_stage(&append)?;
+    log.flush()
+}
 
-    fn replace_segment(&mut self, rewritten: Box<RewrittenSegment>) -> Result<(), Error> {
-        let sealed = Arc::clone(&self.sealed);
-        let _sealed = sealed.lock();
-        let old = &rewritten.old;
-        // Retention, or another repair, may have removed it.
-        let kept = if self.view.segments().iter().any(|segment| Arc::ptr_eq(segment, old)) {
-            set_aside::keep_segments(&self.files, &self.dir, std::slice::from_ref(old))
-        } else {
-            Err(Error::Contended { truncations: self.view.truncations() })
-        };
-        if let Err(error) = kept {
-            RepairStep::Replace(rewritten).discard(&self.files);
-            return Err(error);
-        }
-        let swapped = self.swap(*rewritten);
-        self.or_close(swapped)?;
-        self.view.notify_damage_change();
-        Ok(())
+fn replace_segment(log: &mut PartitionLog, rewritten: Box<RewrittenSegment>) -> Result<(), Error> {
+    let sealed = Arc::clone(&log.sealed);
+    let _sealed = sealed.lock();
+    let old = &rewritten.old;
+    // Retention, or another repair, may have removed it.
+    let kept = if log.view.segments().iter().any(|segment| Arc::ptr_eq(segment, old)) {
+        set_aside::keep_segments(&log.files, &log.dir, std::slice::from_ref(old))
+    } else {
+        Err(Error::Contended { truncations: log.view.truncations() })
+    };
+    if let Err(error) = kept {
+        RepairStep::Replace(rewritten).discard(&log.files);
+        return Err(error);
     }
+    let swapped = swap(log, *rewritten);
+    log.or_close(swapped)?;
+    log.view.notify_damage_change();
+    Ok(())
+}
 
-    fn swap(&mut self, rewritten: RewrittenSegment) -> Result<(), Error> {
-        let RewrittenSegment { old, mut new, temporary } = rewritten;
-        new.segment.change_aborted(|aborted| *aborted = old.with_aborted(Clone::clone));
-        self.view.exchange_segments(std::slice::from_ref(&old), &new.segment);
-        // A reader that is still in the old segment must not blame the new one.
-        self.view.count_truncation();
-        old.set_replaced();
-        let disk = &self.files.disk;
-        disk.rename(&temporary, old.path())
-            .map_err(|error| Error::io("rename", &temporary, &error))?;
-        new.segment.set_in_place();
-        disk.sync_dir(&self.dir).map_err(|error| Error::io("sync", &self.dir, &error))?;
-        new.create_indexes(&self.files, &self.dir)?;
-        new.segment.seal();
-        Ok(())
-    }
+fn swap(log: &mut PartitionLog, rewritten: RewrittenSegment) -> Result<(), Error> {
+    let RewrittenSegment { old, mut new, temporary } = rewritten;
+    new.segment.change_aborted(|aborted| *aborted = old.with_aborted(Clone::clone));
+    log.view.exchange_segments(std::slice::from_ref(&old), &new.segment);
+    // A reader that is still in the old segment must not blame the new one.
+    log.view.count_truncation();
+    old.set_replaced();
+    let disk = &log.files.disk;
+    disk.rename(&temporary, old.path())
+        .map_err(|error| Error::io("rename", &temporary, &error))?;
+    new.segment.set_in_place();
+    disk.sync_dir(&log.dir).map_err(|error| Error::io("sync", &log.dir, &error))?;
+    new.create_indexes(&log.files, &log.dir)?;
+    new.segment.seal();
+    Ok(())
 }
