@@ -286,7 +286,10 @@ def test_batch_is_not_given_up_while_a_broker_that_may_have_it_is_down():
             lambda: f"Broker {intact} is down" in repair(cluster, topic, "--execute").stderr)
         cluster.start(intact)
         cluster.wait_in_sync()
-        cluster.stop(intact)
+        harness.eventually(lambda: harness.is_readable(cluster.bootstrap, topic, {0: RECORDS}))
+        logs = [[batch.raw for batch in segments.read(directory_of(cluster, node, topic))]
+                for node in (damaged, intact)]
+        assert logs[0] == logs[1]
         assert offsets(cluster, topic) == list(range(RECORDS))
 
 
@@ -320,7 +323,9 @@ def test_unclean_election_prefers_the_longer_log_although_it_has_lost_a_batch():
         cluster.kill(leader)
         lost = damage(directory_of(cluster, leader, topic), -1, VALUE)
         cluster.start(leader, behind, wait=False)
-        harness.eventually(lambda: harness.lists_brokers(cluster.bootstrap, 2))
+        # Until the killed broker has registered again, the cluster still lists its last run.
+        harness.eventually(lambda: f"on broker {leader}:" in repair(cluster, topic).stdout)
+        harness.eventually(lambda: harness.lists_brokers(cluster.address(leader), 2))
         elect(cluster, topic)
         cluster.wait_in_sync()
         assert offsets(cluster, topic) == list(range(lost[0]))
