@@ -119,6 +119,8 @@ struct Shared {
     missing: Vec<TopicPartition>,
     /// The positions in `found` of the logs that lost records, or may have.
     incomplete: Vec<usize>,
+    /// The positions in `found` of the logs that had a torn tail.
+    torn: Vec<usize>,
     set_aside: Arc<SetAsideFiles>,
     space: Arc<DiskSpace>,
     on_queued: Option<Arc<dyn Fn() + Send + Sync>>,
@@ -196,11 +198,13 @@ impl LogDir {
     }
 
     /// Those of [`Self::found`] that lost no records, except what the kind of the last stop
-    /// explains.
+    /// explains. A log with a torn tail is not among them: if both the length and the content of a
+    /// committed last batch are damaged, it looks the same.
     pub fn found_whole(&self) -> impl Iterator<Item = &LogId> {
-        let Shared { found, incomplete, .. } = &*self.shared;
-        let whole =
-            found.iter().enumerate().filter(|(at, _)| incomplete.binary_search(at).is_err());
+        let Shared { found, incomplete, torn, .. } = &*self.shared;
+        let whole = found.iter().enumerate().filter(|(position, _)| {
+            incomplete.binary_search(position).is_err() && torn.binary_search(position).is_err()
+        });
         whole.map(|(_, log)| log)
     }
 

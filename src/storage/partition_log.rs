@@ -94,6 +94,8 @@ pub(crate) struct PartitionLog {
     closed: Option<Arc<str>>,
     /// Whether a sync has failed: recovery must write again what was not durable.
     sync_failed: bool,
+    /// Whether its recovery has removed a torn tail.
+    pub(crate) was_torn: bool,
     /// The last checkpoint of a log that could not be opened yet.
     unopened: Option<LogCheckpoint>,
     /// Identifies this opening of the log: a late sync result must not be applied to a successor

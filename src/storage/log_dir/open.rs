@@ -54,6 +54,7 @@ pub(super) fn open(disk: Disk, path: &Path, options: LogDirOptions) -> Result<Sh
     let found: Vec<_> = logs.iter().map(|log| log.id.clone()).collect();
     let missing = find_missing(path, checkpoints.ends_of_others(&found, stop), &deleted);
     let incomplete = find_incomplete(path, &logs, clean_shutdown);
+    let torn = (0..logs.len()).filter(|position| logs[*position].was_torn).collect();
     let missing_logs = missing.keys().cloned().collect();
     let queues: Vec<Arc<Queue>> = (0..options.writers.max(1)).map(|_| Arc::default()).collect();
     let timers = Arc::new(RunningTimers::new(options.start_sync_timer.clone()));
@@ -97,6 +98,7 @@ pub(super) fn open(disk: Disk, path: &Path, options: LogDirOptions) -> Result<Sh
         found,
         missing: missing_logs,
         incomplete,
+        torn,
         set_aside,
         space,
         on_queued: options.on_queued.filter(|_| options.driver == Driver::Inline),

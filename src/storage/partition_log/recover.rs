@@ -47,6 +47,8 @@ pub(super) struct RecoveredLog {
     pub(super) trusted: bool,
     /// Damage that no kind of stop explains, with its file.
     pub(super) damage: Option<String>,
+    /// Whether a torn tail was removed.
+    pub(super) was_torn: bool,
     /// False if the log is known to have no compaction checkpoint.
     pub(super) has_compaction: bool,
 }
@@ -88,6 +90,7 @@ impl RecoveredLog {
             clean_end: checkpoint.recovery_point.filter(|_| checkpoint.stop == Stop::Clean),
             rewrite_from: rewrite.then(|| checkpoint.recovery_point.unwrap_or(first)),
             damage: None,
+            was_torn: false,
         };
         let Some(last) = bases.last().copied() else {
             return walk.finish(None, checkpoint.stop == Stop::Clean);
@@ -178,6 +181,7 @@ struct Walk<'a> {
     /// Batches from here on are written again: see [`super::Opening::sync_failed`].
     rewrite_from: Option<Offset>,
     damage: Option<String>,
+    was_torn: bool,
 }
 
 impl Walk<'_> {
@@ -197,11 +201,6 @@ impl Walk<'_> {
         Ok(has_sealed_records
             && self.epochs.entries().is_empty()
             && self.starts_in_unknown_epoch(first)?)
-    }
-
-    /// Whether the file with the epochs is missing, or older than the last batch.
-    fn lacks_last_epoch(&self) -> bool {
-        self.next_offset > self.log_start && self.last_epoch > self.epochs.latest()
     }
 
     /// Trusts all segments; reads only the end of the last one.
@@ -265,12 +264,6 @@ impl Walk<'_> {
         Ok(active)
     }
 
-    /// Whether the first batch of a segment is newer than the file with the epochs.
-    fn starts_in_unknown_epoch(&self, base: Offset) -> Result<bool, Error> {
-        let first = self.first_header(base)?;
-        Ok(first.is_some_and(|first| first.leader_epoch > self.epochs.latest()))
-    }
-
     /// Checks the `unchecked` segments, up to the first bad batch.
     fn check_all(&mut self, unchecked: &[Offset]) -> Result<ActiveSegment, Error> {
         let from = unchecked[0];
@@ -325,6 +318,7 @@ impl Walk<'_> {
             unsynced,
             trusted,
             damage: self.damage,
+            was_torn: self.was_torn,
             has_compaction: true,
         })
     }
@@ -375,6 +369,7 @@ impl Walk<'_> {
                 path = %path.display(), kept, bytes, %error, "log truncated at a bad batch"
             );
             if self.is_interrupted_write(&segment, kept, end)? {
+                self.was_torn = true;
                 set_aside::copy_torn(self.files, &segment, kept, self.next_offset)?;
             } else {
                 self.damage.get_or_insert_with(|| format!("{}: {error}", path.display()));

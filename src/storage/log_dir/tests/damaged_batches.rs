@@ -150,6 +150,7 @@ fn torn_tail_is_set_aside_without_a_loss() {
         assert_eq!((read_all(&lease), lease.view.loss()), (batches, None));
         assert_eq!(files_named(&bench, "15.log.torn"), [torn]);
         assert_eq!(bench.dir.damaged_files(), 0, "no alert");
+        assert_eq!(bench.dir.found_whole().count(), 0, "another replica leads, if it can");
     }
 }
 

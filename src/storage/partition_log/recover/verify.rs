@@ -60,6 +60,17 @@ pub(super) enum RecordedGaps {
 }
 
 impl Walk<'_> {
+    /// Whether the first batch of a segment is newer than the file with the epochs.
+    pub(super) fn starts_in_unknown_epoch(&self, base: Offset) -> Result<bool, Error> {
+        let first = self.first_header(base)?;
+        Ok(first.is_some_and(|first| first.leader_epoch > self.epochs.latest()))
+    }
+
+    /// Whether the file with the epochs is missing, or older than the last batch.
+    pub(super) fn lacks_last_epoch(&self) -> bool {
+        self.next_offset > self.log_start && self.last_epoch > self.epochs.latest()
+    }
+
     /// Whether the last stop explains the bad batch at `position`, in a segment that ends at
     /// `end`.
     pub(super) fn is_interrupted_write(
