@@ -4,8 +4,9 @@
 //!
 //! A test runs seed 1, unless it names its own seeds. `HELIOGRAPH_SIM_SEEDS` selects others: `100`
 //! the first hundred, `7..9` the seeds 7 and 8, and `5000..` as many as each test takes in a long
-//! run, beginning with 5000. A failed run prints its last events and the command that repeats it;
-//! `HELIOGRAPH_SIM_TRACES=<directory>` makes it save its whole trace there.
+//! run, beginning with 5000. A failed run prints its last events and the command that repeats it.
+//! With `HELIOGRAPH_SIM_TRACES=<directory>`, every run prints its hash and saves its whole trace
+//! there, so that you can compare a story before and after a change.
 
 #![allow(
     clippy::unwrap_used,

@@ -136,6 +136,7 @@ pub fn in_virtual_time<T>(
     drop(on_panic);
     if std::env::var_os("HELIOGRAPH_SIM_TRACES").is_some() {
         println!("seed {seed}: {} events, hash {:016x}", trace.len(), trace.hash());
+        save_trace(seed, &trace);
     }
     (trace, outcome)
 }
@@ -143,6 +144,17 @@ pub fn in_virtual_time<T>(
 /// Where a node keeps its logs.
 pub fn log_directory(node: NodeId) -> PathBuf {
     PathBuf::from(format!("/simulated/node-{node}/data"))
+}
+
+/// Writes the whole trace to the directory that `HELIOGRAPH_SIM_TRACES` names, if it is set.
+fn save_trace(seed: u64, trace: &Trace) {
+    let Some(directory) = std::env::var_os("HELIOGRAPH_SIM_TRACES") else {
+        return;
+    };
+    let file = PathBuf::from(directory).join(format!("seed-{seed}.log"));
+    if let Err(error) = std::fs::write(&file, trace.tail(usize::MAX)) {
+        eprintln!("{}: {error}", file.display());
+    }
 }
 
 struct ShowOnPanic {
@@ -155,12 +167,7 @@ impl Drop for ShowOnPanic {
         if std::thread::panicking() {
             eprintln!("seed {} failed; its last events:\n{}", self.seed, self.trace.tail(60));
             eprintln!("To repeat: {}", command_to_repeat());
-            if let Some(dir) = std::env::var_os("HELIOGRAPH_SIM_TRACES") {
-                let file = PathBuf::from(dir).join(format!("seed-{}.log", self.seed));
-                if let Err(error) = std::fs::write(&file, self.trace.tail(usize::MAX)) {
-                    eprintln!("{}: {error}", file.display());
-                }
-            }
+            save_trace(self.seed, &self.trace);
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The events of a run in order: those of our crates and the notes of a test, with the virtual
 //! time, and a mark wherever openraft acted. Its hash shows whether two runs were the same. It
-//! holds nothing that differs between runs of one seed: no thread, no span, no actor id.
+//! holds nothing that differs between runs of one seed: no thread, no span, no actor id. It names
+//! an event's crate but not its module, so that moving code leaves the hash as it is.
 
 use std::fmt::{Debug, Write as _};
 use std::hash::{DefaultHasher, Hasher};
@@ -140,7 +141,7 @@ impl<S: Subscriber> Layer<S> for Trace {
         if !CRATES.contains(&name) || *metadata.level() > Level::DEBUG {
             return;
         }
-        let mut line = Line(format!("{} {}:", metadata.level(), metadata.target()));
+        let mut line = Line(format!("{} {name}:", metadata.level()));
         event.record(&mut line);
         self.note(&line.0);
     }
