@@ -101,7 +101,7 @@ build_archive() {
 }
 
 build_go() {
-  cp -R "$root/src/packages/go" "$work/heliograph"
+  cp -R "$root/src/testing/packages/go" "$work/heliograph"
   cp "$root/LICENSE" "$work/heliograph"
   pack heliograph "heliograph-$version.go.tgz"
 }
@@ -124,7 +124,8 @@ completions() {
 # its own. So it gets an empty crate, whose linker delivers our binary. It then audits that binary,
 # and chooses the platform tag by the libraries and the version of glibc that it really needs.
 build_wheel() {
-  cp -R "$root/src/packages/python/." "$root"/{LICENSE,rust-toolchain.toml} "$notices" "$work"
+  cp -R "$root/src/testing/packages/python/." "$root"/{LICENSE,rust-toolchain.toml} \
+    "$notices" "$work"
   cp "$root/src/guides/reference/test-api.md" "$work/README.md"
   cat >"$work/pyproject.toml" <<END
 [build-system]
@@ -135,7 +136,7 @@ build-backend = "maturin"
 version = "$version"
 readme = "README.md"
 license-files = ["LICENSE", "THIRD-PARTY-NOTICES.txt"]
-$(sed '1,/^\[project\]/d; /^version = /d' "$root/src/packages/python/pyproject.toml")
+$(sed '1,/^\[project\]/d; /^version = /d' "$root/src/testing/packages/python/pyproject.toml")
 END
   find "$work" -name __pycache__ -prune -exec rm -r {} +
   mkdir "$work/src"
@@ -166,7 +167,7 @@ build_npm() {
   local platform cpu
   platform=$(node -p process.platform)
   cpu=$(node -p process.arch)
-  cp -R "$root/src/packages/javascript/." "$root/LICENSE" "$notices" "$work"
+  cp -R "$root/src/testing/packages/javascript/." "$root/LICENSE" "$notices" "$work"
   cp "$root/src/guides/reference/test-api.md" "$work/README.md"
   mkdir "$work/bin"
   cp "$binary" "$work/bin"
@@ -179,7 +180,7 @@ build_npm() {
 build_maven() {
   local resources=src/main/resources module directory
   local bin="junit/$resources/io/heliograph/bin/$system-${processor/arm64/aarch64}"
-  cp -R "$root/src/packages/java/." "$work"
+  cp -R "$root/src/testing/packages/java/." "$work"
   cd "$work"
   rm -rf {junit,spring}/target
   mkdir -p "$bin" "junit/$resources/META-INF"

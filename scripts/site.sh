@@ -24,7 +24,7 @@ book=$(mktemp -d)
 trap 'rm -rf "$book"' EXIT
 mkdir "$book/theme"
 cp "$root"/scripts/site/{book.toml,search.js,site.css} "$book"
-cp "$root/src/console/assets/icon.svg" "$book/theme/favicon.svg"
+cp "$root/src/additions/console/assets/icon.svg" "$book/theme/favicon.svg"
 python3 "$root/scripts/site/collect.py" "$book/src"
 
 # A warning means that text is missing on a page, such as a <NAME> that was taken for HTML.

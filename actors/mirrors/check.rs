@@ -1,4 +1,5 @@
-//! Collects facts about a mirror and its source. Rates none of them: `src/mirror/verdict.rs` does.
+//! Collects facts about a mirror and its source. Rates none of them:
+//! `src/broker/mirror/verdict.rs` does.
 
 pub(super) mod availability;
 pub(crate) mod certificates;

@@ -56,7 +56,7 @@ pub struct Arguments {
 #[derive(clap::Subcommand, Debug)]
 enum Subcommand {
     /// Find the bugs in your application: run it, and aim faults at it
-    Test(Box<application_test::Options>),
+    Test(Box<chaos_test::Options>),
     /// Show the nodes, and the faults and rules in effect
     Status,
     /// Show the supervision tree with roles and restarts
@@ -97,7 +97,7 @@ pub fn run(arguments: Arguments) -> ExitCode {
         }
         // Nodes crash on purpose, so their log would only distract.
         logging::start("off", logging::LogFormat::Text);
-        return application_test::run(options, arguments.json);
+        return chaos_test::run(options, arguments.json);
     }
     tools::cluster::block_on(Box::pin(execute(arguments, output))).unwrap_or_else(|error| {
         output.error(&error);

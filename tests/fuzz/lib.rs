@@ -9,7 +9,7 @@ mod vectors;
 // instrumentation.
 #[path = "../../actors/mirrors/batches.rs"]
 mod batches;
-#[path = "../../src/net/sasl/scram.rs"]
+#[path = "../../src/broker/net/sasl/scram.rs"]
 mod scram;
 
 use bytes::Bytes;

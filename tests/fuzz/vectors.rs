@@ -7,7 +7,7 @@ use protocol::api::ApiKey;
 use protocol::batch::{BatchHeader, HEADER_BYTES, LOG_OVERHEAD_BYTES, UP_TO_MAGIC_BYTES, crc32c};
 use protocol::compression::Compression;
 
-const PROTOCOL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../src/protocol");
+const PROTOCOL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../src/broker/protocol");
 
 /// One encoded request or response, without its header.
 pub struct Message {

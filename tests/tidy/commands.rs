@@ -7,7 +7,8 @@ use super::{assert_tidy, each, fault, is_test_path, metadata, numbered, regex, t
 const TOOLS: [&str; 2] = ["mirrors", "standby"];
 
 /// The backfill itself, the state machine, and the controller's record of the same name.
-const BACKFILL_USERS: [&str; 3] = ["src/standby/backfill", "src/standby/failback", "raft/"];
+const BACKFILL_USERS: [&str; 3] =
+    ["src/additions/standby/backfill", "src/additions/standby/failback", "raft/"];
 
 /// Each file of one tool that uses a file of the other, directly or through shared files.
 fn crossings<'a>(sources: &'a Sources<'a>) -> Vec<String> {
@@ -27,7 +28,7 @@ fn crossings<'a>(sources: &'a Sources<'a>) -> Vec<String> {
 #[test]
 fn kafka_mirrors_and_standby_import_nothing_from_each_other() {
     let (files, directories) = (tree(), crate_directories(&metadata()));
-    let tools = &crates(&files, &directories)["src/tools/"];
+    let tools = &crates(&files, &directories)["src/admin/tools/"];
     assert!(TOOLS.iter().all(|tool| tools.contains_key(&vec![*tool])));
     let found = crossings(tools);
     assert!(found.is_empty(), "move what both tools need into a file beside them\n{found:#?}");

@@ -14,7 +14,7 @@ use super::{File, is_comment, is_test_path, metadata, regex, tree, without_tests
 const CYCLE_FILES_MAX: usize = 8;
 
 /// Each state of the mirror machine has a file, and names the states that follow it.
-const MIRROR_STATES: &str = "src/mirror/machine/";
+const MIRROR_STATES: &str = "src/broker/mirror/machine/";
 const MIRROR_STATES_MAX: usize = 10;
 
 /// Ends the search for a definition, which a `use` in an inline module could lead in a circle.
@@ -183,7 +183,9 @@ pub fn crates<'a>(
         let code: Vec<&str> = text.lines().filter(|line| !is_comment(line)).collect();
         crates.entry(directory.as_str()).or_default().insert(module.collect(), code.join("\n"));
     }
-    assert!(["actors/", "src/", "src/storage/"].iter().all(|known| crates.contains_key(known)));
+    assert!(
+        ["actors/", "src/", "src/broker/storage/"].iter().all(|known| crates.contains_key(known))
+    );
     crates
 }
 

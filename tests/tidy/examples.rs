@@ -14,11 +14,11 @@ fn unexpected_entry_of_tests_is_found() {
 
 #[test]
 fn catch_all_names_and_mod_files_are_found() {
-    let drawers = ["src/storage/utils.rs", "actors/common/a.rs", "tests/it/helpers.rs"];
+    let drawers = ["src/broker/storage/utils.rs", "actors/common/a.rs", "tests/it/helpers.rs"];
     for path in drawers.into_iter().chain(["raft/mod.rs", "raft/image_tests.rs"]) {
         assert_eq!(check_name(path).len(), 1, "{path}");
     }
-    assert!(check_name("src/protocol/common_prefix.rs").is_empty());
+    assert!(check_name("src/broker/protocol/common_prefix.rs").is_empty());
 }
 
 #[test]
@@ -97,7 +97,7 @@ fn commented_code_is_found_and_prose_is_not() {
 #[test]
 fn impure_code_is_found_outside_of_tests() {
     let text = "//! A.\nfn a() { Instant::now(); }\n#[cfg(test)]\nmod tests {\n  x.await\n}\n";
-    assert_eq!(check_pure("src/mirror/a.rs", text).len(), 1);
+    assert_eq!(check_pure("src/broker/mirror/a.rs", text).len(), 1);
     assert!(check_pure("actors/a.rs", text).is_empty());
     assert!(check_pure("raft/consensus.rs", text).is_empty());
     assert_eq!(check_pure("raft/topics.rs", &format!("fn decide_a(&self) {{}}\n{text}")).len(), 1);

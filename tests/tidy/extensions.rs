@@ -9,7 +9,7 @@ use super::{Fault, assert_tidy, fault, metadata, regex, tree};
 const FILES_MAX: usize = 8;
 
 /// The failback replaces a user's last copy of their records, so it must be the easiest to review.
-const STANDBY: &str = "src/standby/";
+const STANDBY: &str = "src/additions/standby/";
 const STANDBY_FILES_MAX: usize = 3;
 
 /// The types that were larger when this limit came. They may shrink, but not grow.

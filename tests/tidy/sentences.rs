@@ -13,15 +13,15 @@ const OPERATOR_LAYER: [&str; 17] = [
     "src/cli/demo",
     "src/cli/dev/mirror",
     "src/cli/drill",
-    "src/console/",
-    "src/embedded/admin",
-    "src/embedded/mirrors",
-    "src/mirror/",
-    "src/operations/",
-    "src/standby/",
-    "src/tools/mirrors",
-    "src/tools/standby",
-    "src/wording/",
+    "src/additions/console/",
+    "src/testing/embedded/admin",
+    "src/testing/embedded/mirrors",
+    "src/broker/mirror/",
+    "src/admin/operations/",
+    "src/additions/standby/",
+    "src/admin/tools/mirrors",
+    "src/admin/tools/standby",
+    "src/admin/wording/",
 ];
 
 /// The methods of Rust and JavaScript that search or edit a string.
@@ -92,7 +92,7 @@ fn actors_do_not_rate_problems() {
         let is_actor = path.starts_with("actors/");
         let rates =
             is_actor && regex(r"\bSeverity\b|\bFinding::|Verdict::(Not)?Ready").is_match(text);
-        let fix = "report a fact, and leave its severity to src/mirror/verdict";
+        let fix = "report a fact, and leave its severity to src/broker/mirror/verdict";
         Vec::from_iter(rates.then(|| fault(path, 1, fix)))
     }));
 }

@@ -13,7 +13,8 @@ use std::sync::Mutex;
 use regex::Regex;
 use serde_json::Value;
 
-const TESTS_ENTRIES: [&str; 7] = ["README.md", "bench", "fuzz", "interop", "it", "sim", "tidy"];
+const TESTS_ENTRIES: [&str; 8] =
+    ["README.md", "bench", "fuzz", "golden", "interop", "it", "sim", "tidy"];
 const DRAWERS: [&str; 7] = ["utils", "util", "common", "helpers", "helper", "misc", "types"];
 const LINE_COLUMNS_MAX: usize = 99;
 const FILE_LINES_MAX: usize = 1_000;
@@ -110,7 +111,7 @@ const DIRECTION: [(&str, &[&str]); 22] = [
         ],
     ),
     (
-        "application-test",
+        "chaos-test",
         &[
             "protocol",
             "config",
@@ -126,7 +127,7 @@ const DIRECTION: [(&str, &[&str]); 22] = [
     (
         "cli",
         &[
-            "application-test",
+            "chaos-test",
             "registry",
             "protocol",
             "config",
@@ -156,7 +157,8 @@ const WITHOUT_RUNTIME: [&str; 5] = ["protocol", "storage", "mirror", "coordinato
 const RUNTIMES: [&str; 5] = ["tokio", "async-std", "smol", "mio", "ractor"];
 
 /// These use no clock, no randomness, no thread and no `async fn`.
-const PURE: [&str; 4] = ["src/protocol/", "src/mirror/", "src/coordinator/", "config/"];
+const PURE: [&str; 4] =
+    ["src/broker/protocol/", "src/broker/mirror/", "src/broker/coordinator/", "config/"];
 const IMPURE: [(&str, &str); 7] = [
     ("async fn", "decide in pure code and act in `actors`"),
     (".await", "decide in pure code and act in `actors`"),
@@ -252,7 +254,7 @@ fn check_tests_listing<'a>(paths: impl Iterator<Item = &'a str>) -> Vec<Fault> {
     let inner = paths.filter_map(|path| path.strip_prefix("tests/"));
     let entries: BTreeSet<&str> = inner.filter_map(|path| path.split('/').next()).collect();
     let unexpected = entries.into_iter().filter(|entry| !TESTS_ENTRIES.contains(entry));
-    let fix = "tests/ holds bench, fuzz, interop, it, sim and tidy: put this into one of them";
+    let fix = "tests/ holds bench, fuzz, golden, interop, it, sim and tidy: use one of them";
     unexpected.map(|entry| fault(&format!("tests/{entry}"), 1, fix)).collect()
 }
 
@@ -354,7 +356,7 @@ fn production_and_test_lines(text: &str) -> (usize, usize) {
 }
 
 fn is_test_path(path: &str) -> bool {
-    path.starts_with("tests/") || path.contains("/test")
+    path.starts_with("tests/") || path.trim_start_matches("src/testing").contains("/test")
 }
 
 fn check_length(path: &str, text: &str) -> Vec<Fault> {
@@ -696,9 +698,9 @@ fn check_codes(path: &str, text: &str) -> Vec<Fault> {
 /// Public items here need no caller outside of tests: disks and stores in memory that tests break,
 /// golden files, and the library for the tests of users.
 const SEAMS: [&str; 4] = [
-    "src/embedded/",
-    "src/golden/",
-    "src/storage/disk/memory.rs",
+    "src/testing/embedded/",
+    "tests/golden/",
+    "src/broker/storage/disk/memory.rs",
     "raft/consensus/store/memory.rs",
 ];
 

@@ -29,7 +29,7 @@ const CODE: i16 = ErrorCode::KafkaStorageError.code();
 
 /// The codec's test vectors of an API's requests, each in every version that can encode it.
 fn samples(api: ApiKey) -> Vec<(i16, Request)> {
-    let vectors = concat!(env!("CARGO_MANIFEST_DIR"), "/../src/protocol/vectors");
+    let vectors = concat!(env!("CARGO_MANIFEST_DIR"), "/../src/broker/protocol/vectors");
     let name = format!("{}request.hex", api.name().to_lowercase());
     let mut files = std::fs::read_dir(vectors).unwrap().map(Result::unwrap);
     let file = files.find(|file| file.file_name().to_string_lossy().replace('_', "") == name);

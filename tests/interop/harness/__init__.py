@@ -560,7 +560,7 @@ class Heliograph:
         return self.ready.get("http_token") or self.overrides.get("chaos.token")
 
     def chaos(self, command, **fields):
-        """Executes a command of src/chaos_api/command.rs, and returns what it hit:
+        """Executes a command of src/broker/chaos_api/command.rs, and returns what it hit:
         chaos("crash", node=2), chaos("cut", from_=1, to="clients")."""
         return self.report(command, **fields)["hit"]
 

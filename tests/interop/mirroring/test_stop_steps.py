@@ -35,7 +35,7 @@ pytestmark = [
 # No request over the wire can make the bump necessary: fetched epochs stay below our leader epoch
 # by a margin, and a stop before the logs were compared keeps the offset of the previous one. A
 # script of the state machine covers it (stop_needs_a_bump_when_the_epoch_is_not_above.script in
-# src/mirror).
+# src/broker/mirror).
 NEVER_NEEDED = "mirror-stop-bump"
 
 

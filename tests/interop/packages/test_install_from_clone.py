@@ -43,7 +43,7 @@ def test_libraries_have_the_version_of_the_binary(run):
     for file, line in [("python/pyproject.toml", f'version = "{version}"'),
                        ("javascript/package.json", f'"version": "{version}"'),
                        ("java/pom.xml", f"<revision>{version}<")]:
-        assert line in (harness.ROOT / "src/packages" / file).read_text()
+        assert line in (harness.ROOT / "src/testing/packages" / file).read_text()
 
 
 def test_npm_installs_the_directory(run, tmp_path):

@@ -176,4 +176,4 @@ def test_scenarios_use_every_effect_of_the_http_api(document):
 
 def test_generated_code_is_up_to_date(commands):
     for path, text in generate.render(commands).items():
-        assert path.read_text() == text, "run src/packages/generate.py"
+        assert path.read_text() == text, "run src/testing/packages/generate.py"

@@ -35,14 +35,14 @@ SOURCES = {
     "src/cli/rebuild_quorum.rs": None,
     "src/cli/server.rs": None,
     "src/cli/storage_tool.rs": None,
-    "src/operations/**/*.rs": None,
-    "src/standby/backfill/**/*.rs": None,
-    "src/tools/mirrors/**/*.rs": r"fn selection_text",
-    "src/tools/rebalance.rs": None,
-    "src/tools/rebalance/*.rs": None,
-    "src/tools/standby/**/*.rs": r"fn refusal_lines|let text =",
-    "src/tools/export.rs": None,
-    "src/wording/failback/errors.rs": r"fn (?:blocker|permission)_text",
+    "src/admin/operations/**/*.rs": None,
+    "src/additions/standby/backfill/**/*.rs": None,
+    "src/admin/tools/mirrors/**/*.rs": r"fn selection_text",
+    "src/admin/tools/rebalance.rs": None,
+    "src/admin/tools/rebalance/*.rs": None,
+    "src/admin/tools/standby/**/*.rs": r"fn refusal_lines|let text =",
+    "src/admin/tools/export.rs": None,
+    "src/admin/wording/failback/errors.rs": r"fn (?:blocker|permission)_text",
 }
 
 TOKEN = re.compile(

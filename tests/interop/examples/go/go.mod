@@ -13,4 +13,4 @@ require (
 	github.com/twmb/franz-go/pkg/kmsg v1.15.2 // indirect
 )
 
-replace heliograph => ../../../../src/packages/go
+replace heliograph => ../../../../src/testing/packages/go

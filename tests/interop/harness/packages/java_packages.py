@@ -7,7 +7,7 @@ import subprocess
 
 import harness
 
-SOURCES = harness.ROOT / "src/packages/java/junit/src/main/java"
+SOURCES = harness.ROOT / "src/testing/packages/java/junit/src/main/java"
 TESTS = harness.ROOT / "tests/interop/packages"
 EXAMPLE = harness.ROOT / "tests/interop/examples/java"
 # Keeps downloads between runs, and keeps our test builds out of the user's own repository.

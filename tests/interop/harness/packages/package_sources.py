@@ -10,9 +10,9 @@ import subprocess
 import harness
 from harness.commands import guides
 
-PYTHON = harness.ROOT / "src" / "packages" / "python"
-JAVASCRIPT = harness.ROOT / "src" / "packages" / "javascript"
-GO = harness.ROOT / "src" / "packages" / "go"
+PYTHON = harness.ROOT / "src" / "testing" / "packages" / "python"
+JAVASCRIPT = harness.ROOT / "src" / "testing" / "packages" / "javascript"
+GO = harness.ROOT / "src" / "testing" / "packages" / "go"
 EXAMPLES = harness.ROOT / "tests" / "interop" / "examples"
 
 
@@ -24,7 +24,7 @@ def environment():
 def install_command(tool):
     """The line of the guide that installs a library from this clone."""
     lines = guides.page("install").splitlines()
-    (line,) = [it for it in lines if it.startswith(tool) and "CLONE/src/packages" in it]
+    (line,) = [it for it in lines if it.startswith(tool) and "CLONE/src/testing/packages" in it]
     return [word.replace("CLONE", str(harness.ROOT)) for word in line.split()]
 
 

@@ -29,7 +29,7 @@ def covers(versions, version):
 def schemas(kind="request"):
     """The schema of each request or response, by API key."""
     messages, parents, structs = [], [], defaultdict(list)
-    for file in (ROOT / "src" / "protocol" / "schemas").glob("*.schema"):
+    for file in (ROOT / "src" / "broker" / "protocol" / "schemas").glob("*.schema"):
         for line in file.read_text().splitlines():
             if words := line.split("#")[0].split():
                 depth = (len(line) - len(line.lstrip())) // 2

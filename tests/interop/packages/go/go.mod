@@ -4,4 +4,4 @@ go 1.21
 
 require heliograph v0.0.0
 
-replace heliograph => ../../../../src/packages/go
+replace heliograph => ../../../../src/testing/packages/go

@@ -23,7 +23,7 @@ fn read(path: &str) -> String {
 
 /// What the tools print for each code: its text and its advice.
 fn sentences() -> BTreeMap<String, String> {
-    let directories = ["mirror/problem", "operations", "standby/codes"];
+    let directories = ["broker/mirror/problem", "admin/operations", "additions/standby/codes"];
     let tables = directories.map(|directory| read(&format!("src/{directory}/sentences.txt")));
     let table = tables.concat().replace("\n    ", " ");
     let row = Regex::new(r"(?m)^([a-z0-9-]+)\n((?:  (?:text|advice): .*\n)+)").unwrap();
@@ -32,7 +32,7 @@ fn sentences() -> BTreeMap<String, String> {
 
 /// A sample of each code, once with all of its flags set and once with none.
 fn samples() -> Vec<Value> {
-    let released = read("src/wording/released_codes.txt");
+    let released = read("src/admin/wording/released_codes.txt");
     let both = released.replace("true", "false") + &released.replace("false", "true");
     let sample = |line: &str| {
         let (code, fields) = line.split_once(' ').unwrap();
@@ -59,7 +59,10 @@ fn every_code_with_a_command_has_a_test_that_runs_it() {
     let (sentences, samples) = (sentences(), samples());
     let sampled = BTreeSet::from_iter(samples.iter().filter_map(|it| it["code"].as_str()));
     let unsampled = Vec::from_iter(sentences.keys().filter(|it| !sampled.contains(it.as_str())));
-    assert!(unsampled.is_empty(), "add these to src/wording/released_codes.txt: {unsampled:?}");
+    assert!(
+        unsampled.is_empty(),
+        "add these to src/admin/wording/released_codes.txt: {unsampled:?}"
+    );
 
     let command = Regex::new(COMMAND).unwrap();
     let mut untested = codes_with_remedies(&samples);
