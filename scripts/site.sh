@@ -13,7 +13,7 @@ root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 mkdir -p "$1"
 output=$(cd "$1" && pwd)
 # mdBook deletes everything in its output directory.
-if [[ -n $(ls -A "$output") && ! -e $output/kafka-is-down.html ]]; then
+if [[ -n $(ls -A "$output") && ! -e $output/reference/changelog.html ]]; then
   echo "site.sh: $output contains other files. Choose an empty directory." >&2
   exit 1
 fi

@@ -217,8 +217,8 @@ mod tests {
 
     use super::*;
 
-    const GUIDE: &str = include_str!("../guides/chaos.md");
-    const FAULTS: &str = include_str!("../guides/reference/faults.md");
+    const GUIDE: &str = include_str!("../guides/chaos/chaos.md");
+    const FAULTS: &str = include_str!("../guides/chaos/reference/faults.md");
 
     #[test]
     fn json_commands_in_the_guide_parse() {

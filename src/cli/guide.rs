@@ -87,11 +87,15 @@ fn name_of(link: &str) -> &str {
     path.rsplit('/').next().unwrap_or(path).trim_end_matches(".md")
 }
 
+fn is_reference(path: &str) -> bool {
+    path.contains("reference/") || path.contains("decisions/")
+}
+
 fn contents() -> String {
     let mut pages = Vec::from_iter(PAGES);
     pages.sort_by_key(|page| SUMMARY.find(&format!("({})", page.path)).unwrap_or(usize::MAX));
     let (reference, guides): (Vec<&File>, Vec<&File>) =
-        pages.into_iter().partition(|page| page.path.starts_with("reference/"));
+        pages.into_iter().partition(|page| is_reference(page.path));
     let samples = Vec::from_iter(SAMPLES.iter().map(File::name));
     let samples = Vec::from_iter(samples.chunks(3).map(|names| names.join(", ")));
     format!(

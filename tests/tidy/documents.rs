@@ -5,11 +5,10 @@ use super::*;
 
 const GUIDES: &str = "src/guides/";
 const SUMMARY: &str = "src/guides/SUMMARY.md";
-const DECISIONS: &str = "src/guides/reference/decisions/";
-const EMERGENCY_PAGE: &str = "src/guides/kafka-is-down.md";
+const EMERGENCY_PAGE: &str = "src/guides/additions/standby/kafka-is-down.md";
 const README_COMMANDS: [&str; 2] = ["cargo run -- demo", "cargo test"];
 const README_WORDS_MAX: usize = 1_400;
-/// For all pages together, except those of the reference.
+/// For all pages together, except reference pages and decision records.
 const GUIDE_WORDS_MAX: usize = 20_000;
 const SCREEN_LINES: usize = 24;
 const SCREEN_COLUMNS: usize = 80;
@@ -23,6 +22,14 @@ fn texts(files: &[File]) -> Texts<'_> {
 
 fn is_page(path: &str) -> bool {
     path.starts_with(GUIDES) && path.ends_with(".md") && path != SUMMARY
+}
+
+fn is_decision(path: &str) -> bool {
+    is_page(path) && path.contains("/decisions/")
+}
+
+fn is_task_guide(path: &str) -> bool {
+    is_page(path) && !path.contains("/reference/") && !is_decision(path)
 }
 
 fn line_at(text: &str, offset: usize) -> usize {
@@ -47,7 +54,7 @@ fn check_readme(text: &str) -> Vec<Fault> {
 }
 
 fn check_words(texts: &Texts) -> Vec<Fault> {
-    let guides = texts.iter().filter(|(path, _)| is_page(path) && !path.contains("/reference/"));
+    let guides = texts.iter().filter(|(path, _)| is_task_guide(path));
     let words: usize = guides.map(|(_, text)| text.split_whitespace().count()).sum();
     let fix = format!("{words} words, over {GUIDE_WORDS_MAX}: move rare cases to the reference");
     Vec::from_iter((words > GUIDE_WORDS_MAX).then(|| fault(GUIDES, 1, fix)))
@@ -242,7 +249,7 @@ fn links_lead_to_files_and_headings() {
 fn paths_in_readmes_exist() {
     let names = ["README.md", "CONTRIBUTING.md", "SECURITY.md", "kip-1279.md"];
     assert_tidy(&each(&[".md"], |path, text| {
-        let is_about_code = path.starts_with("actors/") || path.starts_with(DECISIONS);
+        let is_about_code = path.starts_with("actors/") || is_decision(path);
         if !is_about_code && !names.iter().any(|name| path.ends_with(name)) {
             return Vec::new();
         }
@@ -256,7 +263,7 @@ fn paths_in_readmes_exist() {
 fn tests_in_decision_records_exist() {
     let files = tree();
     let texts = texts(&files);
-    assert_tidy(&each(&[".md"], |path, text| match path.starts_with(DECISIONS) {
+    assert_tidy(&each(&[".md"], |path, text| match is_decision(path) {
         true => check_named_tests(path, text, &texts),
         false => Vec::new(),
     }));

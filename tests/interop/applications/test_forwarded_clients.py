@@ -1,6 +1,6 @@
 """What transactional clients do behind a forwarding standby when Kafka dies, and the failover
-aborts their transaction: the table in src/guides/reference/forwarding.md. Also what they do when
-the standby fails, and when their group is reset."""
+aborts their transaction: the table in src/guides/additions/standby/reference/forwarding.md.
+Also what they do when the standby fails, and when their group is reset."""
 
 import contextlib
 import json

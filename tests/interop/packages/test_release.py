@@ -177,7 +177,7 @@ def test_packaged_chart_renders_like_its_source(tmp_path):
 
 def test_site_is_packed_with_its_pages(tmp_path):
     run("tar", "-xzf", build("site", tmp_path), "-C", tmp_path, "--strip-components", "1")
-    for file in "index.html", "kafka-is-down.html", "reference/changelog.html":
+    for file in "index.html", "mirroring/mirror-a-cluster.html", "reference/changelog.html":
         assert "Heliograph" in (tmp_path / file).read_text()
 
 

@@ -103,7 +103,7 @@ def refusals(file, more):
 def quotes():
     """Each quote, with its pattern. Tools capitalize some messages, so patterns are lowercase."""
     directory = harness.ROOT / "src/guides"
-    pages = [directory / "troubleshooting.md", *directory.glob("reference/messages*.md")]
+    pages = [*directory.rglob("troubleshooting.md"), *directory.rglob("messages*.md")]
     text = "".join(page.read_text() for page in pages)
     found = re.findall(r"(?m)^(?:###|-| ) `([^`]+)`\\?$", text)
     assert found
@@ -142,7 +142,7 @@ def test_each_blocker_and_refusal_is_quoted():
         missing |= {f"{files}: {text}" for text in found - SUMMARIES
                     if not text.startswith(NOT_REFUSALS)
                     and not any(pattern.search(text.lower()) for pattern in patterns)}
-    assert not missing, "quote these in reference/messages*.md:\n" + "\n".join(sorted(missing))
+    assert not missing, "quote these in messages*.md:\n" + "\n".join(sorted(missing))
 
 
 def test_search_commands_find_the_advice(tmp_path):
