@@ -87,24 +87,26 @@ fn name_of(link: &str) -> &str {
     path.rsplit('/').next().unwrap_or(path).trim_end_matches(".md")
 }
 
-fn is_reference(path: &str) -> bool {
-    path.contains("reference/") || path.contains("decisions/")
+/// Lists the pages under the headings of `SUMMARY.md`, and then the sample files.
+fn contents() -> String {
+    let mut text = String::new();
+    for section in SUMMARY.split("\n# ") {
+        let pages: Vec<&File> = section.lines().filter_map(linked_page).collect();
+        if !pages.is_empty() {
+            let heading = section.lines().next().unwrap_or_default();
+            text += &format!("{heading}\n{}\n\n", rows(&pages));
+        }
+    }
+    let samples: Vec<&str> = SAMPLES.iter().map(File::name).collect();
+    let lines: Vec<String> = samples.chunks(3).map(|names| names.join(", ")).collect();
+    format!(
+        "{text}Sample files\n  {}\n\nRun `heliograph guide NAME` to print one of them.\n",
+        lines.join(",\n  ")
+    )
 }
 
-fn contents() -> String {
-    let mut pages = Vec::from_iter(PAGES);
-    pages.sort_by_key(|page| SUMMARY.find(&format!("({})", page.path)).unwrap_or(usize::MAX));
-    let (reference, guides): (Vec<&File>, Vec<&File>) =
-        pages.into_iter().partition(|page| is_reference(page.path));
-    let samples = Vec::from_iter(SAMPLES.iter().map(File::name));
-    let samples = Vec::from_iter(samples.chunks(3).map(|names| names.join(", ")));
-    format!(
-        "Guides:\n{}\n\nReference:\n{}\n\nSample files:\n  {}\n\n\
-         Run `heliograph guide NAME` to print one of them.\n",
-        rows(&guides),
-        rows(&reference),
-        samples.join(",\n  ")
-    )
+fn linked_page(line: &str) -> Option<&'static File> {
+    PAGES.iter().find(|page| line.ends_with(&format!("]({})", page.path)))
 }
 
 fn rows(pages: &[&File]) -> String {
@@ -120,9 +122,10 @@ mod tests {
     #[test]
     fn contents_follow_the_summary() {
         let contents = contents();
-        let starts = ["  standby ", "  chaos ", "Reference:", "  settings ", "Sample files:"];
+        let starts = ["  kip-1279 ", "Chaos\n", "  chaos ", "  standby ", "Sample files"];
         let lines = starts.map(|start| contents.find(&format!("\n{start}")).unwrap());
         assert!(lines.is_sorted(), "{contents}");
+        assert!(PAGES.iter().all(|page| contents.contains(&format!("\n  {} ", page.name()))));
     }
 
     #[test]

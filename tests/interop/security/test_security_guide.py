@@ -33,11 +33,11 @@ def issue_certificates(machines):
     for node in 1, 2, 3:
         directory = machines.path(node, "/etc/heliograph")
         shutil.copy(machines.path(1, "ca.pem"), directory)
-        machines.path(1, f"standby-{node}.pem").rename(directory / "node.pem")
+        machines.path(1, f"node-{node}.pem").rename(directory / "node.pem")
 
 
 def tool(user, command):
-    return (f"heliograph {command} --bootstrap-server standby-1:9092 "
+    return (f"heliograph {command} --bootstrap-server node-1:9092 "
             f"--command-config {user}.properties")
 
 

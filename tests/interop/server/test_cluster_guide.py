@@ -57,7 +57,7 @@ def source(machines):
         harness.create_topic(source, "orders", 4)
         write_orders(machines, source.bootstrap, 1, 1000)
         machines.run(f"heliograph standby create --from {source.bootstrap} --yes "
-                     "--on standby-1:9092,standby-2:9092")
+                     "--on node-1:9092,node-2:9092")
         wait_for_orders(machines, 1000)
         yield source
 
@@ -211,11 +211,11 @@ def test_file_for_three_machines_works_and_a_voter_returns_on_another_address(tm
     names = {}
 
     def start(node, machine):
-        name, file = f"standby-{node}", tmp_path / f"{node}.properties"
+        name, file = f"node-{node}", tmp_path / f"{node}.properties"
         names[name] = network.machines[machine]
         network.set_names(names)
         file.write_text(SETTINGS.replace("node.id=1", f"node.id={node}")
-                        .replace("//standby-1", f"//{name}"))
+                        .replace("//node-1", f"//{name}"))
         overrides = {**servers.SHORT_TIMEOUTS, "log.dirs": tmp_path / f"data-{node}"}
         options = [f"--override={key}={value}" for key, value in overrides.items()]
         server = servers.Server([file, "--strict", *options], tmp_path / f"machine-{machine}",
@@ -234,7 +234,7 @@ def test_file_for_three_machines_works_and_a_voter_returns_on_another_address(tm
         second, third = start(2, 2), start(3, 3)
         for server in (first, second, third):
             server.wait_ready()
-        address = resolve("standby-1:9092")
+        address = resolve("node-1:9092")
         assert_takes_writes(address, "before", 3, resolve)
 
         # The machine disappears without closing its connections.

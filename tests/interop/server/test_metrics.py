@@ -19,7 +19,8 @@ pytestmark = pytest.mark.mirroring
 
 def documented():
     """The names in the reference."""
-    return set(re.findall(r"^- `(?:heliograph_)?(\w+)", guides.page("metrics"), re.MULTILINE))
+    pages = guides.page("metrics") + guides.page("standby-metrics")
+    return set(re.findall(r"^- `(?:heliograph_)?(\w+)", pages, re.MULTILINE))
 
 
 def test_metrics_follow_a_mirror_through_a_failover_and_back(unique):

@@ -27,7 +27,7 @@ OLD, NEW = "old", "new"
 
 
 def run(cluster, command):
-    return servers.run(*shlex.split(command.replace("standby-1:9092", cluster.bootstrap))[1:])
+    return servers.run(*shlex.split(command.replace("node-1:9092", cluster.bootstrap))[1:])
 
 
 def level(cluster):

@@ -33,7 +33,7 @@ def block(page, phrase, language="sh"):
 
 
 class Machines(contextlib.AbstractContextManager):
-    """standby-1 to standby-4, with Heliograph installed."""
+    """node-1 to node-4, with Heliograph installed."""
 
     def __init__(self, directory):
         self.directory, self.ports = directory, harness.free_ports(16)
@@ -54,7 +54,7 @@ class Machines(contextlib.AbstractContextManager):
         return f"127.0.0.1:{self.ports[4 * (int(node) - 1) + int(port) - 9091]}"
 
     def translate(self, text, node):
-        text = re.sub(r"(?:standby-(\d))?:(909\d)\b",
+        text = re.sub(r"(?:node-(\d))?:(909\d)\b",
                       lambda found: self.address(found[1] or node, found[2]), text)
         text = re.sub(r"(?<=[ =])/(etc|var)/", rf"{self.path(node)}/\1/", text)
         text = re.sub(r"(-o|chown) heliograph", rf"\1 {os.getuid()}", text)
@@ -71,7 +71,7 @@ class Machines(contextlib.AbstractContextManager):
     def configure(self, node, settings):
         """Takes the settings of the first machine."""
         settings = settings.replace("node.id=1", f"node.id={node}")
-        self.write(node, SETTINGS, settings.replace("//standby-1", f"//standby-{node}"))
+        self.write(node, SETTINGS, settings.replace("//node-1", f"//node-{node}"))
 
     def create_cluster(self, page="production"):
         for node in 1, 2, 3:
