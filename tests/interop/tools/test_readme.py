@@ -18,7 +18,7 @@ from harness.commands.guides import Ports, Shell, blocks, page
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(300)]
 
 README = (harness.ROOT / "README.md").read_text()
-USES = dict(zip(["mirror", "cluster", "test", "chaos-test", "chaos", "standby"],
+USES = dict(zip(["mirror", "cluster", "test", "chaos", "standby", "chaos-test"],
                 blocks("sh", README)[1:], strict=True))
 # pip finds the build backend and the clients among the packages of this test run, and so needs no
 # network. Despite its name, the last variable turns isolation off with 0.
