@@ -325,6 +325,23 @@ fn aborted_transaction_that_the_log_has_forgotten_is_not_restored() {
 }
 
 #[test]
+fn raised_epoch_at_the_end_of_a_file_costs_no_batch_of_the_next_file() {
+    let (_, _, batches) = filled(unlimited());
+    let two_batches = bytes_of(&batches[..2]).len();
+    let config = LogConfig { segment_bytes: two_batches.try_into().unwrap(), ..unlimited() };
+    let (mut bench, _, batches) = filled(config.clone());
+    damage(&bench, 3, |bytes| {
+        assert_eq!(bytes.len(), batches[1].bytes.len(), "this batch ends its file");
+        bytes[LENGTH].copy_from_slice(&70_000_i32.to_be_bytes());
+        bytes[LEADER_EPOCH].copy_from_slice(&4_i32.to_be_bytes());
+    });
+    bench.kill();
+    let lease = bench.lease_with(config);
+    repair(&bench, &lease, &[]).unwrap();
+    assert!(with_records(&lease).ends_with(&batches[2..]));
+}
+
+#[test]
 fn interrupted_repair_goes_on_with_the_older_file() {
     let (mut bench, _, batches) = filled(unlimited());
     damage(&bench, 3, |bytes| bytes[RECORDS] ^= 0xff);

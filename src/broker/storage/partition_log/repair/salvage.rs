@@ -191,6 +191,7 @@ impl Planner<'_> {
                 Part::Intact(_, batch) if self.has_other_history(&batch.header) => break,
                 Part::Intact(position, batch) if self.is_continued_by(&batch) => {
                     if self.damage.is_some() || follows_missing_offsets {
+                        self.limit_epoch_of_damage(batch.header.leader_epoch);
                         self.skip_to(batch.header.base_offset);
                     }
                     follows_missing_offsets = false;
@@ -200,6 +201,16 @@ impl Planner<'_> {
             }
         }
         Ok(())
+    }
+
+    /// No checksum covers a batch's epoch, so the damage may have raised it. The scan of a file
+    /// cannot notice that at the file's end, where the following batch is in the next file.
+    fn limit_epoch_of_damage(&mut self, following_epoch: LeaderEpoch) {
+        if let Some(damage) = &mut self.damage
+            && following_epoch != LeaderEpoch::NONE
+        {
+            damage.leader_epoch = damage.leader_epoch.min(following_epoch);
+        }
     }
 
     /// Whether a file's batch differs from the one that ends the log, at the same offsets.
