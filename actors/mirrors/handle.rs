@@ -9,7 +9,6 @@ use mirror::describe::Lag;
 use mirror::problem::{List, Problem};
 use mirror::truncation::CommonPrefix;
 use mirror::{SourceError, SourceFacts};
-use protocol::batch::RecordBatch;
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs, TopicIdPartition, TopicName};
 use protocol::messages::describe_mirror_details_response::SourceOutage;
 use ractor::{ActorRef, RpcReplyPort};
@@ -26,7 +25,7 @@ use super::unmirrored;
 use crate::error::Error;
 use crate::host::Host;
 use crate::partition::mirror::services::SourcePartition;
-use crate::partition::repair::CopyCollector;
+use crate::partition::repair::{Copies, CopyCollector};
 use crate::runtime::mailbox::{self, NoReply};
 
 /// How long to wait for the source's end offsets; the mirror gives up a little earlier.
@@ -95,7 +94,7 @@ impl MirrorHandle {
         partition: SourcePartition,
         damaged: &[Range<Offset>],
         timeout: Duration,
-    ) -> Result<Vec<RecordBatch>, SourceError> {
+    ) -> Result<Copies, SourceError> {
         let query = |reply| MirrorMsg::Query(Query::Log { partition, reply });
         let source = self.call(timeout, query).await?;
         let mut collector = CopyCollector::new(damaged);

@@ -149,7 +149,10 @@ impl MirrorServices for NodeMirrorServices {
         damaged: Vec<Range<Offset>>,
     ) -> BoxFuture<'static, Result<Vec<RecordBatch>, SourceError>> {
         let mirror = self.mirror(mirror);
-        Box::pin(async move { mirror?.fetch_again(partition, &damaged, SOURCE_TIMEOUT).await })
+        Box::pin(async move {
+            let copies = mirror?.fetch_again(partition, &damaged, SOURCE_TIMEOUT).await?;
+            Ok(copies.batches)
+        })
     }
 
     fn record_truncation(

@@ -109,7 +109,32 @@ impl CopyCollector {
         }
     }
 
-    pub(crate) fn into_copies(self) -> Vec<RecordBatch> {
-        self.copies
+    pub(crate) fn into_copies(self) -> Copies {
+        Copies { batches: self.copies, is_complete: self.remaining.is_empty() }
+    }
+}
+
+/// What a search of another log has found. The default is a log that could not be searched.
+#[derive(Debug, Default)]
+pub(crate) struct Copies {
+    pub(crate) batches: Vec<RecordBatch>,
+    /// False if the other log may have more of the damaged batches.
+    pub(crate) is_complete: bool,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn search_that_ends_at_the_byte_limit_is_incomplete() {
+        let damaged = [Offset(0)..Offset(1), Offset(5)..Offset(6)];
+        for (response_bytes, is_complete) in [(0, true), (COPIES_BYTES_MAX, false)] {
+            let mut collector = CopyCollector::new(&damaged);
+            while collector.next_offset().is_some() {
+                collector.add(Some(vec![0; response_bytes].into()));
+            }
+            assert_eq!(collector.into_copies().is_complete, is_complete);
+        }
     }
 }

@@ -22,7 +22,7 @@ use crate::error::{ActorRefusal, Error};
 use crate::host::Host;
 use crate::host::peers::Plane;
 use crate::partition::mirror::services::SourcePartition;
-use crate::partition::repair::{CopyCollector, plan_off_thread};
+use crate::partition::repair::{Copies, CopyCollector, plan_off_thread};
 use crate::request::broker::Broker;
 use crate::request::context::RequestContext;
 
@@ -93,16 +93,17 @@ async fn find_copies(
     damaged: &[Range<Offset>],
     response: &mut RepairPartitionResponse,
 ) -> Vec<RecordBatch> {
-    let from_source = copies_from_source(broker, id, damaged).await;
-    response.is_source_unsearched = from_source.is_none();
-    let mut copies = from_source.unwrap_or_default();
+    let from_source = copies_from_source(broker, id, damaged).await.unwrap_or_default();
+    response.is_source_unsearched = !from_source.is_complete;
+    let mut copies = from_source.batches;
     for &other in partition.replicas.iter().filter(|other| **other != broker.host.node_id()) {
         let found = copies_from_replica(&broker.host, other, id, damaged).await;
+        let found = found.unwrap_or_default();
         // A replica does not serve what it has set aside.
-        if found.is_none() || partition.fault_of(other) == Some(ReplicaFault::Incomplete) {
+        if !found.is_complete || partition.fault_of(other) == Some(ReplicaFault::Incomplete) {
             response.unsearched_replicas.push(other.0);
         }
-        copies.extend(found.unwrap_or_default());
+        copies.extend(found.batches);
     }
     copies
 }
@@ -178,19 +179,21 @@ async fn plan_repair(
 }
 
 /// What a mirror's source has at these offsets, also after a stop. Returns `None` if the topic has
-/// a source that does not respond.
+/// a source that does not respond, or if its mirror is restarting.
 async fn copies_from_source(
     broker: &Broker,
     id: TopicIdPartition,
     damaged: &[Range<Offset>],
-) -> Option<Vec<RecordBatch>> {
+) -> Option<Copies> {
     let image = broker.host.image();
     let topic = image.topics.by_id(id.topic_id)?;
-    let mirror = topic.mirror.as_ref().and_then(|member| broker.mirrors.get(&member.mirror));
-    let Some(mirror) = mirror else { return Some(Vec::new()) };
+    let no_copies = Copies { batches: Vec::new(), is_complete: true };
+    let member = topic.mirror.as_ref().filter(|member| image.mirror_exists(&member.mirror));
+    let Some(member) = member else { return Some(no_copies) };
+    let mirror = broker.mirrors.get(&member.mirror)?;
     let source = SourcePartition::of(&image, topic, id.partition);
     match mirror.fetch_again(source, damaged, FETCH_TIMEOUT).await {
-        Err(SourceError::TopicDeleted) => Some(Vec::new()),
+        Err(SourceError::TopicDeleted) => Some(no_copies),
         fetched => fetched.ok(),
     }
 }
@@ -202,7 +205,7 @@ async fn copies_from_replica(
     replica: NodeId,
     id: TopicIdPartition,
     damaged: &[Range<Offset>],
-) -> Option<Vec<RecordBatch>> {
+) -> Option<Copies> {
     if !host.image().cluster.is_active(replica) {
         return None;
     }

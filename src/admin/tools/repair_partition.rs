@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use client::admin::Admin;
 use client::admin::topics::PartitionDescription;
+use client::wait::Wait;
 use protocol::error_code::ErrorCode;
 use protocol::messages::{RepairPartitionRequest, RepairPartitionResponse};
 use wording::text::printable;
@@ -17,12 +18,12 @@ use crate::{cluster, say};
 /// A broker may have to read and copy several segments.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(3_600);
 
-const ELECTION_CHECKS: u32 = 25;
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 const ELECTION_CHECK_PAUSE: Duration = Duration::from_millis(200);
 
 const STILL_NO_LEADER: &str = "\
-The partition has no leader yet, because it waits for a broker that is down.
-If that broker is gone for good, run this to elect the repaired replica:
+The partition has no leader yet. It may be waiting for a broker that is down.
+If such a broker is gone for good, run this to elect the repaired replica:
   heliograph kafka-leader-election --election-type unclean …
 ";
 
@@ -125,14 +126,12 @@ pub async fn repair(admin: &Admin, request: &RepairPartitionRequest) -> Result<S
 /// Waits a moment for the election that usually follows the repair of a partition without a
 /// leader.
 async fn gets_leader(admin: &Admin, request: &RepairPartitionRequest) -> Result<bool> {
-    for _ in 0..ELECTION_CHECKS {
+    let has_leader = || async {
         let topics = admin.topics(std::slice::from_ref(&request.topic_name)).await?;
-        if topics.iter().any(|topic| topic.leader(request.partition_index).is_some()) {
-            return Ok(true);
-        }
-        tokio::time::sleep(ELECTION_CHECK_PAUSE).await;
-    }
-    Ok(false)
+        Ok(topics.iter().any(|topic| topic.leader(request.partition_index).is_some()))
+    };
+    let wait = Wait::new(ELECTION_TIMEOUT, ELECTION_CHECK_PAUSE);
+    wait.try_until(has_leader, |has_leader| *has_leader).await
 }
 
 /// The running replica whose log would reach furthest after its repair.
@@ -201,17 +200,18 @@ fn unsearched(response: &RepairPartitionResponse) -> Vec<String> {
     }
     let mut lines = Vec::new();
     if response.is_source_unsearched {
-        lines
-            .push("The mirror's source does not respond, and may have an intact copy.".to_owned());
+        let line = "The mirror's source could not be searched fully, and may have an intact copy.";
+        lines.push(line.to_owned());
     }
     for broker in &response.unsearched_replicas {
         lines.push(format!(
-            "Broker {broker} is down or has lost records, and may have an intact copy."
+            "Broker {broker} could not be searched fully, and may have an intact copy."
         ));
     }
     if !lines.is_empty() {
         lines.push(
-            "Start what is down. To give the batches up anyway, add --execute --force.".to_owned(),
+            "If it is down, start it. To give the batches up anyway, add --execute --force."
+                .to_owned(),
         );
     }
     lines

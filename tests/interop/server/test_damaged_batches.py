@@ -283,7 +283,7 @@ def test_batch_is_not_given_up_while_a_broker_that_may_have_it_is_down():
         damage(directory_of(cluster, damaged, topic), 5, VALUE)
         cluster.start(damaged, wait=False)
         harness.eventually(
-            lambda: f"Broker {intact} is down" in repair(cluster, topic, "--execute").stderr)
+            lambda: f"Broker {intact} could not" in repair(cluster, topic, "--execute").stderr)
         cluster.start(intact)
         cluster.wait_in_sync()
         harness.eventually(lambda: harness.is_readable(cluster.bootstrap, topic, {0: RECORDS}))
