@@ -7,9 +7,11 @@
 //! settings are reported together.
 //!
 //! `broker/` has one file for each area of a node's settings: its keys, and the struct that they
-//! are read into. `topic`, `group` and `mirror` hold the settings of those resources.
+//! are read into. `topic`, `group` and `mirror` hold the settings of those resources, and
+//! [`standby`] those of a mirror that only a standby needs.
 
 pub mod schema;
+pub mod standby;
 
 mod broker;
 mod client_metrics;
@@ -57,17 +59,15 @@ pub use error::{Error, Fault};
 pub use group::{check_group_setting, describe_group};
 pub use mirror::client_files::{ignored_keys_note, is_ignored_client_key};
 pub use mirror::keys::{
-    BOOTSTRAP_PORT, CHECK_EXCLUDE, FAILOVER_AFTER, FAILOVER_DISARMED, MIRROR_WRITES,
-    OFFSET_TOPICS, QUOTAS_INCLUDE, TRANSACTIONAL_IDS, is_connection_setting, is_kip_setting,
+    BOOTSTRAP_PORT, OFFSET_TOPICS, QUOTAS_INCLUDE, is_connection_setting, is_kip_setting,
     mirror_key_name,
 };
 pub use mirror::start_position::{StartPosition, StartPositionError};
 pub use mirror::{
     MirrorConfig, bootstrap_port, check_mirror_setting, client_security, defers_pid_reset,
-    deletion_delay_ms, describe_mirror, failover_after_ms, follows_truncation, forwards_writes,
-    groups_sync_interval, has_local_retention, is_failover_disarmed, keeps_tombstones, loggable,
-    mirror_keys, offset_topics, source_protocol, source_servers, standby_settings,
-    throttled_by_mirror, transactional_ids,
+    deletion_delay_ms, describe_mirror, follows_truncation, groups_sync_interval,
+    has_local_retention, loggable, mirror_keys, offset_topics, source_protocol, source_servers,
+    throttled_by_mirror,
 };
 pub use security::aws::{AwsAccessKey, AwsConfig, AwsMechanism, AwsRole, is_aws_region};
 pub use security::connection::{

@@ -13,18 +13,16 @@ use self::keys::{MIRROR, START_POSITION, find, mirror_key_name};
 use self::start_position::StartPosition;
 use crate::describe::{Described, Source, Synonym, synonym};
 use crate::error::{Error, Fault};
-use crate::schema::{Function, Key, split_list};
+use crate::schema::{Function, Key, is_true, split_list};
 use crate::security::connection::{self, SourceSecurity};
 use crate::security::protocol::SecurityProtocol;
+use crate::standby;
 use crate::syntax::host_port::HostPort;
 use crate::syntax::throttled_replicas::ThrottledReplicas;
 use crate::topic::MIRROR_THROTTLED_REPLICAS;
 
 /// Topic settings that depend on a cluster's own brokers, and so are never copied.
 const REPLICATION_SETTINGS: [&str; 2] = ["min.insync.replicas", "unclean.leader.election.enable"];
-
-/// A source that works can be silent for almost this long, until a probe has reached it.
-const FAILOVER_AFTER_MIN_MS: i64 = 2_000;
 
 /// A mirror's settings as plain data.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -70,17 +68,7 @@ impl MirrorConfig {
                 "give the addresses of the source cluster, host:port each",
             ));
         }
-        if forwards_writes(settings) && follows_truncation(settings) {
-            let why = "mirror.follow.truncation=true would discard acknowledged records that the \
-                       source has lost; set it to false";
-            faults.push(Fault::invalid(keys::MIRROR_WRITES, "forward", why));
-        }
-        let forwarded_ids = transactional_ids(settings);
-        if !forwarded_ids.is_empty() && !forwards_writes(settings) {
-            let why = format!("it needs {}=forward; set that, or unset this", keys::MIRROR_WRITES);
-            faults.push(Fault::invalid(keys::TRANSACTIONAL_IDS, &forwarded_ids.join(","), why));
-        }
-        faults.extend(failover_fault(settings));
+        faults.extend(standby::faults(settings));
         let offsets_wait_for_records = is_true(settings.get(keys::AFTER_RECORDS));
         let offset_topics = offset_topics(settings);
         if !offset_topics.is_empty() && !offsets_wait_for_records {
@@ -192,62 +180,12 @@ pub fn defers_pid_reset(settings: &BTreeMap<String, String>) -> bool {
 
 /// `mirror.follow.truncation` in a mirror's validated settings.
 pub fn follows_truncation(settings: &BTreeMap<String, String>) -> bool {
-    let raw = settings.get("mirror.follow.truncation");
-    raw.is_some_and(|raw| raw.trim().eq_ignore_ascii_case("true"))
-}
-
-/// Whether `mirror.writes` is `forward` in a mirror's validated settings.
-pub fn forwards_writes(settings: &BTreeMap<String, String>) -> bool {
-    settings.get(keys::MIRROR_WRITES).is_some_and(|raw| raw.trim() == "forward")
-}
-
-/// The patterns of `mirror.transactional.ids` in a mirror's validated settings.
-pub fn transactional_ids(settings: &BTreeMap<String, String>) -> Vec<String> {
-    settings.get(keys::TRANSACTIONAL_IDS).map(|raw| split_list(raw)).unwrap_or_default()
-}
-
-/// `mirror.failover.after.ms` in a mirror's validated settings; `None` if it is off.
-pub fn failover_after_ms(settings: &BTreeMap<String, String>) -> Option<i64> {
-    settings.get(keys::FAILOVER_AFTER)?.trim().parse().ok().filter(|after_ms| *after_ms > 0)
-}
-
-/// `mirror.failover.disarmed` in a mirror's validated settings.
-pub fn is_failover_disarmed(settings: &BTreeMap<String, String>) -> bool {
-    is_true(settings.get(keys::FAILOVER_DISARMED))
-}
-
-fn failover_fault(settings: &BTreeMap<String, String>) -> Option<Fault> {
-    let after_ms = failover_after_ms(settings)?;
-    let why = if after_ms < FAILOVER_AFTER_MIN_MS {
-        format!("it must be at least {FAILOVER_AFTER_MIN_MS} milliseconds, or 0 to turn it off")
-    } else if !forwards_writes(settings) {
-        "without mirror.writes=forward, an automatic failover would lose acknowledged records; \
-         turn forwarding on (standby create --forward), or this off (--failover-after off)"
-            .to_owned()
-    } else {
-        return None;
-    };
-    Some(Fault::invalid(keys::FAILOVER_AFTER, &after_ms.to_string(), why))
-}
-
-/// The keys and values in `standby.properties`.
-pub fn standby_settings() -> impl Iterator<Item = (&'static str, &'static str)> {
-    let lines = include_str!("samples/standby.properties").lines();
-    lines.filter(|line| !line.starts_with('#')).filter_map(|line| line.split_once('='))
+    is_true(settings.get("mirror.follow.truncation"))
 }
 
 /// `mirror.local.retention` in a mirror's validated settings.
 pub fn has_local_retention(settings: &BTreeMap<String, String>) -> bool {
     is_true(settings.get("mirror.local.retention"))
-}
-
-/// `mirror.keep.tombstones` in a mirror's validated settings.
-pub fn keeps_tombstones(settings: &BTreeMap<String, String>) -> bool {
-    is_true(settings.get("mirror.keep.tombstones"))
-}
-
-fn is_true(raw: Option<&String>) -> bool {
-    raw.is_some_and(|raw| raw.trim().eq_ignore_ascii_case("true"))
 }
 
 /// All settings of a mirror, built or not.
@@ -329,15 +267,6 @@ mod tests {
     }
 
     #[test]
-    fn standby_sample_is_valid_also_with_its_optional_settings() {
-        let sample = include_str!("samples/standby.properties").replace("\n#mirror.", "\nmirror.");
-        let sample = crate::parse_properties(&(sample + "bootstrap.servers=a:1")).unwrap();
-        MirrorConfig::from_settings(&sample).unwrap();
-        assert!(deletion_delay_ms(&sample) > 0 && sample.contains_key("mirror.bootstrap.port"));
-        assert_eq!(sample["mirror.pid.reset"], "on-write");
-    }
-
-    #[test]
     fn all_config_errors_are_reported_together() {
         let error = MirrorConfig::from_settings(&settings(&[
             ("sasl.mechanism", "GSSAPI"),
@@ -353,38 +282,11 @@ mod tests {
     }
 
     #[test]
-    fn mirror_that_forwards_writes_cannot_follow_truncations() {
-        let mut all = settings(&[("bootstrap.servers", "a:1"), ("mirror.writes", "forward")]);
-        MirrorConfig::from_settings(&all).unwrap();
-        all.insert("mirror.follow.truncation".to_owned(), "true".to_owned());
-        MirrorConfig::from_settings(&all).unwrap_err();
-    }
-
-    #[test]
-    fn forwarded_transactions_need_forwarded_writes() {
-        let mut all = settings(&[("bootstrap.servers", "a:1"), (keys::TRANSACTIONAL_IDS, ".*")]);
-        MirrorConfig::from_settings(&all).unwrap_err();
-        all.insert(keys::MIRROR_WRITES.to_owned(), "forward".to_owned());
-        MirrorConfig::from_settings(&all).unwrap();
-    }
-
-    #[test]
     fn offset_topics_need_offsets_that_wait_for_records() {
         let mut all = settings(&[("bootstrap.servers", "a:1"), (keys::OFFSET_TOPICS, "offsets")]);
         MirrorConfig::from_settings(&all).unwrap_err();
         all.insert(keys::AFTER_RECORDS.to_owned(), "true".to_owned());
         assert_eq!(MirrorConfig::from_settings(&all).unwrap().offset_topics, ["offsets"]);
-    }
-
-    #[test]
-    fn automatic_failover_needs_forwarding_and_a_minimum_time() {
-        let is_valid = |writes, after| {
-            let source = ("bootstrap.servers", "a:1");
-            let all = [source, (keys::MIRROR_WRITES, writes), (keys::FAILOVER_AFTER, after)];
-            MirrorConfig::from_settings(&settings(&all)).is_ok()
-        };
-        assert!(is_valid("forward", "2000") && is_valid("refuse", "0"));
-        assert!(!is_valid("forward", "30") && !is_valid("refuse", "2000"));
     }
 
     #[test]

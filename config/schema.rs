@@ -320,6 +320,11 @@ pub(crate) fn host_counts(text: &str) -> Result<Vec<(String, usize)>, String> {
     pairs.ok_or_else(|| "it must be a list of host:count".to_owned())
 }
 
+/// Whether a boolean setting is set to `true`.
+pub(crate) fn is_true(raw: Option<&String>) -> bool {
+    raw.is_some_and(|raw| raw.trim().eq_ignore_ascii_case("true"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -61,8 +61,9 @@ impl MirroredPartitions for CurrentImage {
         let image = self.0.image();
         let membership = image.topics.by_id(id.topic_id).and_then(|topic| topic.mirror.as_ref());
         membership.is_some_and(|member| {
-            config::forwards_writes(image.configs.settings(ResourceKind::Mirror, &member.mirror))
-                && self.is_mirrored(id)
+            config::standby::forwards_writes(
+                image.configs.settings(ResourceKind::Mirror, &member.mirror),
+            ) && self.is_mirrored(id)
         })
     }
 

@@ -55,7 +55,8 @@ impl ForwardedIds {
         let scope = mirror.and_then(|mirror| {
             let settings = image.configs.settings(ResourceKind::Mirror, &mirror);
             // The controller has validated the patterns.
-            let ids = PatternSet::new(&config::transactional_ids(settings)).unwrap_or_default();
+            let ids =
+                PatternSet::new(&config::standby::transactional_ids(settings)).unwrap_or_default();
             let groups = image.group_patterns(&mirror)?;
             let is_running = image.is_mirror_running(&mirror);
             Some(Arc::new(Scope { mirror, ids, groups, is_running }))

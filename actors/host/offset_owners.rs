@@ -111,7 +111,7 @@ impl OffsetOwners {
             return Arc::clone(&cached.1);
         }
         let forwarding = image.mirror_names().filter(|mirror| {
-            config::forwards_writes(image.configs.settings(ResourceKind::Mirror, mirror))
+            config::standby::forwards_writes(image.configs.settings(ResourceKind::Mirror, mirror))
                 && image.mirror_topics(mirror).any(|topic| is_owned(image, topic))
         });
         let owners = Arc::new(Owners::from_iter(forwarding.filter_map(|mirror| {

@@ -153,7 +153,7 @@ pub(super) async fn list_source(
             MetadataRequest { include_topic_authorized_operations, ..metadata_request(None) };
         source::read_metadata(&context.client, request, SOURCE_TIMEOUT)
     };
-    let needs_permissions = config::forwards_writes(settings);
+    let needs_permissions = config::standby::forwards_writes(settings);
     let scan = match list(needs_permissions).await {
         // Before Kafka 2.3, a request cannot ask for them.
         Err(CallError::Source(SourceError::Other { .. })) if needs_permissions => {

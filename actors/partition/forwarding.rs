@@ -69,7 +69,8 @@ impl PartitionState {
         let topic = image.topics.visible_by_id(self.shared.topic_id);
         let mirror = topic.and_then(|topic| Some(&topic.mirror.as_ref()?.mirror));
         let settings = |mirror: &str| image.configs.settings(ResourceKind::Mirror, mirror);
-        let Some(mirror) = mirror.filter(|name| config::forwards_writes(settings(name))) else {
+        let Some(mirror) = mirror.filter(|name| config::standby::forwards_writes(settings(name)))
+        else {
             return self.end_forwarding();
         };
         let now = self.host.clock.now();

@@ -172,7 +172,7 @@ impl PartitionShared {
         }
         if let Some(compaction) = &mut config.compaction
             && let Some(raft::MirrorRole::Stopped { mirror, stop }) = &mirrors
-            && image.configs.mirror(mirror).is_some_and(|it| config::keeps_tombstones(it))
+            && image.configs.mirror(mirror).is_some_and(|it| config::standby::keeps_tombstones(it))
         {
             compaction.tombstones_kept_from = Some(stop.last_mirrored_offset.next());
         }

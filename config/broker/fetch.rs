@@ -56,7 +56,7 @@ impl BrokerConfig {
             fetch,
             is_partition_size_set: is_set("mirror.fetch.max.bytes"),
             is_response_size_set: is_set("mirror.fetch.response.max.bytes"),
-            forwards_writes: settings.is_some_and(crate::forwards_writes),
+            forwards_writes: settings.is_some_and(crate::standby::forwards_writes),
         }
     }
 }

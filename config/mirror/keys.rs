@@ -3,27 +3,13 @@
 
 use crate::schema::Kind::{Boolean, Int, List, Long, Password, String};
 use crate::schema::{Key, Valid};
+use crate::standby;
 
 /// The setting that gives clients one address for both clusters.
 pub const BOOTSTRAP_PORT: &str = "mirror.bootstrap.port";
 
 /// The setting that selects the quotas to copy.
 pub const QUOTAS_INCLUDE: &str = "mirror.quotas.include";
-
-/// The setting with the names that a check ignores.
-pub const CHECK_EXCLUDE: &str = "mirror.check.exclude";
-
-/// The setting that says what happens to writes to mirror topics.
-pub const MIRROR_WRITES: &str = "mirror.writes";
-
-/// The setting with the transactional ids whose transactions are forwarded.
-pub const TRANSACTIONAL_IDS: &str = "mirror.transactional.ids";
-
-/// The setting that lets a mirror fail over by itself.
-pub const FAILOVER_AFTER: &str = "mirror.failover.after.ms";
-
-/// The setting that suspends automatic failover.
-pub const FAILOVER_DISARMED: &str = "mirror.failover.disarmed";
 
 pub(crate) const AFTER_RECORDS: &str = "mirror.groups.sync.after.records";
 
@@ -92,13 +78,7 @@ pub(crate) const MIRROR: &[Key] = &[
          use consecutive ports; 0 picks free ports.",
     )
     .valid(Valid::Between(0, u16::MAX as i64)),
-    Key::new(
-        CHECK_EXCLUDE,
-        List,
-        Some(""),
-        "Patterns of users, topics, groups and other names that the mirror's check ignores.",
-    )
-    .valid(Valid::Regex),
+    standby::CHECK_EXCLUDE_KEY,
     Key::new(
         "mirror.deletion.delay.ms",
         Long,
@@ -108,22 +88,8 @@ pub(crate) const MIRROR: &[Key] = &[
          fail over within that time.",
     )
     .valid(Valid::Between(0, i64::MAX)),
-    Key::new(
-        FAILOVER_AFTER,
-        Int,
-        Some("0"),
-        "The destination fails over automatically once the source has been silent, has refused \
-         most writes, or has blocked writes by losing records, for this long. It does not do so \
-         if a client is known to use the source directly. Use at least 2000, or 0 for never. \
-         Requires mirror.writes=forward.",
-    )
-    .at_least(0),
-    Key::new(
-        FAILOVER_DISARMED,
-        Boolean,
-        Some("false"),
-        "Suspends automatic failover, for example during maintenance of the source.",
-    ),
+    standby::FAILOVER_AFTER_KEY,
+    standby::FAILOVER_DISARMED_KEY,
     Key::new("mirror.fetch.backoff.ms", Int, None, OVERRIDE).at_least(0),
     Key::new("mirror.fetch.max.bytes", Int, None, OVERRIDE).at_least(1),
     Key::new("mirror.fetch.min.bytes", Int, None, OVERRIDE).at_least(0),
@@ -178,14 +144,7 @@ pub(crate) const MIRROR: &[Key] = &[
          can keep less than the source. The source's retention.ms and retention.bytes are then \
          not copied.",
     ),
-    Key::new(
-        "mirror.keep.tombstones",
-        Boolean,
-        Some("false"),
-        "Whether compaction keeps tombstones that were written after a failover, until the topic \
-         is mirrored again or the mirror is deleted. A failback needs them to delete the same \
-         keys on the source.",
-    ),
+    standby::KEEP_TOMBSTONES_KEY,
     Key::new(
         OFFSET_TOPICS,
         List,
@@ -230,15 +189,7 @@ pub(crate) const MIRROR: &[Key] = &[
          partition's last offset.",
     )
     .valid(Valid::OneOf(&["always", "on-write"])),
-    Key::new(
-        MIRROR_WRITES,
-        String,
-        Some("refuse"),
-        "Whether the destination refuses writes to a mirrored topic, or forwards them to the \
-         source. A forwarded write with acks=all is acknowledged once both clusters have it. The \
-         offset commits of the mirror's groups are forwarded whenever writes are.",
-    )
-    .valid(Valid::OneOf(&["refuse", "forward"])),
+    standby::MIRROR_WRITES_KEY,
     Key::new(
         QUOTAS_INCLUDE,
         List,
@@ -268,15 +219,7 @@ pub(crate) const MIRROR: &[Key] = &[
          topics are started are added.",
     )
     .valid(Valid::Regex),
-    Key::new(
-        TRANSACTIONAL_IDS,
-        List,
-        Some(""),
-        "Transactional ids whose transactions are forwarded to the source, as regular \
-         expressions. Needs mirror.writes=forward, and the transaction protocol of Kafka 4 at the \
-         source and in the clients. The mirror's topics can then only be stopped together.",
-    )
-    .valid(Valid::Regex),
+    standby::TRANSACTIONAL_IDS_KEY,
     Key::new(
         "security.protocol",
         String,

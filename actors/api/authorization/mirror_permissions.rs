@@ -5,7 +5,8 @@
 use std::collections::BTreeSet;
 
 use config::schema::{Key, split_list};
-use config::{BOOTSTRAP_PORT, CHECK_EXCLUDE, MIRROR_WRITES, QUOTAS_INCLUDE, TRANSACTIONAL_IDS};
+use config::standby::{CHECK_EXCLUDE, MIRROR_WRITES, TRANSACTIONAL_IDS};
+use config::{BOOTSTRAP_PORT, QUOTAS_INCLUDE};
 use mirror::patterns::PatternSet;
 use mirror::positions::Translation;
 use protocol::api::Request;
@@ -183,8 +184,9 @@ fn check_named_groups(
 
 fn check_swap(access: &Access<'_>, mirror: &str, topics: &[&str]) -> Result<(), CommandRefusal> {
     check_writes(access, topics.iter().copied())?;
-    let forwards =
-        config::forwards_writes(access.image().configs.settings(ResourceKind::Mirror, mirror));
+    let forwards = config::standby::forwards_writes(
+        access.image().configs.settings(ResourceKind::Mirror, mirror),
+    );
     if forwards && !topics.is_empty() { check_admin(access, OPENS_SOURCE) } else { Ok(()) }
 }
 
@@ -225,7 +227,7 @@ fn check_start(
     Change { access, mirror, before, after, named: BTreeSet::new() }.check()?;
     check_redirect(access, mirror, request.redirect_clients)?;
     check_writes(access, request.topics.iter().map(|topic| &*topic.topic_name))?;
-    if config::forwards_writes(before) {
+    if config::standby::forwards_writes(before) {
         check_admin(access, OPENS_SOURCE)?;
     }
     Ok(())
@@ -363,18 +365,18 @@ impl Change<'_> {
                 return Some(format!("With '{key}', the source {effect}."));
             }
         }
-        if config::forwards_writes(self.after)
+        if config::standby::forwards_writes(self.after)
             && self.may_include_more(TOPICS_INCLUDE, TOPICS_EXCLUDE)
         {
             return Some(OPENS_SOURCE.to_owned());
         }
-        let failover_keys = [config::FAILOVER_AFTER, config::FAILOVER_DISARMED];
+        let failover_keys = [config::standby::FAILOVER_AFTER, config::standby::FAILOVER_DISARMED];
         if let Some(key) = failover_keys.into_iter().find(|key| self.named.contains(key)) {
             return Some(format!(
                 "'{key}' decides whether brokers stop all topics by themselves."
             ));
         }
-        if config::forwards_writes(self.after)
+        if config::standby::forwards_writes(self.after)
             && self.may_include_more(GROUPS_INCLUDE, GROUPS_EXCLUDE)
         {
             return Some(format!(

@@ -7,8 +7,9 @@ pub(crate) mod security;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use config::MirrorConfig;
 use config::schema::split_list;
-use config::{CHECK_EXCLUDE, MirrorConfig};
+use config::standby::CHECK_EXCLUDE;
 use mirror::SourceError;
 use mirror::patterns::{PatternSet, TopicPatterns};
 use mirror::problem::{Item, Problem, Subject};

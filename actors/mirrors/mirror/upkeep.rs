@@ -69,7 +69,7 @@ impl MirrorState {
         let changed = changed_names(&self.settings, &settings);
         let changes_connection =
             is_client_outdated || changed.iter().any(|name| config::is_connection_setting(name));
-        let changes_failover = changed.contains(config::FAILOVER_AFTER);
+        let changes_failover = changed.contains(config::standby::FAILOVER_AFTER);
         // In KIP-1279 every change reconnects. But starting or stopping topics also rewrites the
         // patterns, and must not interrupt the writes that the mirror is forwarding.
         let is_side_effect = |name: &str| is_start_or_stop && name.starts_with("mirror.topics.");

@@ -47,8 +47,9 @@ pub(crate) async fn predict(
         return Ok(Rewinds::new());
     }
     let source = source_offsets(context, &image, start).await?;
-    let forwards_writes =
-        config::forwards_writes(image.configs.settings(ResourceKind::Mirror, context.mirror()));
+    let forwards_writes = config::standby::forwards_writes(
+        image.configs.settings(ResourceKind::Mirror, context.mirror()),
+    );
     let mut rewinds = Rewinds::new();
     for (group, offsets) in &offsets {
         for (&id, &current) in offsets {

@@ -120,7 +120,8 @@ impl MetadataImage {
         if record.resource == ResourceKind::Mirror && record.key == config::QUOTAS_INCLUDE {
             self.on_quota_patterns_changed(&record.name);
         }
-        if record.resource == ResourceKind::Mirror && record.key == config::MIRROR_WRITES {
+        if record.resource == ResourceKind::Mirror && record.key == config::standby::MIRROR_WRITES
+        {
             self.forget_survivors_of_forwarding();
         }
         // A port that is set later begins by leading to the source.

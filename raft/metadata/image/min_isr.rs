@@ -30,7 +30,7 @@ impl MetadataImage {
         let membership = self.topics.visible_by_id(topic).and_then(|topic| topic.mirror.as_ref());
         membership.is_some_and(|member| {
             member.desired != MirrorDesired::Stopped
-                && config::forwards_writes(
+                && config::standby::forwards_writes(
                     self.configs.settings(ResourceKind::Mirror, &member.mirror),
                 )
         })
@@ -89,7 +89,7 @@ impl MetadataImage {
     fn may_lower_min_isr(&self, record: &MetadataRecord) -> bool {
         if let MetadataRecord::Config(config) = record {
             let exists = || self.topics.by_name(&config.name).is_some();
-            [MIN_ISR, config::MIRROR_WRITES].contains(&config.key.as_str())
+            [MIN_ISR, config::standby::MIRROR_WRITES].contains(&config.key.as_str())
                 && self.has_elr()
                 && (config.resource != ResourceKind::Topic || exists())
         } else if let MetadataRecord::MirrorTopicState(state) = record {

@@ -15,7 +15,7 @@ use crate::metadata::records::{MetadataRecord, MirrorDesired, ResourceKind};
 impl MetadataImage {
     /// A mirror's `mirror.failover.after.ms`, unless that is off.
     pub fn failover_after_ms(&self, mirror: &str) -> Option<i64> {
-        config::failover_after_ms(self.configs.mirror(mirror)?)
+        config::standby::failover_after_ms(self.configs.mirror(mirror)?)
     }
 
     /// The status of a mirror's automatic failover if it is configured, but the mirror is disarmed
@@ -29,7 +29,7 @@ impl MetadataImage {
             (State::NotArmed, Some(Problem::FailbackInProgress))
         } else if is_stopped && members().any(|member| member.is_automatic) {
             (State::FailedOver, None)
-        } else if config::is_failover_disarmed(settings) {
+        } else if config::standby::is_failover_disarmed(settings) {
             (State::Disarmed, None)
         } else if is_stopped {
             (State::NotArmed, Some(Problem::NothingCopied))

@@ -9,7 +9,7 @@ impl MetadataImage {
     /// Whether a mirror forwards writes, and has not failed over.
     pub fn is_forwarding(&self, mirror: &str) -> bool {
         let mut topics = self.protected_topics(mirror).peekable();
-        config::forwards_writes(self.configs.settings(ResourceKind::Mirror, mirror))
+        config::standby::forwards_writes(self.configs.settings(ResourceKind::Mirror, mirror))
             && (topics.peek().is_none() || topics.any(|topic| self.forwards_writes(topic.id)))
     }
 

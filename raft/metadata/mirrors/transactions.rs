@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use config::TRANSACTIONAL_IDS;
+use config::standby::TRANSACTIONAL_IDS;
 
 use super::patterns;
 use crate::metadata::error::Error;
@@ -13,7 +13,8 @@ use crate::metadata::records::{MetadataRecord, ResourceKind};
 impl MetadataImage {
     /// Whether a mirror has `mirror.transactional.ids`, whatever the state of its topics.
     pub fn has_transactional_ids(&self, mirror: &str) -> bool {
-        !config::transactional_ids(self.configs.settings(ResourceKind::Mirror, mirror)).is_empty()
+        !config::standby::transactional_ids(self.configs.settings(ResourceKind::Mirror, mirror))
+            .is_empty()
     }
 
     /// Whether a mirror has a topic that is not to be stopped, or waits to discover its first.
@@ -53,7 +54,7 @@ impl MetadataImage {
         mirror: &str,
         settings: &ExplicitSettings,
     ) -> Result<(), Error> {
-        if config::transactional_ids(settings).is_empty() {
+        if config::standby::transactional_ids(settings).is_empty() {
             return self.check_transactions_may_end(mirror);
         }
         // Two sources would issue the same producer ids. In `__consumer_offsets`, the marker of

@@ -155,8 +155,8 @@ impl<'a> Backfill<'a> {
             forwards_transactions: false,
             warnings: RefCell::default(),
         };
-        let settings = context.mirror_settings(&[config::TRANSACTIONAL_IDS]).await?;
-        context.forwards_transactions = !config::transactional_ids(&settings).is_empty();
+        let settings = context.mirror_settings(&[config::standby::TRANSACTIONAL_IDS]).await?;
+        context.forwards_transactions = !config::standby::transactional_ids(&settings).is_empty();
         Ok(Backfill {
             context,
             partitions,
@@ -174,7 +174,7 @@ impl<'a> Backfill<'a> {
         let stopped = self.partitions.iter().filter(|it| it.index() == 0 && !it.is_frozen);
         let compacted = stopped.filter(|it| it.topic.is_compacted && !it.topic.is_lost);
         let names = Vec::from_iter(compacted.map(|it| it.topic.name().to_owned()));
-        if !names.is_empty() && !config::keeps_tombstones(&settings) {
+        if !names.is_empty() && !config::standby::keeps_tombstones(&settings) {
             self.context.warn(FailbackNote::TombstonesNotKept { topics: names });
         }
         Ok(())

@@ -131,14 +131,16 @@ pub async fn plan(admin: &MirrorAdmin, source: &Admin, request: Request) -> Resu
         rows = admin.describe(Some(&mirror)).await?;
     }
     // Some settings need forwarding, which an earlier run may have turned on.
-    let writes = stored.readable().remove_entry(config::MIRROR_WRITES);
+    let writes = stored.readable().remove_entry(config::standby::MIRROR_WRITES);
     let requested: Properties = writes.into_iter().chain(settings.clone()).collect();
     let source_has_login = MirrorConfig::from_settings(&requested)?.security.has_login();
-    if config::forwards_writes(&settings)
-        && !stored.readable().contains_key(config::TRANSACTIONAL_IDS)
+    if config::standby::forwards_writes(&settings)
+        && !stored.readable().contains_key(config::standby::TRANSACTIONAL_IDS)
         && !has_other_with_transactions(admin, &mirror).await?
     {
-        settings.entry(config::TRANSACTIONAL_IDS.to_owned()).or_insert_with(|| ALL_IDS.to_owned());
+        settings
+            .entry(config::standby::TRANSACTIONAL_IDS.to_owned())
+            .or_insert_with(|| ALL_IDS.to_owned());
     }
     let tool_topics =
         tool_topics::exclude(&mut settings, &stored, topics.as_ref(), &available, &rows)?;
@@ -236,8 +238,9 @@ fn add_defaults(
     topics: &[String],
     copies_acls: bool,
 ) -> Result<(), Error> {
-    let mut defaults: Properties =
-        config::standby_settings().map(|(key, value)| (key.into(), value.into())).collect();
+    let mut defaults: Properties = config::standby::recommended_settings()
+        .map(|(key, value)| (key.into(), value.into()))
+        .collect();
     defaults.insert(config::QUOTAS_INCLUDE.to_owned(), ".*".to_owned());
     // The KIP also excludes `message.timestamp.type`, without which timestamps would change their
     // meaning after a failover or a restore.
@@ -264,7 +267,7 @@ async fn has_other_with_transactions(admin: &MirrorAdmin, mirror: &str) -> clien
     for row in admin.list().await? {
         if row.mirror != mirror
             && let Ok(other) = StoredSettings::of(admin, &row.mirror).await
-            && !other.list(config::TRANSACTIONAL_IDS).is_empty()
+            && !other.list(config::standby::TRANSACTIONAL_IDS).is_empty()
         {
             return Ok(true);
         }
@@ -281,9 +284,9 @@ impl Plan {
     /// Ends the forwarding of transactions with that of writes. The operator has to remove a list
     /// of their own, or the default would replace it when forwarding is turned on again.
     fn remove_default_ids(&mut self) {
-        let key = config::TRANSACTIONAL_IDS;
-        if !config::forwards_writes(&self.settings)
-            && config::transactional_ids(&self.settings) == [ALL_IDS]
+        let key = config::standby::TRANSACTIONAL_IDS;
+        if !config::standby::forwards_writes(&self.settings)
+            && config::standby::transactional_ids(&self.settings) == [ALL_IDS]
         {
             let old = self.settings.remove(key);
             self.differences.push(Difference::new(key, old, None));
@@ -303,8 +306,8 @@ impl Plan {
                 let new = self.exclusions();
                 old.iter().any(|pattern| !new.contains(pattern))
             }
-            config::MIRROR_WRITES | config::TRANSACTIONAL_IDS => {
-                config::forwards_writes(&self.settings)
+            config::standby::MIRROR_WRITES | config::standby::TRANSACTIONAL_IDS => {
+                config::standby::forwards_writes(&self.settings)
             }
             _ => false,
         };
@@ -313,8 +316,9 @@ impl Plan {
 
     /// Whether the standby forwards writes now, and will refuse them.
     pub fn ends_forwarding(&self) -> bool {
-        let changes_writes = self.differences.iter().any(|it| it.key == config::MIRROR_WRITES);
-        !self.is_new && changes_writes && !config::forwards_writes(&self.settings)
+        let changes_writes =
+            self.differences.iter().any(|it| it.key == config::standby::MIRROR_WRITES);
+        !self.is_new && changes_writes && !config::standby::forwards_writes(&self.settings)
     }
 
     /// A topic that runs despite an exclusion was started by name, and stays in the mirror.

@@ -91,7 +91,8 @@ impl StoredSettings {
 
 /// Suspends a mirror's automatic failover, or allows it again.
 pub async fn set_disarmed(admin: &MirrorAdmin, mirror: &str, is_disarmed: bool) -> Result<()> {
-    let change = (config::FAILOVER_DISARMED.to_owned(), is_disarmed.then(|| "true".to_owned()));
+    let change =
+        (config::standby::FAILOVER_DISARMED.to_owned(), is_disarmed.then(|| "true".to_owned()));
     alter(admin, mirror, vec![change]).await
 }
 

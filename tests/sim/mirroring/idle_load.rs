@@ -79,7 +79,7 @@ impl Story {
         self.source.commit(0, 1).await;
         retry("the offsets topic", async || self.standby.coordinator().await).await;
         self.standby.create_mirror(&self.source).await;
-        for (key, value) in config::standby_settings().chain([
+        for (key, value) in config::standby::recommended_settings().chain([
             ("mirror.writes", "forward"),
             ("mirror.replication.factor", "1"),
             ("mirror.topic.properties.exclude", "max.message.bytes"),

@@ -29,7 +29,7 @@ pub(super) fn collect<'a>(
     let host = &broker.host;
     let mirror = &described.mirror_name;
     let settings = image.configs.settings(ResourceKind::Mirror, mirror);
-    let ignored = comparison::patterns(image, mirror, config::CHECK_EXCLUDE);
+    let ignored = comparison::patterns(image, mirror, config::standby::CHECK_EXCLUDE);
     let is_checked = |name: &&str| !ignored.matches(name);
     let (comparison, comparison_error) = match fresh {
         Some(Ok(fresh)) => (Some(fresh), None),
@@ -40,7 +40,7 @@ pub(super) fn collect<'a>(
     let topic_problems = described.topics.iter().flat_map(|topic| {
         topic.problems.iter().map(|problem| (topic.topic_name.as_str(), Problem::decode(problem)))
     });
-    let recommended = config::standby_settings().map(|(key, _)| key);
+    let recommended = config::standby::recommended_settings().map(|(key, _)| key);
     let closed = image.acls.pending_topics(mirror).filter(|_| host.config.authorizer.is_some());
     let frozen = image.mirror_topics(mirror).filter(|topic| topic.is_frozen());
     Facts {
@@ -52,7 +52,7 @@ pub(super) fn collect<'a>(
         topic_problems: topic_problems.collect(),
         syncs: described.syncs.iter().map(Into::into).collect(),
         timeline: image.mirrors.timeline(mirror),
-        forwards_writes: config::forwards_writes(settings),
+        forwards_writes: config::standby::forwards_writes(settings),
         automatic_failover: automatic_failover::status(broker, mirror),
         comparison,
         comparison_error,

@@ -92,7 +92,8 @@ impl Comparer<'_> {
         if self.transaction_version().await? < TRANSACTION_VERSION_MIN {
             return Ok(TransactionProbe::VersionTooLow);
         }
-        let forwarded = patterns(self.image, self.context.mirror(), config::TRANSACTIONAL_IDS);
+        let forwarded =
+            patterns(self.image, self.context.mirror(), config::standby::TRANSACTIONAL_IDS);
         let mut matching: Vec<String> = ids.extract_if(.., |id| forwarded.matches(id)).collect();
         matching.retain(|id| !self.ignored.matches(id));
         matching.sort_unstable();

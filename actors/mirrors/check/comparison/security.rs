@@ -3,7 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use config::{CHECK_EXCLUDE, ListenerKind, LoginCheck, SaslConfig, ScramMechanism};
+use config::standby::CHECK_EXCLUDE;
+use config::{ListenerKind, LoginCheck, SaslConfig, ScramMechanism};
 use futures_util::future::join_all;
 use mirror::problem::{Item, List, Problem};
 use mirror::verdict::comparison::Comparison;

@@ -1,6 +1,6 @@
 //! Tests of the assignments of a mirror, whose scans are written by the test.
 
-use config::FAILOVER_AFTER;
+use config::standby::FAILOVER_AFTER;
 use protocol::messages::MetadataResponse;
 use protocol::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
 use ractor::ActorRef;

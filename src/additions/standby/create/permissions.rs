@@ -83,7 +83,7 @@ impl MissingPermissions {
 impl Needs<'_> {
     /// Queries the source, which may have an authorizer.
     pub(super) async fn check(&self) -> Result<MissingPermissions> {
-        let ignored = PatternSet::new(&self.list(config::CHECK_EXCLUDE))?;
+        let ignored = PatternSet::new(&self.list(config::standby::CHECK_EXCLUDE))?;
         let mut missing = MissingPermissions::default();
         self.check_topics(&mut missing).await?;
         // This needs every broker. If one is down, the status reports the groups later.
@@ -123,7 +123,7 @@ impl Needs<'_> {
     }
 
     async fn check_topics(&self, missing: &mut MissingPermissions) -> Result<()> {
-        let forwards = config::forwards_writes(self.settings);
+        let forwards = config::standby::forwards_writes(self.settings);
         let copying = self.copying_operations()?;
         let needed = [&copying[..], if forwards { &FORWARDING[..] } else { &[] }].concat();
         let named = self.authorized_operations(&self.topics.literals).await?;
@@ -195,7 +195,7 @@ impl Needs<'_> {
         if copied.include.is_empty() {
             return Ok(());
         }
-        let forwards = config::forwards_writes(self.settings);
+        let forwards = config::standby::forwards_writes(self.settings);
         let needed = if forwards { &FORWARDING_OFFSETS[..] } else { &[Operation::Describe] };
         for &operation in needed {
             if self.denied_groups(vec![PROBE.into()], operation).await?.is_empty() {
@@ -262,7 +262,7 @@ impl Needs<'_> {
 
     async fn check_transactions(&self, missing: &mut MissingPermissions) -> Result<()> {
         let id_denied = ErrorCode::TransactionalIdAuthorizationFailed.code();
-        let forwarded = PatternSet::new(&config::transactional_ids(self.settings))?;
+        let forwarded = PatternSet::new(&config::standby::transactional_ids(self.settings))?;
         if forwarded.is_empty() {
             let request = DescribeTransactionsRequest { transactional_ids: vec![PROBE.into()] };
             if let Some(Response::DescribeTransactions(found)) = self.probe(request.into()).await?

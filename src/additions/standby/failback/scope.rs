@@ -410,8 +410,9 @@ fn topics_where(rows: &[PartitionRow], test: impl Fn(&PartitionRow) -> bool) -> 
 }
 
 fn forwarding(settings: &StoredSettings) -> Option<Route> {
-    let with_transactions = !settings.list(config::TRANSACTIONAL_IDS).is_empty();
-    config::forwards_writes(&settings.readable()).then_some(Route::Forwarded { with_transactions })
+    let with_transactions = !settings.list(config::standby::TRANSACTIONAL_IDS).is_empty();
+    config::standby::forwards_writes(&settings.readable())
+        .then_some(Route::Forwarded { with_transactions })
 }
 
 /// Whether the mirror of these rows has a bootstrap port that sends clients to the standby.

@@ -51,7 +51,7 @@ pub async fn arm(machine: Arc<dyn Machine>, arguments: &Arguments) -> ExitCode {
 async fn suspend(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
     let connection = arguments.connection.connect(dialog.machine()).await?;
     let settings = StoredSettings::of(&connection.admin, &connection.mirror).await?.readable();
-    if config::failover_after_ms(&settings).is_none() {
+    if config::standby::failover_after_ms(&settings).is_none() {
         return Err(Halt::Skipped(Notice::NothingToDisarm.into()));
     }
     dialog.confirm(&format!("Disarm the standby at {}?", connection.servers)).await?;
@@ -67,7 +67,7 @@ async fn suspend(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
 async fn allow(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
     let connection = arguments.connection.connect(dialog.machine()).await?;
     let settings = StoredSettings::of(&connection.admin, &connection.mirror).await?.readable();
-    if config::failover_after_ms(&settings).is_none() {
+    if config::standby::failover_after_ms(&settings).is_none() {
         let refusal = dialog.record_errors(&[Notice::NoAutomaticFailover]);
         let advice = "Read `heliograph guide lose-nothing`, and then run:";
         let create = connection.command("create --forward --failover-after 30s");

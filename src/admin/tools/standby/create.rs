@@ -230,9 +230,15 @@ fn request(
     let chosen = [
         (EXCLUDE, arguments.exclude.as_ref().map(|list| format!("{INTERNAL_TOPICS},{list}"))),
         ("mirror.start.position", arguments.since.map(|position| position.to_string())),
-        (config::MIRROR_WRITES, arguments.forward.map(|is_on| choose(is_on, "forward", "refuse"))),
+        (
+            config::standby::MIRROR_WRITES,
+            arguments.forward.map(|is_on| choose(is_on, "forward", "refuse")),
+        ),
         (config::BOOTSTRAP_PORT, arguments.bootstrap_port.map(|port| port.to_string())),
-        (config::FAILOVER_AFTER, arguments.failover_after.map(|it| it.as_millis().to_string())),
+        (
+            config::standby::FAILOVER_AFTER,
+            arguments.failover_after.map(|it| it.as_millis().to_string()),
+        ),
         (ACL_INCLUDE, arguments.copy_acls.map(|is_on| choose(is_on, "*", ""))),
     ];
     settings.extend(chosen.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))));
@@ -306,7 +312,7 @@ async fn show_plan(dialog: &Dialog, plan: &Plan, kafka: &Kafka) {
         let mut changes = plan.differences.iter().filter(|difference| difference.key == key);
         changes.any(|difference| difference.new.as_deref().is_some_and(is_on))
     };
-    if turns_on(config::FAILOVER_AFTER, |value| value != "0") {
+    if turns_on(config::standby::FAILOVER_AFTER, |value| value != "0") {
         dialog.say(
             "The standby will fail over by itself. A broken link to Kafka can trigger a failover \
              even while Kafka is healthy. You then have to fail back, which stops your \
@@ -320,9 +326,9 @@ async fn show_plan(dialog: &Dialog, plan: &Plan, kafka: &Kafka) {
              --copy-acls=false.",
         );
     }
-    if turns_on(config::MIRROR_WRITES, |value| value == "forward") {
+    if turns_on(config::standby::MIRROR_WRITES, |value| value == "forward") {
         dialog.say(FORWARDING);
-        if config::transactional_ids(&plan.settings).is_empty() {
+        if config::standby::transactional_ids(&plan.settings).is_empty() {
             dialog.say(
                 "Transactions will be refused by the standby. To forward transactions to Kafka, \
                  list their transactional ids in the mirror's setting mirror.transactional.ids. \
@@ -330,10 +336,10 @@ async fn show_plan(dialog: &Dialog, plan: &Plan, kafka: &Kafka) {
             );
         }
     }
-    if turns_on(config::TRANSACTIONAL_IDS, |value| !value.is_empty()) {
+    if turns_on(config::standby::TRANSACTIONAL_IDS, |value| !value.is_empty()) {
         dialog.say(FORWARDED_TRANSACTIONS);
     }
-    if !config::forwards_writes(&plan.settings) {
+    if !config::standby::forwards_writes(&plan.settings) {
         dialog.say_all(wording::applications::risks(plan.new_topics.iter().map(String::as_str)));
     }
 }
@@ -434,7 +440,7 @@ fn refuse_exposure(dialog: &Dialog, plan: &Plan, is_forced: bool) -> DialogResul
     Err(Halt::Refused(dialog.record_errors(&[Notice::StandbyUnprotected {
         logins: plan.exposures.contains(&Exposure::NoLogins),
         acls: plan.exposures.contains(&Exposure::NoAcls),
-        forwards: config::forwards_writes(&plan.settings),
+        forwards: config::standby::forwards_writes(&plan.settings),
     }])))
 }
 

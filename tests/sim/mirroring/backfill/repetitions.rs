@@ -96,7 +96,7 @@ impl Story<'_> {
         let Pair { source, standby, .. } = self.pair;
         let policy = if self.case.is_compacted { "compact" } else { "delete" };
         forward_transactions(self.pair, policy).await;
-        standby.set(MIRROR_RESOURCE, MIRROR, config::TRANSACTIONAL_IDS, ".*").await;
+        standby.set(MIRROR_RESOURCE, MIRROR, config::standby::TRANSACTIONAL_IDS, ".*").await;
         for input in [7, 8, 9] {
             write(standby, BatchBuilder::new(), input).await;
         }

@@ -63,7 +63,9 @@ async fn unread(site: &Site, group: &str) -> Vec<u64> {
 pub async fn forward_transactions(pair: &Pair, cleanup_policy: &str) {
     pair.source.set(TOPIC_RESOURCE, TOPIC, "cleanup.policy", cleanup_policy).await;
     pair.standby.set(MIRROR_RESOURCE, MIRROR, "mirror.writes", "forward").await;
-    pair.standby.set(MIRROR_RESOURCE, MIRROR, config::TRANSACTIONAL_IDS, TRANSACTIONAL_ID).await;
+    pair.standby
+        .set(MIRROR_RESOURCE, MIRROR, config::standby::TRANSACTIONAL_IDS, TRANSACTIONAL_ID)
+        .await;
     start(&pair.standby, &pair.source, Start::Keep).await;
 }
 

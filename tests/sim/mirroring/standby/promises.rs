@@ -30,12 +30,12 @@ impl RoundTrip<'_> {
 
     /// A new standby has the safe settings, and those of the operator's options.
     pub fn check_new_settings(&self, settings: &Properties, pattern: &str) {
-        let mut expected: Vec<(&str, &str)> = config::standby_settings().collect();
+        let mut expected: Vec<(&str, &str)> = config::standby::recommended_settings().collect();
         expected.extend([(INCLUDE, pattern), (config::QUOTAS_INCLUDE, ".*")]);
         expected.extend(match self.access {
             Access::Direct => None,
             Access::BootstrapPort => Some((config::BOOTSTRAP_PORT, BOOTSTRAP_PORT)),
-            Access::Forwarding => Some((config::MIRROR_WRITES, "forward")),
+            Access::Forwarding => Some((config::standby::MIRROR_WRITES, "forward")),
         });
         for (key, value) in expected {
             assert_eq!(settings.get(key).map(String::as_str), Some(value), "{key}");
