@@ -4,8 +4,8 @@
 //! here, and the next sync then copies the source's.
 //!
 //! The handlers and the controller implement this table, and two tests hold them to it.
-//! `tests/it/acls/forwarding.rs` sends every API, and watches what reaches the source.
-//! `tests/sim/mirroring/forwarding/requests.rs` needs a case for each API that is forwarded or
+//! `tests/it/acls/standby.rs` sends every API, and watches what reaches the source.
+//! `tests/sim/standby/forwarding/requests.rs` needs a case for each API that is forwarded or
 //! refused, and compares both clusters.
 
 use protocol::api::ApiKey;

@@ -2,10 +2,10 @@
 //! a node's API table directly, as their connection would after a login.
 
 mod cases;
-mod forwarding;
 mod kafka;
 mod matrix;
 mod shares;
+mod standby;
 mod sync;
 mod transactions;
 

@@ -25,4 +25,5 @@ mod quorum;
 mod replication;
 mod settings;
 mod share_groups;
+mod standby;
 mod transactions;

@@ -4,35 +4,22 @@
 //! Only warnings are traced unless `HELIOGRAPH_SIM_TRACES` is set, which keeps a seed cheap. For
 //! thousands of seeds, build with `--release`.
 
-mod backfill;
 mod delayed_deletion;
 mod distance;
-mod drain;
-mod exactly_once;
-mod failback;
-mod forwarding;
+pub mod drain;
 mod gaps;
 mod group_offsets;
 mod idle_load;
 mod late_start;
 mod live_source;
-mod lost_data;
 mod lost_tail;
 mod model;
-mod moved_groups;
 mod moving_clients;
 mod offset_expiry;
-mod positions;
 mod processing;
-mod rebinding;
-mod remedies;
-mod request_counts;
 mod slow_link;
-mod staging_copy;
-mod standby;
 mod story;
 mod survivors;
-mod swap;
 mod temporary_errors;
 mod transactions;
 

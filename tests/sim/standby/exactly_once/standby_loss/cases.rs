@@ -22,9 +22,9 @@ use crate::harness::mirroring::connection::{Connection, Producer};
 use crate::harness::mirroring::operator::{MIRROR, MIRROR_RESOURCE};
 use crate::harness::mirroring::site::{Site, TOPIC, retry};
 use crate::harness::simulation::WAIT_TIMEOUT;
-use crate::mirroring::exactly_once::clusters::{self, COPIES, Clusters, all_topics, reader};
-use crate::mirroring::exactly_once::instance::HEARTBEAT_INTERVAL;
-use crate::mirroring::exactly_once::window::Window;
+use crate::standby::exactly_once::clusters::{self, COPIES, Clusters, all_topics, reader};
+use crate::standby::exactly_once::instance::HEARTBEAT_INTERVAL;
+use crate::standby::exactly_once::window::Window;
 
 pub const ID: &str = "a";
 

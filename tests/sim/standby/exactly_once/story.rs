@@ -21,7 +21,7 @@ use crate::harness::mirroring::connection::{
 };
 use crate::harness::mirroring::site::{Site, batches, records_of};
 use crate::harness::simulation::Crash;
-use crate::mirroring::forwarding::break_node;
+use crate::standby::forwarding::break_node;
 
 /// What happens while a message is held.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

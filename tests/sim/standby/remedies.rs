@@ -92,7 +92,7 @@ cases! {
 const TESTED_ELSEWHERE: &[(&str, &str, &str)] = &[
     (
         "commit-in-flight",
-        "sim/mirroring/failback/restores.rs",
+        "sim/standby/failback/restores.rs",
         "restore_is_refused_and_not_offered_while_a_forwarded_commit_cannot_end",
     ),
     (
@@ -102,7 +102,7 @@ const TESTED_ELSEWHERE: &[(&str, &str, &str)] = &[
     ),
     (
         "no-offset-to-repeat-from",
-        "sim/mirroring/backfill/repetitions.rs",
+        "sim/standby/backfill/repetitions.rs",
         "transaction_is_not_left_out_while_kafka_has_no_offset_from_which_to_repeat_it",
     ),
     (
@@ -111,5 +111,5 @@ const TESTED_ELSEWHERE: &[(&str, &str, &str)] = &[
         "test_drain_fails_at_once_below_the_minimum_isr",
     ),
     // Only a race causes this failure. It leaves the state in which that case runs its command.
-    ("port-not-turned", "sim/mirroring/remedies/advice.rs", "redirect_clients_both_ways"),
+    ("port-not-turned", "sim/standby/remedies/advice.rs", "redirect_clients_both_ways"),
 ];

@@ -12,7 +12,7 @@ use super::consumer::Consumer;
 use crate::harness::clients::transactional_producer::Member;
 use crate::harness::mirroring::connection::Connection;
 use crate::harness::mirroring::site::{Site, TOPIC};
-use crate::mirroring::exactly_once::clusters::{INPUTS, STATUS, partitions, reader};
+use crate::standby::exactly_once::clusters::{INPUTS, STATUS, partitions, reader};
 
 /// The numbers of a group's consumers.
 pub const CONSUMERS: [i32; 2] = [0, 1];

@@ -26,7 +26,7 @@ use crate::harness::mirroring::site::{Site, TOPIC};
 use crate::harness::mirroring::site_client::SiteClient;
 use crate::harness::seeds::{check_seeds, seeds};
 use crate::harness::simulation::Crash;
-use crate::mirroring::forwarding::producers::{Producers, plain, request};
+use crate::standby::forwarding::producers::{Producers, plain, request};
 
 /// The source is back at once, but without the latest acknowledged writes.
 async fn lose_tail(pair: &mut Pair, producers: &Producers) {

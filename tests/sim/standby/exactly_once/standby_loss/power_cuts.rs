@@ -11,9 +11,9 @@ use crate::harness::mirroring::connection::Producer;
 use crate::harness::mirroring::pair::restart;
 use crate::harness::mirroring::site::TOPIC;
 use crate::harness::simulation::{Crash, Snapshot};
-use crate::mirroring::exactly_once::clusters::{self, COPIES, Clusters, reader};
-use crate::mirroring::exactly_once::instance::is_fencing;
-use crate::mirroring::exactly_once::window::Window;
+use crate::standby::exactly_once::clusters::{self, COPIES, Clusters, reader};
+use crate::standby::exactly_once::instance::is_fencing;
+use crate::standby::exactly_once::window::Window;
 
 const NODE: NodeId = NodeId(1);
 

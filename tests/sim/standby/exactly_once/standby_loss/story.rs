@@ -13,12 +13,12 @@ use crate::harness::faults::nemesis::one_of;
 use crate::harness::mirroring::connection::group_coordinator;
 use crate::harness::mirroring::site::{Site, retry};
 use crate::harness::simulation::Crash;
-use crate::mirroring::exactly_once::application::{Application, INSTANCES};
-use crate::mirroring::exactly_once::clusters::{
+use crate::standby::exactly_once::application::{Application, INSTANCES};
+use crate::standby::exactly_once::clusters::{
     Clusters, STATUS, partitions, reader, reload_coordinators, wait_for_transactions,
 };
-use crate::mirroring::exactly_once::window::Window;
-use crate::mirroring::forwarding::break_node;
+use crate::standby::exactly_once::window::Window;
+use crate::standby::forwarding::break_node;
 
 /// The positions of the groups in [`Story::groups`].
 const PLAIN: usize = 0;

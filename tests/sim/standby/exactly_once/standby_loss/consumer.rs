@@ -16,8 +16,8 @@ use crate::harness::clients::transactional_producer::{Member, Output};
 use crate::harness::mirroring::connection::{Connection, Producer, is_retriable};
 use crate::harness::mirroring::group_requests::is_loss_of_membership;
 use crate::harness::mirroring::site::TOPIC;
-use crate::mirroring::exactly_once::clusters::STATUS;
-use crate::mirroring::exactly_once::instance::{HEARTBEAT_INTERVAL, is_fencing};
+use crate::standby::exactly_once::clusters::STATUS;
+use crate::standby::exactly_once::instance::{HEARTBEAT_INTERVAL, is_fencing};
 
 const POLL_RECORDS_MAX: usize = 4;
 

@@ -20,8 +20,8 @@ use crate::harness::mirroring::connection::group_coordinator;
 use crate::harness::mirroring::operator::MIRROR;
 use crate::harness::mirroring::site::{Site, TOPIC, retry};
 use crate::harness::simulation::WAIT_TIMEOUT;
-use crate::mirroring::exactly_once::clusters::{Clusters, TOPICS, reader};
-use crate::mirroring::exactly_once::window::Window;
+use crate::standby::exactly_once::clusters::{Clusters, TOPICS, reader};
+use crate::standby::exactly_once::window::Window;
 
 const APPLICATION: &str = "shop";
 const CHANGELOG: &str = "shop-totals-changelog";

@@ -21,8 +21,8 @@ use crate::harness::mirroring::operator::{MIRROR, TOPIC_RESOURCE};
 use crate::harness::mirroring::pair::Pair;
 use crate::harness::mirroring::site::{Site, TOPIC};
 use crate::harness::seeds::{check_seeds, seeds};
-use crate::mirroring::forwarding::amid_writes;
-use crate::mirroring::forwarding::producers::Producers;
+use crate::standby::forwarding::amid_writes;
+use crate::standby::forwarding::producers::Producers;
 
 const NIGHT: Duration = Duration::from_secs(75);
 

@@ -78,5 +78,5 @@ fn every_code_with_a_command_has_a_test_that_runs_it() {
         assert!(read(&format!("tests/{file}")).contains(test), "{file} lacks {test}");
         assert!(untested.remove(*code), "{code} no longer has a command");
     }
-    assert!(untested.is_empty(), "add cases to tests/sim/mirroring/remedies.rs: {untested:?}");
+    assert!(untested.is_empty(), "add cases to tests/sim/standby/remedies.rs: {untested:?}");
 }
