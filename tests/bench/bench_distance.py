@@ -13,7 +13,7 @@ import harness
 import rival
 from bench_mirrormaker import lag, their_rate
 from harness.clients import confluent, load, transactions
-from harness.mirroring.backfill import RoundTrip, assert_ends, ends
+from harness.standby.backfill import RoundTrip, assert_ends, ends
 from measure import RECORD_BYTES, WarmClient, temporary_topic
 
 ROUND_TRIP_MS = 80

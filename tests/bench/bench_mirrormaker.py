@@ -13,7 +13,7 @@ import harness
 import rival
 from bench_mirroring import LAG_METER_FLAGS
 from confluent_kafka import OFFSET_END, TopicPartition
-from harness.mirroring.backfill import ends, write_properties
+from harness.standby.backfill import ends, write_properties
 from measure import RECORD_BYTES, Comparison, WarmClient, create, temporary_topic
 
 GIGABYTES = float(os.environ.get("BENCH_MIRRORMAKER_GB", 1))

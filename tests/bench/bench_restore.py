@@ -12,7 +12,7 @@ import harness
 import rival
 from bench_mirrormaker import GIGABYTES, PARTITIONS, PROMPT_RETENTION, RECORDS, their_backfills
 from harness.clients import transactions
-from harness.mirroring.backfill import RoundTrip, ends
+from harness.standby.backfill import RoundTrip, ends
 from measure import WarmClient, create, delete, perf
 
 LOG_START = int(os.environ.get("BENCH_RESTORE_START", 1_000_000_000))

@@ -8,7 +8,7 @@ import time
 
 import harness
 import rival
-from harness.mirroring import many_topics
+from harness.standby import many_topics
 
 COUNT = int(os.environ.get("BENCH_TOPICS", 1000))
 

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import harness
 from harness.hosts import distance
-from harness.mirroring.backfill import write_properties
+from harness.standby.backfill import write_properties
 from measure import compiler_seconds
 
 HEAP = "1g"

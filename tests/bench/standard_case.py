@@ -17,10 +17,10 @@ from confluent_kafka import Producer
 from confluent_kafka.admin import NewTopic
 from harness.hosts.link import Link
 from harness.hosts.relay import OFFSET_COMMIT
-from harness.mirroring import many_topics
-from harness.mirroring.many_topics import string
-from harness.mirroring.standby import Standby
 from harness.protocol import group_offsets, wire
+from harness.standby import many_topics
+from harness.standby.cluster import Standby
+from harness.standby.many_topics import string
 
 SCALE = float(os.environ.get("BENCH_SCALE", 1))
 GROUPS = max(1, round(500 * SCALE))

@@ -24,7 +24,7 @@ collect_ignore = ["examples"]
 # Failed assertions in these packages show their values, as those in tests do.
 pytest.register_assert_rewrite(
     "harness.clients", "harness.clusters", "harness.commands", "harness.mirroring",
-    "harness.security")
+    "harness.security", "harness.standby")
 
 PROMISES = {
     "acknowledged_is_kept": "acknowledged records are never lost",

@@ -7,7 +7,6 @@ import re
 import harness
 import pytest
 from harness.clients.products import java_program
-from harness.mirroring.backfill import DRAIN, RoundTrip
 from harness.mirroring.commits import (
     BACKLOG,
     OFTEN,
@@ -16,6 +15,7 @@ from harness.mirroring.commits import (
     wait_committed,
     write_backlog,
 )
+from harness.standby.backfill import DRAIN, RoundTrip
 
 pytestmark = [pytest.mark.long, pytest.mark.mirroring, pytest.mark.timeout(600)]
 

@@ -12,8 +12,8 @@ from harness.clients.confluent import Writer
 from harness.clients.members import Member, member_ids
 from harness.clusters import journal, records
 from harness.commands import chaos_tool
-from harness.mirroring.forwarding_standby import ForwardingStandby
 from harness.protocol import batches, wire
+from harness.standby.forwarding import ForwardingStandby
 
 pytestmark = pytest.mark.mirroring
 

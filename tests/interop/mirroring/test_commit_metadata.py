@@ -8,7 +8,6 @@ import struct
 import harness
 import pytest
 from harness.clusters.topics import delete_records
-from harness.mirroring.backfill import DRAIN, RoundTrip
 from harness.mirroring.commits import (
     BACKLOG,
     OFTEN,
@@ -20,6 +19,7 @@ from harness.mirroring.commits import (
     write_backlog,
 )
 from harness.mirroring.mirrors import assert_drain_waits
+from harness.standby.backfill import DRAIN, RoundTrip
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(300)]
 

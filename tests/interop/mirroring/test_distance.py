@@ -9,9 +9,9 @@ from harness.clusters.topics import create_topic, produce, write_to_each_partiti
 from harness.commands.configs_tool import must
 from harness.hosts.distance import DistantKafka
 from harness.hosts.link import Link
-from harness.mirroring import many_topics
 from harness.mirroring.mirrors import copied, wait_copied, wait_equal
 from harness.protocol import wire
+from harness.standby import many_topics
 
 pytestmark = pytest.mark.mirroring
 

@@ -5,9 +5,9 @@ import harness
 import pytest
 from harness.clients import confluent, transactions
 from harness.clients.connect import Connect
-from harness.mirroring import backfill
 from harness.mirroring.mirrors import assert_drain_waits
-from harness.mirroring.backfill import DRAIN, RoundTrip
+from harness.standby import backfill
+from harness.standby.backfill import DRAIN, RoundTrip
 
 pytestmark = pytest.mark.mirroring
 

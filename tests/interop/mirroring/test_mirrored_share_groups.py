@@ -6,8 +6,8 @@ from harness.clients import confluent
 from harness.clients.queues import configure
 from harness.clusters import servers
 from harness.mirroring.mirrors import assert_drain_waits
-from harness.mirroring.backfill import DRAIN, RoundTrip
 from harness.protocol.share_offsets import NON_EMPTY_GROUP, QUICK, ShareGroup
+from harness.standby.backfill import DRAIN, RoundTrip
 
 pytestmark = pytest.mark.mirroring
 

@@ -6,8 +6,8 @@ import harness
 import pytest
 from harness.clusters import segments
 from harness.clusters.topics import create_topic, produce
-from harness.mirroring.backfill import RoundTrip
 from harness.protocol import batches, wire
+from harness.standby.backfill import RoundTrip
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(600)]
 

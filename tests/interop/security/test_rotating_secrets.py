@@ -10,11 +10,11 @@ import pytest
 from harness.clients.confluent import produce
 from harness.clusters import servers
 from harness.mirroring.mirrors import copied, recover_until_copied, wait_copied
-from harness.mirroring.backfill import read
 from harness.security.certificates import Issuer
 from harness.security.scram_kafka import SCRAM, at_source, secured_kafka
 from harness.security.token_endpoint import TokenEndpoint, encoded
 from harness.security.users import PLAIN
+from harness.standby.backfill import read
 
 pytestmark = pytest.mark.mirroring
 

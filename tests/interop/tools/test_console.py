@@ -17,8 +17,8 @@ from confluent_kafka.schema_registry import Schema, SchemaReference, SchemaRegis
 from harness.clients import load, transactions
 from harness.clusters import servers
 from harness.commands import browser
-from harness.mirroring.backfill import read
 from harness.protocol.share_offsets import ShareGroup
+from harness.standby.backfill import read
 from playwright.sync_api import expect
 
 pytestmark = pytest.mark.mirroring

@@ -1,1 +1,1 @@
-"""Mirrors of a real Kafka, and the checks of their copies, failovers and failbacks."""
+"""Mirrors of a real Kafka, and the checks of their copies and failovers."""

@@ -12,8 +12,8 @@ import pytest
 from confluent_kafka import TopicPartition
 from harness.clients import transactions
 from harness.clients.confluent import commit, consumer, produce
-from harness.mirroring.backfill import read
-from harness.mirroring.forwarding_standby import TIMEOUT_S, ForwardingStandby
+from harness.standby.backfill import read
+from harness.standby.forwarding import TIMEOUT_S, ForwardingStandby
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.long, pytest.mark.timeout(600)]
 

@@ -15,9 +15,9 @@ from confluent_kafka import TopicPartition
 from confluent_kafka.admin import AclOperation, ResourceType, ScramMechanism
 from harness.clients import confluent
 from harness.commands.guides import Shell, blocks, confirmed, page
-from harness.mirroring.backfill import ends, exported, read, write_properties
 from harness.security.certificates import Issuer
 from harness.security.secured_kafka import SECRET, SecuredKafka, login
+from harness.standby.backfill import ends, exported, read, write_properties
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(600)]
 

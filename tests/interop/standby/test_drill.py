@@ -14,9 +14,9 @@ from harness.clusters import servers
 from harness.clusters.topics import create_topic, produce
 from harness.commands import browser, guides
 from harness.hosts.link import AdvertisedLink
-from harness.mirroring import many_topics
 from harness.mirroring.mirror_sync import consume
 from harness.protocol.share_offsets import ShareGroup
+from harness.standby import many_topics
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(180)]
 

@@ -12,12 +12,12 @@ from contextlib import contextmanager
 import harness
 import pytest
 from harness.clients.confluent import consumer, produce, producer
-from harness.mirroring.backfill import read
-from harness.mirroring.standby import Standby
 from harness.security.certificates import Issuer
 from harness.security.secured_kafka import SECRET, SecuredKafka
 from harness.security.token_endpoint import TokenEndpoint
 from harness.security.users import User
+from harness.standby.backfill import read
+from harness.standby.cluster import Standby
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(600)]
 

@@ -5,11 +5,11 @@ import contextlib
 
 import harness
 import pytest
-from harness.protocol.group_offsets import stored_offsets
 from harness.clients import confluent, transactions
 from harness.clusters.topics import delete_records
-from harness.mirroring.backfill import REFUSED, RoundTrip, codes, notes
+from harness.protocol.group_offsets import stored_offsets
 from harness.protocol.share_offsets import QUICK, ShareGroup
+from harness.standby.backfill import REFUSED, RoundTrip, codes, notes
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(300)]
 

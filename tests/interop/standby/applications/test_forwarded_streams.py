@@ -11,7 +11,7 @@ from collections import Counter
 import harness
 import pytest
 from harness.clients import load
-from harness.mirroring.forwarding_standby import KAFKA_SETTINGS, TIMEOUT_S, ForwardingStandby
+from harness.standby.forwarding import KAFKA_SETTINGS, TIMEOUT_S, ForwardingStandby
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.promise_acknowledged_is_kept]
 

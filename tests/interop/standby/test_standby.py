@@ -1,5 +1,5 @@
 """`heliograph standby` with a real Kafka. A disaster here is a cut link; the round trip with a
-secured Kafka that dies is in `mirroring/test_standby_guide.py`."""
+secured Kafka that dies is in `standby/test_standby_guide.py`."""
 
 import json
 import os
@@ -18,7 +18,7 @@ from harness.clusters.metrics import Scrape
 from harness.commands.guides import page
 from harness.hosts.distance import DistantKafka
 from harness.hosts.relay import WRITE_TXN_MARKERS, HoldingRelay
-from harness.mirroring.backfill import read
+from harness.standby.backfill import read
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(180)]
 

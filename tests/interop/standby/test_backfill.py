@@ -17,7 +17,9 @@ from harness.clients import confluent, load
 from harness.clusters.topics import alter, delete_records
 from harness.hosts.relay import OFFSET_COMMIT, PRODUCE, WRITE_TXN_MARKERS, HoldingRelay
 from harness.mirroring.mirrors import assert_refuses_writes, wait_equal
-from harness.mirroring.backfill import (
+from harness.security.certificates import Issuer
+from harness.security.secured_kafka import PERMISSIONS, SECRET, SecuredKafka, login
+from harness.standby.backfill import (
     COPIED,
     REFUSED,
     RoundTrip,
@@ -30,8 +32,6 @@ from harness.mirroring.backfill import (
     promptly,
     total,
 )
-from harness.security.certificates import Issuer
-from harness.security.secured_kafka import PERMISSIONS, SECRET, SecuredKafka, login
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(300)]
 

@@ -9,13 +9,13 @@ from concurrent.futures import ThreadPoolExecutor
 
 import harness
 import pytest
-from harness.protocol.group_offsets import stored_offsets
 from harness.clients import confluent, load, queues
 from harness.clients.connect import Connect
 from harness.clients.postgresql import PostgreSQL
 from harness.commands.tools import Tools
-from harness.mirroring.forwarding_standby import KAFKA_SETTINGS, TIMEOUT_S, ForwardingStandby
+from harness.protocol.group_offsets import stored_offsets
 from harness.protocol.share_offsets import QUICK, ShareGroup
+from harness.standby.forwarding import KAFKA_SETTINGS, TIMEOUT_S, ForwardingStandby
 
 pytestmark = [pytest.mark.long, pytest.mark.mirroring, pytest.mark.timeout(900)]
 

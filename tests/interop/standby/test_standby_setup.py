@@ -11,9 +11,9 @@ import harness
 import pytest
 from harness.clients.confluent import produce
 from harness.commands.terminal import paste
-from harness.mirroring.backfill import read, write_properties
 from harness.security.certificates import Issuer
 from harness.security.secured_kafka import SECRET, SecuredKafka, login
+from harness.standby.backfill import read, write_properties
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(300)]
 

@@ -14,10 +14,10 @@ import pytest
 from harness.clients import confluent
 from harness.clusters.topics import alter, create_topic, delete_records, produce
 from harness.mirroring.mirror_sync import committed
-from harness.mirroring.backfill import COPIED, REFUSED, RoundTrip, codes, ends
 from harness.protocol import wire
 from harness.protocol.share_offsets import QUICK, ShareGroup
 from harness.protocol.wire import TAGS, compact_array, compact_string
+from harness.standby.backfill import COPIED, REFUSED, RoundTrip, codes, ends
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(300)]
 

@@ -9,7 +9,7 @@ import pytest
 from confluent_kafka import Producer
 from harness.clients import load
 from harness.commands import guides
-from harness.mirroring.forwarding_standby import KAFKA_SETTINGS, TIMEOUT_S, ForwardingStandby
+from harness.standby.forwarding import KAFKA_SETTINGS, TIMEOUT_S, ForwardingStandby
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.long, pytest.mark.timeout(900)]
 

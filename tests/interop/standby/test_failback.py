@@ -18,7 +18,9 @@ from harness.clusters import segments
 from harness.clusters.topics import alter
 from harness.hosts.distance import DistantKafka
 from harness.hosts.relay import PRODUCE, HoldingRelay
-from harness.mirroring.backfill import (
+from harness.mirroring.mirrors import wait_equal
+from harness.protocol import batches, wire
+from harness.standby.backfill import (
     RoundTrip,
     assert_ends,
     exported,
@@ -26,9 +28,7 @@ from harness.mirroring.backfill import (
     notes,
     output,
 )
-from harness.mirroring.forwarding_standby import FEW_PARTITIONS, KAFKA_SETTINGS
-from harness.mirroring.mirrors import wait_equal
-from harness.protocol import batches, wire
+from harness.standby.forwarding import FEW_PARTITIONS, KAFKA_SETTINGS
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(400)]
 

@@ -12,10 +12,10 @@ import harness
 import pytest
 from confluent_kafka import TopicPartition
 from harness.clients import confluent, load
-from harness.mirroring.backfill import write_properties
-from harness.mirroring.forwarding_standby import FEW_PARTITIONS, TIMEOUT_S, ForwardingStandby
 from harness.security.certificates import Issuer
 from harness.security.secured_kafka import MODULES, SECRET, login
+from harness.standby.backfill import write_properties
+from harness.standby.forwarding import FEW_PARTITIONS, TIMEOUT_S, ForwardingStandby
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.long, pytest.mark.timeout(1200)]
 

@@ -8,8 +8,8 @@ from confluent_kafka.admin import NewTopic
 
 import harness
 from harness.hosts.relay import OFFSET_COMMIT
-from harness.mirroring.backfill import DRAIN, promptly, write_properties
 from harness.protocol import group_offsets, wire
+from harness.standby.backfill import DRAIN, promptly, write_properties
 
 TIMEOUT = 900
 RECORDS = 3

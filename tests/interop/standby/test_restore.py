@@ -13,11 +13,14 @@ import harness
 import pytest
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import ConfigResource, ConfigSource, ResourceType
-from harness.protocol.group_offsets import stored_offsets
 from harness.clients import confluent, load
 from harness.clusters.topics import alter, delete_records
 from harness.commands.guides import Shell, blocks, page
-from harness.mirroring.backfill import (
+from harness.mirroring.mirrors import assert_refuses_writes
+from harness.protocol.group_offsets import stored_offsets
+from harness.protocol.share_offsets import QUICK, ShareGroup
+from harness.security.scram_kafka import SCRAM, at_source, secured_kafka
+from harness.standby.backfill import (
     REFUSED,
     RoundTrip,
     codes,
@@ -27,10 +30,7 @@ from harness.mirroring.backfill import (
     read,
     write_properties,
 )
-from harness.mirroring.forwarding_standby import FEW_PARTITIONS, KAFKA_SETTINGS
-from harness.mirroring.mirrors import assert_refuses_writes
-from harness.protocol.share_offsets import QUICK, ShareGroup
-from harness.security.scram_kafka import SCRAM, at_source, secured_kafka
+from harness.standby.forwarding import FEW_PARTITIONS, KAFKA_SETTINGS
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(600)]
 

@@ -1,5 +1,5 @@
 """What `standby restore` and `standby failback` ask or refuse after a loss of data, and the steps
-that they print. A Heliograph plays Kafka; `mirroring/test_restore.py` has a real one."""
+that they print. A Heliograph plays Kafka; `standby/test_restore.py` has a real one."""
 
 import contextlib
 import json
@@ -15,7 +15,7 @@ import pytest
 from harness.clients.confluent import consumer, produce
 from harness.clusters.topics import delete_records
 from harness.commands.terminal import paste
-from harness.mirroring.backfill import REFUSED, codes, exported, read
+from harness.standby.backfill import REFUSED, codes, exported, read
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(300)]
 

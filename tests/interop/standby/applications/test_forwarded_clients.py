@@ -10,13 +10,13 @@ import signal
 import harness
 import pytest
 from confluent_kafka import KafkaException
-from harness.protocol.group_offsets import stored_offsets
 from harness.clients import confluent, load, transactions
 from harness.clients.connect import Connect
 from harness.clients.products import java_program
 from harness.commands.tools import Tools
-from harness.mirroring.forwarding_standby import KAFKA_SETTINGS, TIMEOUT_S, ForwardingStandby
 from harness.packages.package_sources import build_go
+from harness.protocol.group_offsets import stored_offsets
+from harness.standby.forwarding import KAFKA_SETTINGS, TIMEOUT_S, ForwardingStandby
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(600),
               pytest.mark.promise_acknowledged_is_kept]

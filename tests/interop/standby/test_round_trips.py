@@ -15,9 +15,9 @@ import pytest
 from harness.clusters.metrics import Scrape
 from harness.hosts.distance import DistantKafka
 from harness.hosts.relay import Relay, read_frame
-from harness.mirroring import many_topics
 from harness.protocol import wire
 from harness.protocol.share_offsets import QUICK, ShareGroup
+from harness.standby import many_topics
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(900)]
 

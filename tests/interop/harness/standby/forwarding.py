@@ -5,7 +5,7 @@ import os
 
 import harness
 from harness.clusters import segments
-from harness.mirroring.standby import Standby
+from harness.standby.cluster import Standby
 
 TIMEOUT_S = 180
 FEW_PARTITIONS = {"offsets.topic.num.partitions": 2, "transaction.state.log.num.partitions": 2}

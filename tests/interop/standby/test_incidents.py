@@ -25,9 +25,9 @@ from harness.clients.steady_producers import (
 )
 from harness.clusters.metrics import assert_alerts
 from harness.hosts import namespaces
-from harness.mirroring.standby import Standby
 from harness.security.certificates import Issuer
 from harness.security.scram_kafka import SCRAM, at_source
+from harness.standby.cluster import Standby
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(900)]
 

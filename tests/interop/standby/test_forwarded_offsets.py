@@ -11,10 +11,10 @@ import time
 import harness
 import pytest
 from confluent_kafka import KafkaError, KafkaException, TopicPartition
-from harness.protocol.group_offsets import stored_offsets
 from harness.clients import confluent, load
 from harness.commands.tools import Tools
-from harness.mirroring.forwarding_standby import KAFKA_SETTINGS, TIMEOUT_S, ForwardingStandby
+from harness.protocol.group_offsets import stored_offsets
+from harness.standby.forwarding import KAFKA_SETTINGS, TIMEOUT_S, ForwardingStandby
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(600)]
 

@@ -11,8 +11,8 @@ import pytest
 from harness.clients import load, steady_producers
 from harness.clients.running_clients import LOOPS
 from harness.clients.steady_producers import PARTITIONS, SteadyProducer
-from harness.mirroring.forwarding_standby import KAFKA_SETTINGS, ForwardingStandby
 from harness.packages.package_sources import build_go, javascript_project
+from harness.standby.forwarding import KAFKA_SETTINGS, ForwardingStandby
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.long, pytest.mark.timeout(900),
               pytest.mark.promise_acknowledged_is_kept]

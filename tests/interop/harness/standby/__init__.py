@@ -1,0 +1,1 @@
+"""Clusters that `heliograph standby` operates, and the checks of their failbacks."""
