@@ -38,6 +38,7 @@ def test_first_search_result_has_the_pasted_message(site):
 def test_broken_link_or_hidden_text_fails_the_build(tmp_path, text):
     shutil.copytree(harness.ROOT / "scripts", tmp_path / "scripts")
     (tmp_path / "src/guides").mkdir(parents=True)
+    (tmp_path / "src/additions").mkdir()
     for shared in ("target", "src/additions/console"):
         (tmp_path / shared).symlink_to(harness.ROOT / shared)
     (tmp_path / "src/guides/SUMMARY.md").write_text("- [Page](page.md)\n")
