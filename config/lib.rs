@@ -31,6 +31,7 @@ pub use broker::bounded::GroupTimingSettings;
 pub use broker::chaos::ChaosConfig;
 pub use broker::cleaner::CleanerConfig;
 pub use broker::console::ConsoleConfig;
+pub use broker::console::KEYS as CONSOLE_KEYS;
 pub use broker::consumer_groups::{ConsumerGroupConfig, MigrationPolicy};
 pub use broker::dynamic::{DynamicConfig, describe_broker};
 pub use broker::fetch::{FetchConfig, MirrorFetchConfig};

@@ -26,6 +26,7 @@ set -euo pipefail
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 cd "$root"
 scripts/setup.sh
-cargo build --release --locked ${BENCH_SOAK_JEMALLOC:+--no-default-features --features cli}
+cargo build --release --locked \
+  ${BENCH_SOAK_JEMALLOC:+--no-default-features --features cli,chaos-test,console}
 export HELIOGRAPH_BIN="${CARGO_TARGET_DIR:-$root/target}/release/heliograph"
 exec .venv/bin/python tests/bench/bench.py "$@"

@@ -27,7 +27,15 @@
 //! heliograph = { path = "../heliograph", default-features = false }
 //! ```
 //!
-//! The default feature, `cli`, adds only the command line and the binary.
+//! That compiles only the broker. A test that needs more asks for it with a Cargo feature:
+//!
+//! | Feature    | What it adds                                                                   |
+//! |------------|--------------------------------------------------------------------------------|
+//! | `registry` | the schema registry: [`ClusterBuilder::schema_registry`], and a file's schemas |
+//! | `console`  | the web console at [`Cluster::http_url`]                                       |
+//!
+//! The other default features, `cli`, `standby`, `chaos-test` and `mimalloc`, only change the
+//! binary.
 //!
 //! # Rules for requests
 //!

@@ -10,7 +10,8 @@ use crate::security::secret::Secret;
 
 const READONLY_TOKEN: &str = "console.readonly.token";
 
-pub(super) const KEYS: &[Key] = &[
+/// The settings that only the console reads.
+pub const KEYS: &[Key] = &[
     Key::new(
         "console.token",
         Password,

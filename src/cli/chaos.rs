@@ -25,6 +25,7 @@ use wording::text::printable;
 
 use self::action::Action;
 use self::processes::Processes;
+use crate::additions::chaos_test;
 use crate::logging;
 
 const WATCH_INTERVAL: Duration = Duration::from_millis(500);

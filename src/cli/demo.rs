@@ -11,6 +11,7 @@ mod stage;
 mod story;
 
 use anyhow::{Result, anyhow};
+use embedded::additions::CONSOLE;
 use embedded::directory::{self, DataDirectory};
 use tools::interrupt::Interrupt;
 
@@ -60,6 +61,9 @@ pub struct Arguments {
 
 /// Runs the demo, and fails at the first command or check that fails.
 pub fn run(arguments: &Arguments) -> Result<()> {
+    if arguments.console {
+        CONSOLE.require("--console")?;
+    }
     // The source dies on purpose, so warnings about it would only distract.
     logging::start("error", logging::LogFormat::Text);
     logging::warn_if_unoptimised(logging::LogFormat::Text);

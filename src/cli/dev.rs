@@ -19,6 +19,7 @@ use actors::runtime::crash_point::crash_point;
 use anyhow::{Context, Result, anyhow};
 use client::text::plural;
 use config::{Credentials, HostPort, Properties, Secret};
+use embedded::additions::{REGISTRY, console, registry};
 use embedded::cluster::Cluster;
 use embedded::directory;
 use embedded::file::ClusterFile;
@@ -249,12 +250,12 @@ pub fn run(arguments: &Arguments, started: Instant) -> Result<()> {
     if let Some(dir) = dir {
         slow_disk::adapt(dir, &mut spec.overrides);
     }
-    let registry = match file.schema_registry {
-        true => Some(registry::Options {
-            is_mirrored: mirror.is_some(),
-            ..security.registry_options(&spec.clients, ports::registry(arguments))?
-        }),
-        false => None,
+    let registry = if file.schema_registry {
+        let mut options = registry::options(&security, &spec.clients, ports::registry(arguments))?;
+        options.is_mirrored = mirror.is_some();
+        Some(options)
+    } else {
+        None
     };
     let setup = Setup { file, registry, mirror, warnings };
     let temporary = directory.temporary();
@@ -310,7 +311,7 @@ async fn serve(
         warnings,
         access: ReadyAccess::of(cluster),
         http_token: cluster.http_token().map(str::to_owned),
-        console: Some(console::address(cluster.http_url(), cluster.http_token())),
+        console: console::address(cluster.http_url(), cluster.http_token()),
         ..Ready::of(cluster.nodes.brokers(), started.elapsed())
     };
     // An advertised name is meant for other machines, and may not lead here from this one.
@@ -401,7 +402,14 @@ fn declaration(arguments: &Arguments) -> Result<ClusterFile> {
     let file = arguments.file.as_deref().map(ClusterFile::read).transpose()?;
     let mut file = file.unwrap_or_default();
     file.nodes = arguments.nodes.map(usize::from).or(file.nodes);
-    file.schema_registry |= arguments.schema_registry || arguments.schema_registry_port.is_some();
+    if arguments.schema_registry {
+        REGISTRY.require("--schema-registry")?;
+        file.schema_registry = true;
+    }
+    if arguments.schema_registry_port.is_some() {
+        REGISTRY.require("--schema-registry-port")?;
+        file.schema_registry = true;
+    }
     for argument in &arguments.overrides {
         overrides::apply(argument, &mut file)?;
     }

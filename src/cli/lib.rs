@@ -13,6 +13,7 @@ mod server;
 mod standby;
 mod storage_tool;
 
+mod additions;
 mod container;
 mod headings;
 mod logging;

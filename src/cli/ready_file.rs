@@ -12,6 +12,7 @@ use std::time::Duration;
 use actors::host::Host;
 use actors::request::broker::Broker;
 use anyhow::{Context, Result, bail};
+use embedded::additions::console;
 use embedded::client_files::ClientFiles;
 use embedded::cluster::Cluster;
 use protocol::ids::NodeId;
@@ -104,7 +105,7 @@ impl Ready {
             admin: (!admin.is_empty()).then(|| admin.join(",")),
             cluster_id: cluster_id.unwrap_or_default(),
             http: hosts().find_map(|host| describe(host)?.http),
-            console: console.map(|url| console::address(&url, None)),
+            console: console.and_then(|url| console::address(&url, None)),
             nodes: hosts().filter_map(describe).collect(),
             ready_ms: elapsed.as_millis(),
             mirror_bootstrap: BTreeMap::new(),

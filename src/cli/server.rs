@@ -12,6 +12,7 @@ use actors::process::ProcessHandle;
 use actors::process::server::{Server, check_memory, check_stores};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use config::{BrokerConfig, Properties};
+use embedded::additions::{self, console};
 use storage::disk::Disk;
 use tools::interrupt::Interrupt;
 use tools::say;
@@ -249,6 +250,7 @@ fn read_files(arguments: &Arguments) -> Result<Vec<Arc<BrokerConfig>>> {
                 continue;
             }
         };
+        faults.extend(missing_features(file, &config));
         if arguments.strict {
             let refused = config.check_strict().err();
             faults
@@ -285,6 +287,13 @@ fn read_files(arguments: &Arguments) -> Result<Vec<Arc<BrokerConfig>>> {
         "the console's tokens need a port: set 'http.listener' to host:port"
     );
     Ok(configs.into_iter().map(|(_, config)| Arc::new(config)).collect())
+}
+
+/// A fault for each setting of an addition that was not built.
+fn missing_features(file: &Path, config: &BrokerConfig) -> Vec<String> {
+    let keys = config::CONSOLE_KEYS.iter().filter(|key| config.is_set(key.name));
+    let errors = keys.filter_map(|key| additions::check_setting(key.name).err());
+    errors.map(|error| format!("{}: {error}", file.display())).collect()
 }
 
 /// Checks that two nodes can share a process.

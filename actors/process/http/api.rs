@@ -69,7 +69,8 @@ pub fn routes(chaos: Chaos, console: Option<ConsoleRoutes>, config: &Arc<BrokerC
         .with_state(chaos)
         .merge(of_tests.unwrap_or_default())
         .route_layer(guard(access::check_chaos));
-    let console = console.map(|console| {
+    // A build without the console has none of its routes, and axum refuses to guard nothing.
+    let console = console.filter(|console| console.api.has_routes()).map(|console| {
         let of_viewers = console.viewer_api.route_layer(guard(access::check_viewer));
         console.api.route_layer(guard(access::check_console)).merge(of_viewers)
     });

@@ -12,7 +12,7 @@ use anyhow::{Context, Result, anyhow};
 use client::settings::ClientSettings;
 use client::wait::Wait;
 use config::Properties;
-use console::{ConsoleLink, Siblings};
+use embedded::additions::console::{self, ConsoleLink, Siblings};
 use net::Client;
 use tools::interrupt::Interrupt;
 use tools::progress::with_spinner;
@@ -86,8 +86,8 @@ impl Stage {
         self.consoles.get_or_init(|| {
             let mut links = Vec::new();
             for (name, cluster) in [(A, &self.a), (B, &self.b)] {
-                if let Some(url) = cluster.http_url() {
-                    let url = console::address(&url, None);
+                if let Some(url) = cluster.http_url().and_then(|url| console::address(&url, None))
+                {
                     links.push(ConsoleLink { name: name.to_owned(), url });
                 }
             }

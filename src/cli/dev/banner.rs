@@ -4,6 +4,7 @@
 use std::io::IsTerminal;
 
 use comfy_table::{Attribute, Cell, ContentArrangement, Table, presets};
+use embedded::additions::console;
 use embedded::client_files::ClientFiles;
 use embedded::cluster::Cluster;
 
@@ -14,7 +15,7 @@ pub struct Facts {
     /// What the ready file says too.
     ready: Ready,
     /// The address of the console, and where its token is if that is not in it.
-    console: String,
+    console: Option<String>,
     /// The default replication factor.
     replication: usize,
     /// The data directory, and whether it is temporary.
@@ -39,11 +40,11 @@ impl Facts {
 }
 
 /// Shows a token only on a terminal, because anything else may end up in a log.
-fn console(cluster: &Cluster) -> String {
+fn console(cluster: &Cluster) -> Option<String> {
     let address = |token| console::address(cluster.http_url(), token);
     match cluster.http_token() {
         Some(_) if !std::io::stdout().is_terminal() => {
-            format!("{} (--ready-file has it with its token)", address(None))
+            Some(format!("{} (--ready-file has it with its token)", address(None)?))
         }
         token => address(token),
     }
@@ -55,10 +56,12 @@ pub fn text(facts: &Facts) -> String {
     // One broker is enough to find the others, and its address fits a narrow terminal.
     let broker = facts.ready.bootstrap.split(',').next().unwrap_or_default();
     let login = command_config(facts.client_files.as_ref());
+    let console = facts.console.as_ref();
+    let console = console.map(|url| format!("Console: {url}\n")).unwrap_or_default();
     let registry = facts.ready.schema_registry.as_ref();
     let registry = registry.map(|url| format!("Schema registry: {url}\n")).unwrap_or_default();
     format!(
-        "{}\n\nConsole: {}\n{registry}\nTry:\n  \
+        "{}\n\n{console}{registry}\nTry:\n  \
          {program} kafka-topics --bootstrap-server {broker} \\\n    \
          --create --if-not-exists --topic greetings{login}\n  \
          echo hello | {program} kafka-console-producer \\\n    \
@@ -66,8 +69,7 @@ pub fn text(facts: &Facts) -> String {
          {program} kafka-console-consumer --bootstrap-server {broker} \\\n    \
          --topic greetings --from-beginning --max-messages 1{login}\n  \
          {program} chaos tree\nCtrl-C stops it.\n",
-        table(facts),
-        facts.console
+        table(facts)
     )
 }
 
@@ -139,7 +141,7 @@ mod tests {
                 access: None,
                 http_token: None,
             },
-            console: "http://127.0.0.1:59092/".to_owned(),
+            console: Some("http://127.0.0.1:59092/".to_owned()),
             replication: 2,
             directory: ("/tmp/x".to_owned(), true),
             client_files: None,

@@ -12,6 +12,7 @@ use client::admin::configs::{self, Resource};
 use client::settings::ClientSettings;
 use client::text::plural;
 use config::Properties;
+use embedded::additions::registry;
 use embedded::cluster::Cluster;
 use embedded::file::ClusterFile;
 use mirror::MirroringState;

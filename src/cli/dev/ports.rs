@@ -4,6 +4,7 @@ use std::net::{Ipv4Addr, TcpListener};
 
 use anyhow::{Result, bail, ensure};
 use client::text::plural;
+use embedded::additions::CONSOLE;
 
 use super::Arguments;
 
@@ -23,7 +24,8 @@ pub fn http(arguments: &Arguments, nodes: usize) -> u16 {
     }
     let is_taken = |port: &u16| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_err();
     let Some(taken) = (HTTP_DEFAULT..).take(nodes).find(is_taken) else { return HTTP_DEFAULT };
-    tracing::warn!("port {taken} is in use, so the console gets a free port: see --http-port");
+    let service = if CONSOLE.is_built { "the console" } else { "the chaos API" };
+    tracing::warn!("port {taken} is in use, so {service} gets a free port: see --http-port");
     0
 }
 

@@ -8,6 +8,7 @@ use actors::process::dev::{ClientAccess, DevSpec, World};
 use config::{Credentials, Properties, Secret};
 use protocol::ids::NodeId;
 
+use crate::additions::{REGISTRY, registry};
 use crate::cluster::{self, Cluster};
 use crate::error::{Error, Result};
 use crate::file::{self, ClusterFile};
@@ -65,7 +66,8 @@ impl ClusterBuilder {
     }
 
     /// Whether to run a schema registry on a free port, even if the [`file`](Self::file) needs
-    /// none; see [`Cluster::schema_registry`].
+    /// none; see [`Cluster::schema_registry`]. Without the Cargo feature `registry`, the start
+    /// then fails.
     pub fn schema_registry(self, enabled: bool) -> Self {
         ClusterBuilder { schema_registry: enabled, ..self }
     }
@@ -180,7 +182,7 @@ impl ClusterBuilder {
             let prepared = file.prepare(&mut spec, (self.dir.as_deref(), "test"), strict);
             let (directory, security, mut warnings) = prepared.map_err(Error::start)?;
             let registry =
-                file.schema_registry.then(|| security.registry_options(&spec.clients, 0));
+                file.schema_registry.then(|| registry::options(&security, &spec.clients, 0));
             let registry = registry.transpose().map_err(Error::start)?;
             let runtime = cluster::main_runtime().map_err(Error::start)?;
             let cluster = Cluster::launch(runtime, directory, &spec, security)?;
@@ -213,7 +215,10 @@ impl ClusterBuilder {
     fn declaration(&self) -> Result<ClusterFile> {
         let mut file = self.file.clone().transpose().map_err(Error::start)?.unwrap_or_default();
         file.nodes = self.nodes.or(file.nodes);
-        file.schema_registry |= self.schema_registry;
+        if self.schema_registry {
+            REGISTRY.require("ClusterBuilder::schema_registry").map_err(Error::start)?;
+            file.schema_registry = true;
+        }
         for ((node, key), value) in self.settings.clone() {
             file.set(node, key, value);
         }

@@ -10,9 +10,10 @@ use actors::process::dev::{DevCluster, DevSpec};
 use anyhow::Context;
 use chaos_api::NodeState;
 use protocol::ids::NodeId;
-use registry::Registry;
 use tokio::runtime::{Handle, Runtime};
 
+use crate::additions::console;
+use crate::additions::registry::{self, Registry};
 use crate::admin::{self, AdminClient};
 use crate::builder::ClusterBuilder;
 use crate::client_files::ClientFiles;
@@ -64,8 +65,8 @@ impl Cluster {
         &self.bootstrap
     }
 
-    /// The base URL of the HTTP API, for `heliograph chaos --http`. It also serves the console,
-    /// and the first node's `/metrics`.
+    /// The base URL of the HTTP API, for `heliograph chaos --http`. It also serves the first
+    /// node's `/metrics`, and with the Cargo feature `console` the console.
     pub fn http_url(&self) -> &str {
         &self.http_url
     }
@@ -168,8 +169,8 @@ impl Cluster {
         let brokers: Vec<_> = self.nodes.brokers().values().cloned().collect();
         actors::node::readiness::wait_for_partitions(&brokers).await;
         if let Some(options) = registry {
-            let started = Box::pin(Registry::start(&self.nodes.chaos(), options)).await;
-            let started = started.map_err(|error| Error::Start(error.message))?;
+            let started = Box::pin(registry::start(&self.nodes.chaos(), options)).await;
+            let started = started.map_err(Error::start)?;
             self.registry.get_or_init(|| started);
         }
         Ok(())

@@ -3,9 +3,9 @@
 
 mod differences;
 mod ledger;
-mod registration;
 mod seeding;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -14,14 +14,13 @@ use actors::process::chaos::{Chaos, InitialState};
 use chaos_api::ErrorKind;
 use futures_util::future::BoxFuture;
 use protocol::messages::create_topics_request::CreatableTopic;
-use registry::Registry;
 use tokio::task::spawn_blocking;
 
 use self::ledger::Ledger;
-use self::registration::{Registration, register};
+use crate::additions::registry::{self, Registry, Subject};
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
-use crate::file::{ClusterFile, DeclaredTopic, Sources, Subject};
+use crate::file::{ClusterFile, DeclaredTopic, Sources};
 use crate::topics;
 
 /// In a kept directory, this file says which records have been seeded.
@@ -112,11 +111,11 @@ impl Contents {
             Box::pin(Ledger::settle(client, self.ledger.as_deref())).await?;
             return Ok(Vec::new());
         }
-        let Registration { versions, mut differences } = match &self.registry {
-            Some(registry) => Box::pin(register(registry, &self.subjects)).await?,
-            None => Registration::default(),
+        let (schema_ids, mut differences) = match &self.registry {
+            Some(registry) => Box::pin(registry::register(registry, &self.subjects)).await?,
+            None => (BTreeMap::new(), Vec::new()),
         };
-        let seeding = seeding::seed(client, &self.topics, &versions, self.ledger.as_deref());
+        let seeding = seeding::seed(client, &self.topics, &schema_ids, self.ledger.as_deref());
         differences.extend(Box::pin(seeding).await?);
         Ok(differences)
     }
@@ -125,8 +124,7 @@ impl Contents {
         // A client must neither find its subject missing, nor register its version first.
         let mut _hold = None;
         if let Some(registry) = &self.registry {
-            _hold = Some(registry.hold_clients().await);
-            registry.change(|state| Ok(state.decide_reset())).await?;
+            _hold = Some(registry::reset(registry).await?);
         }
         let differences = self.add_schemas_and_records(&TestClient::new(chaos.cluster())).await?;
         anyhow::ensure!(differences.is_empty(), "{}", differences.join("; "));

@@ -6,7 +6,6 @@ mod place;
 mod records;
 mod retention;
 mod start;
-mod subjects;
 #[cfg(test)]
 mod tests;
 mod yaml;
@@ -20,12 +19,11 @@ use protocol::ids::NodeId;
 
 pub(crate) use self::place::Sources;
 pub use self::place::{Error, Place};
-pub(crate) use self::records::Part;
-pub use self::records::SeedRecord;
+pub(crate) use self::records::{Part, Schemas};
+pub use self::records::{SeedRecord, TopicSchema};
 pub(crate) use self::retention::may_delete_records;
-pub(crate) use self::subjects::Subject;
-pub use self::subjects::TopicSchema;
 pub use self::yaml::{Entry, Node};
+use crate::additions::registry::{self, Subject};
 use crate::security::SecurityOptions;
 use crate::topics::NewTopic;
 
@@ -100,14 +98,10 @@ impl ClusterFile {
             file.read_settings(Some(NodeId(id)), node.value.entries(SETTINGS)?)?;
         }
         let topics = root.entries_of("topics", "a map such as 'orders: {partitions: 6}'")?;
-        file.subjects = read_subjects(&root, topics)?;
+        let (subjects, schemas) = registry::read_subjects(&root, topics)?;
         let is_enabled = root.parsed("schema_registry", "true or false")?;
-        if let (Some(false), Some(subject)) = (is_enabled, file.subjects.first()) {
-            return Err(subject.place.error("expected no schema with 'schema_registry: false'"));
-        }
-        file.schema_registry = is_enabled.unwrap_or(!file.subjects.is_empty());
-        subjects::add_imports(&mut file.subjects)?;
-        let schemas = subjects::check(&mut file.subjects)?;
+        file.schema_registry = is_enabled.unwrap_or(!subjects.is_empty());
+        file.subjects = subjects;
         for topic in topics {
             file.topics.push(read_topic(topic, &schemas)?);
         }
@@ -191,24 +185,9 @@ fn read_security(root: &Node) -> Result<SecurityOptions, Error> {
     Ok(security)
 }
 
-fn read_subjects(root: &Node, topics: &[Entry]) -> Result<Vec<Subject>, Error> {
-    let mut subjects = Vec::new();
-    for entry in root.entries_of("schemas", "a map of SUBJECT: SCHEMA")? {
-        subjects.push(Subject::read(entry.key.clone(), &entry.value)?);
-    }
-    for topic in topics {
-        for part in ["key", "value"] {
-            if let Some(schema) = topic.value.get(&format!("{part}_schema")) {
-                subjects.push(Subject::read(format!("{}-{part}", topic.key), schema)?);
-            }
-        }
-    }
-    Ok(subjects)
-}
-
 fn read_topic(
     Entry { key: name, place, value: node }: &Entry,
-    schemas: &BTreeMap<String, TopicSchema>,
+    schemas: &Schemas,
 ) -> Result<DeclaredTopic, Error> {
     node.check_keys(&TOPIC_KEYS)?;
     let mut topic = NewTopic {

@@ -4,6 +4,7 @@
 // The `heliograph` crate exports these types to users.
 #![deny(clippy::missing_errors_doc)]
 
+pub mod additions;
 pub mod admin;
 pub mod builder;
 pub mod client_files;

@@ -40,8 +40,8 @@ pub struct SecurityOptions {
 /// What was generated for a cluster; by default nothing.
 #[derive(Debug, Default)]
 pub struct Security {
-    protocol: SecurityProtocol,
-    users: Vec<Credentials>,
+    pub(crate) protocol: SecurityProtocol,
+    pub(crate) users: Vec<Credentials>,
     /// Those of an earlier run that are no longer declared.
     former_users: Vec<String>,
     directory: PathBuf,
@@ -186,27 +186,6 @@ impl Security {
         Ok(())
     }
 
-    /// The options of a schema registry that is reached and secured like the nodes.
-    ///
-    /// # Errors
-    /// The machine's name is needed, and unknown.
-    pub fn registry_options(
-        &self,
-        clients: &ClientAccess,
-        port: u16,
-    ) -> Result<registry::Options> {
-        let by_default = if clients.containers.is_some() { "" } else { "localhost" };
-        Ok(registry::Options {
-            listen: clients.listen.as_deref().unwrap_or(by_default).to_owned(),
-            advertise: clients.advertise.clone().map_or_else(|| bound_host(clients), Ok)?,
-            port,
-            tls: self.protocol.has_tls(),
-            users: self.users.clone(),
-            other_hosts: hosts(clients)?,
-            is_mirrored: false,
-        })
-    }
-
     /// How this process connects as a client: as the first user.
     pub fn of_own_client(&self) -> SourceSecurity {
         let store = |path: &PathBuf| Store::File {
@@ -300,7 +279,7 @@ fn authority(key_file: &Path) -> Result<CertificateAuthority> {
 }
 
 /// Every name under which clients may know the nodes.
-fn hosts(clients: &ClientAccess) -> Result<Vec<String>> {
+pub(crate) fn hosts(clients: &ClientAccess) -> Result<Vec<String>> {
     let mut hosts = BTreeSet::from(["localhost", "127.0.0.1", "::1"].map(str::to_owned));
     hosts.extend(clients.advertise.clone());
     hosts.extend(clients.containers.clone().map(|address| address.host));
@@ -309,7 +288,7 @@ fn hosts(clients: &ClientAccess) -> Result<Vec<String>> {
 }
 
 /// A name of the address that the listeners for clients bind.
-fn bound_host(clients: &ClientAccess) -> Result<String> {
+pub(crate) fn bound_host(clients: &ClientAccess) -> Result<String> {
     match &clients.listen {
         Some(host) if HostPort::new(host, 0).is_wildcard() => Ok(net::host_name_blocking()?),
         Some(host) => Ok(host.clone()),

@@ -11,6 +11,7 @@ use client::admin::Admin;
 use client::settings::ClientSettings;
 use client::text::plural;
 use client::wait::Wait;
+use embedded::additions::registry;
 use embedded::cluster::Cluster;
 use tools::progress::with_spinner;
 
@@ -153,7 +154,7 @@ impl Rehearsal<'_> {
         self.subject.execute(source, Command::Crash { node: NodeRef::All }).await?;
         self.run(&["failover"]).await?;
         if source.registry().is_some() {
-            let registry = self.standby.security.registry_options(&Default::default(), 0)?;
+            let registry = registry::options(&self.standby.security, &Default::default(), 0)?;
             Box::pin(self.standby.wait_until_ready(Some(registry))).await?;
         }
         Ok(())

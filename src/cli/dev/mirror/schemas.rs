@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use config::StartPosition;
+use embedded::additions::registry::TOPIC;
 use embedded::cluster::Cluster;
 use mirror::MirroringState;
 use operations::admin::{MirrorAdmin, NOT_COMPARABLE_NOW};
@@ -11,7 +12,6 @@ use operations::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
 use operations::rows::{PartitionRow, Retries};
 use operations::start::{self, Verdict};
 use protocol::error_code::ErrorCode;
-use registry::TOPIC;
 use tokio::time::Instant;
 
 use super::{MIRROR, RETRY_PAUSE, pause_before_retry, started_and_absent, wait_for_topics};

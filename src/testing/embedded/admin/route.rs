@@ -16,6 +16,7 @@ use utoipa::{OpenApi, ToSchema};
 
 use super::AdminClient;
 use super::command::{AdminCommand, AdminReport};
+use crate::additions::console;
 use crate::error::Error;
 
 #[derive(OpenApi)]

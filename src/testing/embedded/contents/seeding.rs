@@ -12,7 +12,6 @@ use client::text::plural;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use protocol::ids::{Offset, TimestampMs, TopicPartition};
 use protocol::record::Record;
-use registry::Version;
 
 use super::ledger::{Ledger, PendingWrite};
 use crate::file::{DeclaredTopic, Part, SeedRecord};
@@ -27,12 +26,12 @@ type Writes = BTreeMap<TopicPartition, (Vec<Record>, Vec<u64>)>;
 pub async fn seed(
     client: &TestClient,
     topics: &[DeclaredTopic],
-    registered: &BTreeMap<String, Version>,
+    schema_ids: &BTreeMap<String, i32>,
     ledger_path: Option<&Path>,
 ) -> Result<Vec<String>> {
     let mut ledger = Ledger::load(ledger_path).await?;
     ledger.recover(client).await?;
-    let (writes, warnings) = plan(&*client.image()?, topics, registered, &mut ledger)?;
+    let (writes, warnings) = plan(&*client.image()?, topics, schema_ids, &mut ledger)?;
     if !writes.is_empty() {
         let producer = client.new_producer().await?;
         for (at, (_, fingerprints)) in &writes {
@@ -60,7 +59,7 @@ pub async fn seed(
 fn plan(
     image: &raft::MetadataImage,
     topics: &[DeclaredTopic],
-    registered: &BTreeMap<String, Version>,
+    schema_ids: &BTreeMap<String, i32>,
     ledger: &mut Ledger,
 ) -> Result<(Writes, Vec<String>)> {
     let (mut writes, mut warnings) = (Writes::new(), Vec::new());
@@ -93,7 +92,7 @@ fn plan(
         }
         let mut subjects =
             new.iter().flat_map(|(seed, _)| seed.parts()).flat_map(|part| &part.subject);
-        if subjects.any(|subject| !registered.contains_key(subject)) {
+        if subjects.any(|subject| !schema_ids.contains_key(subject)) {
             let (records, why) = (plural(new.len(), "record"), "its schema was not registered");
             warnings.push(format!("topic {name} lacks {records} of the file, because {why}"));
             continue;
@@ -105,7 +104,7 @@ fn plan(
                     "expected a 'partition' below {count}, or more 'partitions' for topic {name}"
                 )));
             }
-            let record = record(seed, registered);
+            let record = record(seed, schema_ids);
             let by_key = |key| partition_of_key(key, count);
             let index = seed.partition.map(usize::from).or(record.key.as_deref().map(by_key));
             let partition = TopicPartition::new(name, index.unwrap_or(0).try_into()?);
@@ -140,11 +139,11 @@ fn compare<'a>(declared: &'a [SeedRecord], seeded: &[u64]) -> (Vec<(&'a SeedReco
     (new, unmatched.values().sum())
 }
 
-fn record(seed: &SeedRecord, registered: &BTreeMap<String, Version>) -> Record {
+fn record(seed: &SeedRecord, schema_ids: &BTreeMap<String, i32>) -> Record {
     // The id takes the four bytes that follow the magic byte.
     let with_id = |Part { bytes, subject }: &Part| match subject {
         Some(subject) => {
-            [&bytes[..1], &registered[subject].id.to_be_bytes(), &bytes[5..]].concat().into()
+            [&bytes[..1], &schema_ids[subject].to_be_bytes(), &bytes[5..]].concat().into()
         }
         None => bytes.clone(),
     };

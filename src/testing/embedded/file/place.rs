@@ -28,7 +28,7 @@ impl Place {
         Place { file: file.into(), line: 1 }
     }
 
-    pub(super) fn at_line(&self, line: usize) -> Place {
+    pub(crate) fn at_line(&self, line: usize) -> Place {
         Place { file: Arc::clone(&self.file), line }
     }
 
@@ -37,7 +37,7 @@ impl Place {
     }
 
     /// Reads a file that is named here, relative to this file. Returns its start and its text.
-    pub(super) fn read(&self, name: &str) -> Result<(Place, String), Error> {
+    pub(crate) fn read(&self, name: &str) -> Result<(Place, String), Error> {
         let path = self.file.parent().map_or_else(|| PathBuf::from(name), |dir| dir.join(name));
         let text = read_text(&path).map_err(|error| self.error(error))?;
         Ok((Place::start_of(&path), text))
@@ -45,7 +45,7 @@ impl Place {
 
     /// Reads a file that `importer` imports. It is beside `importer`, or in one of the directories
     /// on the path from this file to `importer`.
-    pub(super) fn read_import(
+    pub(crate) fn read_import(
         &self,
         importer: &Place,
         name: &str,

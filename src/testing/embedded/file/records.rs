@@ -1,6 +1,7 @@
 //! The seed records of a topic, which are written as JSON, inline or in files.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use actors::runtime::clock::Clock;
 use anyhow::{Context, bail, ensure};
@@ -8,12 +9,13 @@ use bytes::Bytes;
 use config::StartPosition;
 use protocol::record::RecordHeader;
 use ring::digest::{SHA256, digest};
+use schemas::Schema;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use super::place::{Error, Place};
-use super::subjects::TopicSchema;
 use super::yaml::Node;
+use crate::additions::REGISTRY;
 
 const KEYS: [&str; 4] = ["key", "value", "headers", "partition"];
 const EXTRA_KEYS: [&str; 5] =
@@ -24,7 +26,16 @@ const EXPECTED_TIME: &str = "expected milliseconds since 1970, a time such as \
 
 type Members<'a> = BTreeMap<String, &'a RawValue>;
 /// The schemas of the file, by subject.
-type Schemas = BTreeMap<String, TopicSchema>;
+pub(crate) type Schemas = BTreeMap<String, TopicSchema>;
+
+/// The schema of a topic's keys or values.
+#[derive(Debug, Clone)]
+pub struct TopicSchema {
+    pub subject: String,
+    /// The Protobuf message of the records; by default the schema's first.
+    pub message: Option<String>,
+    pub schema: Arc<Schema>,
+}
 
 /// A record that a topic starts with.
 #[derive(Debug, Clone)]
@@ -142,6 +153,7 @@ fn encode_part(
     }
     let schema = schemas.get(&chosen_subject.clone().unwrap_or_else(|| format!("{topic}-{name}")));
     if let (Some(subject), None) = (chosen_subject, schema) {
+        REGISTRY.require(&format!("'{name}_subject'"))?;
         bail!("expected the subject '{subject}' under 'schemas'");
     }
     let (value, bytes) = encode(members.get(name).map_or("null", |raw| raw.get()), schema)?;

@@ -12,6 +12,7 @@ use config::Fault;
 use protocol::ids::NodeId;
 
 use super::{ClusterFile, DeclaredTopic, Error, SeedRecord};
+use crate::additions::{self, registry};
 use crate::builder::{NODES_DEFAULT, PER_NODE};
 use crate::directory::DataDirectory;
 use crate::security::Security;
@@ -185,6 +186,9 @@ fn misplaced(spec: &DevSpec, node: Option<NodeId>, key: &str) -> Option<String> 
     if let Some(variable) = key.strip_prefix("KAFKA_") {
         let name = variable.to_lowercase().replace('_', ".");
         return Some(format!("'{key}' is a container's variable: write it as {name}"));
+    }
+    if let Err(not_built) = additions::check_setting(key) {
+        return Some(not_built.to_string());
     }
     if PER_NODE.contains(&key) {
         return Some(format!(

@@ -3,13 +3,11 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::Arc;
 
 use registry::{Decision, NewSchema, Reference, State, Version};
 use schemas::{Format, Schema, protobuf_imports};
 
-use super::place::{Error, Place};
-use super::yaml::Node;
+use crate::file::{Entry, Error, Node, Place, Schemas, TopicSchema};
 
 const KEYS: [&str; 7] =
     ["file", "text", "type", "references", "message", "compatibility", "normalize"];
@@ -24,24 +22,15 @@ pub(crate) struct Subject {
     format: Format,
     text: String,
     /// The start of the schema's own file, if it has one.
-    pub(super) source: Option<Place>,
+    pub source: Option<Place>,
     /// The subject for each name that the schema refers to.
     references: Vec<(String, String)>,
     message: Option<String>,
 }
 
-/// The schema of a topic's keys or values.
-#[derive(Debug, Clone)]
-pub struct TopicSchema {
-    pub subject: String,
-    /// The Protobuf message of the records; by default the schema's first.
-    pub message: Option<String>,
-    pub schema: Arc<Schema>,
-}
-
 impl Subject {
     /// Reads a file name, or a map with the [`KEYS`].
-    pub(super) fn read(name: String, node: &Node) -> Result<Subject, Error> {
+    fn read(name: String, node: &Node) -> Result<Subject, Error> {
         if !node.is_scalar() {
             node.check_keys(&KEYS)?;
         }
@@ -121,6 +110,37 @@ impl Subject {
     }
 }
 
+/// Reads and checks the schemas of a file, with those of its `topics`. Each subject comes after
+/// those that it refers to.
+pub(crate) fn read_subjects(
+    root: &Node,
+    topics: &[Entry],
+) -> Result<(Vec<Subject>, Schemas), Error> {
+    let mut subjects = declared_subjects(root, topics)?;
+    let is_enabled = root.parsed("schema_registry", "true or false")?;
+    if let (Some(false), Some(subject)) = (is_enabled, subjects.first()) {
+        return Err(subject.place.error("expected no schema with 'schema_registry: false'"));
+    }
+    add_imports(&mut subjects)?;
+    let schemas = check(&mut subjects)?;
+    Ok((subjects, schemas))
+}
+
+fn declared_subjects(root: &Node, topics: &[Entry]) -> Result<Vec<Subject>, Error> {
+    let mut subjects = Vec::new();
+    for entry in root.entries_of("schemas", "a map of SUBJECT: SCHEMA")? {
+        subjects.push(Subject::read(entry.key.clone(), &entry.value)?);
+    }
+    for topic in topics {
+        for part in ["key", "value"] {
+            if let Some(schema) = topic.value.get(&format!("{part}_schema")) {
+                subjects.push(Subject::read(format!("{}-{part}", topic.key), schema)?);
+            }
+        }
+    }
+    Ok(subjects)
+}
+
 fn format_of(path: &str) -> Option<Format> {
     match Path::new(path).extension()?.to_str()? {
         "avsc" => Some(Format::Avro),
@@ -132,7 +152,7 @@ fn format_of(path: &str) -> Option<Format> {
 
 /// Adds a subject for each file that a Protobuf schema imports, directly or not. As with
 /// Confluent's serializers, the import's path is its name. What the file declares comes first.
-pub(super) fn add_imports(subjects: &mut Vec<Subject>) -> Result<(), Error> {
+fn add_imports(subjects: &mut Vec<Subject>) -> Result<(), Error> {
     let (declared, mut next) = (subjects.len(), 0);
     while let Some(importer) = subjects.get(next).cloned() {
         let Subject { place, source, references, .. } = &importer;
@@ -174,7 +194,7 @@ pub(super) fn add_imports(subjects: &mut Vec<Subject>) -> Result<(), Error> {
 }
 
 /// Parses the schemas, and moves each subject behind those that it refers to.
-pub(super) fn check(subjects: &mut [Subject]) -> Result<BTreeMap<String, TopicSchema>, Error> {
+fn check(subjects: &mut [Subject]) -> Result<Schemas, Error> {
     let (mut state, mut registered) = (State::default(), BTreeMap::new());
     let mut parsed = BTreeMap::new();
     for done in 0..subjects.len() {

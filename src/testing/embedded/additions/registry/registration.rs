@@ -4,24 +4,21 @@ use std::collections::BTreeMap;
 
 use registry::{Error, NewSchema, Registry, State, Version};
 
-use crate::file::Subject;
+use super::subjects::Subject;
 
 /// The HTTP status for an incompatible schema.
 const CONFLICT: u16 = 409;
 /// From this HTTP status on, the fault is not the schema's.
 const SERVER_ERROR: u16 = 500;
 
-/// The outcome for all subjects of a file.
-#[derive(Debug, Default)]
-pub struct Registration {
-    /// By subject. Those that were refused are missing.
-    pub versions: BTreeMap<String, Version>,
-    /// A sentence for each difference that remains.
-    pub differences: Vec<String>,
-}
-
-pub async fn register(registry: &Registry, subjects: &[Subject]) -> Result<Registration, Error> {
-    let Registration { mut versions, mut differences } = Registration::default();
+/// Returns the id of the schema of each subject that was not refused, and a sentence for each
+/// difference that remains.
+pub async fn register(
+    registry: &Registry,
+    subjects: &[Subject],
+) -> Result<(BTreeMap<String, i32>, Vec<String>), Error> {
+    let mut versions = BTreeMap::new();
+    let mut differences = Vec::new();
     for subject @ Subject { name, place, .. } in subjects {
         let why = match subject.new_schema(&versions) {
             Err(missing) => format!("it refers to '{missing}'"),
@@ -44,7 +41,8 @@ pub async fn register(registry: &Registry, subjects: &[Subject]) -> Result<Regis
         for subject in &subjects {
             differences.extend(leftovers(state, subject, versions.get(&subject.name)));
         }
-        Ok(Registration { versions, differences })
+        let ids = versions.into_iter().map(|(subject, version)| (subject, version.id));
+        Ok((ids.collect(), differences))
     };
     registry.read(compare).await
 }
