@@ -17,7 +17,7 @@ mod pattern_work;
 mod periodic_elections;
 pub(crate) mod requests;
 mod sessions;
-mod staging_leases;
+mod standby;
 mod superseded;
 mod survivors;
 mod transport;

@@ -11,11 +11,9 @@ pub mod directory;
 pub mod drains;
 pub(crate) mod faults;
 pub(crate) mod fetcher_number;
-pub(crate) mod forwarded_ids;
 pub mod kafka_release;
 pub(crate) mod leader_client;
 pub(crate) mod leader_offsets;
-pub(crate) mod offset_owners;
 pub mod peers;
 pub(crate) mod ports;
 pub(crate) mod reachability;
@@ -24,6 +22,7 @@ pub(crate) mod replica_reports;
 pub(crate) mod replication_throttle;
 pub(crate) mod security;
 pub(crate) mod settings;
+pub(crate) mod standby;
 mod supervisors;
 
 use std::collections::BTreeMap;
@@ -130,8 +129,8 @@ pub struct Host {
     /// The topics that are being drained.
     pub drains: drains::Drains,
     /// Which transactional ids are forwarded.
-    pub(crate) forwarded_ids: forwarded_ids::ForwardedIds,
-    pub(crate) offset_owners: offset_owners::OffsetOwners,
+    pub(crate) forwarded_ids: standby::forwarded_ids::ForwardedIds,
+    pub(crate) offset_owners: standby::offset_owners::OffsetOwners,
     /// Limits what its leaders send to throttled followers.
     pub leader_rate: ThrottledRate,
     /// Limits what its throttled followers fetch.
@@ -211,7 +210,7 @@ impl Host {
             identity: parts.identity,
             config: parts.config,
             clock: parts.clock,
-            offset_owners: offset_owners::OffsetOwners::new(parts.entropy.next_u64()),
+            offset_owners: standby::offset_owners::OffsetOwners::new(parts.entropy.next_u64()),
             entropy: parts.entropy,
             runtimes: parts.runtimes,
             stopped: CancellationToken::new(),
@@ -221,7 +220,7 @@ impl Host {
             memory: parts.memory,
             mirror_permits: MirrorPermits::new(parts.memory),
             drains: drains::Drains::default(),
-            forwarded_ids: forwarded_ids::ForwardedIds::default(),
+            forwarded_ids: standby::forwarded_ids::ForwardedIds::default(),
             leader_rate: ThrottledRate::new(settings.broker().leader_throttled_rate),
             follower_rate: ThrottledRate::new(settings.broker().follower_throttled_rate),
             client_connections: net::AcceptLimits::new(settings.broker().max_connections),

@@ -16,16 +16,15 @@ pub(crate) mod pending;
 pub(crate) mod reads;
 pub(crate) mod repair;
 pub(crate) mod same_epochs;
-pub(crate) mod staging;
 pub(crate) mod waiters;
 
 mod append;
 mod damage;
 mod follower;
-mod forwarding;
 mod leader;
 mod roles;
 mod set_aside_backoff;
+pub(crate) mod standby;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,11 +43,11 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 pub use self::follower_session::FollowerSession;
-use self::forwarding::ForwardingRunner;
-pub use self::forwarding::caller::{Caller, ConnectionWrites};
 use self::mirror::services::MirrorServices;
 use self::mirror::{MirrorInput, MirrorRunner};
 use self::set_aside_backoff::SetAsideBackoff;
+use self::standby::forwarding::ForwardingRunner;
+pub use self::standby::forwarding::caller::{Caller, ConnectionWrites};
 use crate::error::Error;
 use crate::host::Host;
 use crate::limits::admission::AppendPermit;

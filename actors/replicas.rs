@@ -9,7 +9,7 @@ mod replica_fetcher;
 mod follower_throttle;
 mod leader_log;
 mod repair;
-mod staging;
+mod standby;
 mod strays;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,8 +24,8 @@ use crate::host::Host;
 use crate::host::fetcher_number::FetcherNumber;
 use crate::limits::sizes;
 use crate::partition::isr_change::IsrChanges;
-use crate::partition::mirror::lost_tail::{self, LostTail};
 use crate::partition::mirror::services::MirrorServices;
+use crate::partition::standby::lost_tail::{self, LostTail};
 use crate::partition::waiters::Waiters;
 use crate::partition::{Partition, PartitionArgs, PartitionHandle, PartitionShared};
 use crate::replicas::isr_changes::SharedQueue;
@@ -258,7 +258,7 @@ impl ReplicasState {
             self.partitions.remove(&id);
             // The topic was deleted while this actor was down.
             if !shared.is_current(&image)
-                && !staging::is_left_to_swap(&image, &shared.log_id(), self.host.node_id())
+                && !standby::is_left_to_swap(&image, &shared.log_id(), self.host.node_id())
                 && let Ok(log_dir) = self.host.log_dir()
             {
                 delete_log(&log_dir, shared.log_id());
@@ -461,7 +461,7 @@ impl ReplicasState {
         self.isr_changes.forget(id);
         self.host.replica_reports.forget(id);
         self.has_removed_replicas = true;
-        if staging::is_left_to_swap(image, &shared.log_id(), self.host.node_id()) {
+        if standby::is_left_to_swap(image, &shared.log_id(), self.host.node_id()) {
             return;
         }
         // If a takeover has failed, the log still has the incarnation from before the swap.

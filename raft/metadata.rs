@@ -22,6 +22,7 @@ pub(crate) mod quotas;
 pub(crate) mod rebuild;
 pub(crate) mod records;
 pub(crate) mod scram;
+pub(crate) mod standby;
 pub(crate) mod topics;
 pub(crate) mod working_image;
 

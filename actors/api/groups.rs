@@ -34,7 +34,7 @@ use super::{batching, merging};
 use crate::coordinators::locate;
 use crate::error::{ActorRefusal, Error};
 use crate::host::Host;
-use crate::host::offset_owners::STALLED_STATE;
+use crate::host::standby::offset_owners::STALLED_STATE;
 use crate::mirrors::forwarding::offsets::changelogs;
 use crate::request::context::RequestContext;
 

@@ -22,7 +22,7 @@ use super::mutation_quotas::MutationQuotas;
 use super::pattern_work::PatternWork;
 use super::periodic_elections::PeriodicElections;
 use super::sessions::Sessions;
-use super::staging_leases::StagingLeases;
+use super::standby::staging_leases::StagingLeases;
 use super::survivors::Survivors;
 use crate::error::{ActorRefusal, Error};
 use crate::host::Host;

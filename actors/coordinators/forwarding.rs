@@ -23,7 +23,7 @@ use raft::{MetadataImage, PartitionImage};
 use tokio::time::timeout;
 
 use crate::host::{Host, leader_client};
-use crate::partition::mirror::transactions::Action;
+use crate::partition::standby::transactions::Action;
 use crate::runtime::retries::Retries;
 
 /// How long a step may take that the client can repeat. Its handler waits a little longer.

@@ -8,8 +8,8 @@ mod groups;
 mod mirrors;
 mod node;
 mod process;
-mod protection;
 mod shares;
+mod standby;
 mod topics;
 
 use std::sync::Arc;
@@ -41,10 +41,10 @@ pub async fn text(
     disk::collect(&broker.host, &mut families).await;
     let ((), states, groups) = tokio::join!(
         mirrors::collect(broker, &mut families),
-        protection::collect(broker),
+        standby::collect(broker),
         groups::collect(broker)
     );
-    states.iter().for_each(|(mirror, state)| protection::add(&mut families, mirror, state));
+    states.iter().for_each(|(mirror, state)| standby::add(&mut families, mirror, state));
     let memory = broker.host.memory;
     let text = run_blocking(move || {
         process::collect(memory, &mut families);

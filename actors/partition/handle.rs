@@ -24,9 +24,9 @@ use super::follower_ranges::FollowerRanges;
 use super::isr_change::IsrUnchanged;
 use super::mirror::MirrorInput;
 use super::mirror::copy_limit::CopyLimit;
-use super::mirror::lost_tail::LostTail;
 use super::mirror::stop_report::StopReport;
 use super::mirror::totals::MirrorTotals;
+use super::standby::lost_tail::LostTail;
 use super::waiters::Waiters;
 use super::{
     AppendRequest, AppendResult, Deletion, Divergence, FollowerPosition, PartitionMsg,

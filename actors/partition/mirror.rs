@@ -3,14 +3,12 @@
 //! happens; `mirror/effects.rs` carries out the effects.
 
 pub(crate) mod copy_limit;
-pub(crate) mod lost_tail;
 pub(crate) mod own_log;
 pub(crate) mod preview;
 pub(crate) mod removal;
 pub(crate) mod services;
 pub(crate) mod stop_report;
 pub(crate) mod totals;
-pub(crate) mod transactions;
 
 mod awaited;
 mod demands;
@@ -168,7 +166,7 @@ pub struct MirrorReport {
 pub struct MirrorRunner {
     host: Arc<Host>,
     services: Arc<dyn MirrorServices>,
-    shared: Arc<PartitionShared>,
+    pub(super) shared: Arc<PartitionShared>,
     lease: Lease,
     partition: ActorRef<PartitionMsg>,
     /// The source's partition that this one copies.
@@ -179,7 +177,7 @@ pub struct MirrorRunner {
     incarnation: MirrorIncarnation,
     machine: PartitionMirror,
     leader_epoch: LeaderEpoch,
-    desired: DesiredState,
+    pub(super) desired: DesiredState,
     record: ControllerRecord,
     backfill_phase: Option<BackfillPhase>,
     awaited: AwaitedConditions,
@@ -193,7 +191,7 @@ pub struct MirrorRunner {
     /// When this leader began to stop mirroring.
     stopping_since: Option<TimestampMs>,
     /// See [`MirrorReport::failure`].
-    failure: Option<Problem>,
+    pub(super) failure: Option<Problem>,
     /// See [`MirrorReport::offsets_at_stop`].
     offsets_at_stop: Option<Range<Offset>>,
     /// Keeps the report alive that `shared` refers to.

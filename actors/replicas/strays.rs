@@ -5,7 +5,7 @@ use protocol::ids::{TimestampMs, TopicId, TopicIdPartition};
 use raft::MetadataImage;
 use storage::{LogDir, LogId};
 
-use super::{ReplicasState, delete_log, staging};
+use super::{ReplicasState, delete_log, standby};
 
 impl ReplicasState {
     /// Sets aside the logs found at startup that belong to no replica. Most likely their topics
@@ -28,7 +28,7 @@ impl ReplicasState {
                 delete_log(&log_dir, LogId { topic, topic_id, partition, incarnation });
             }
         }
-        for log in log_dir.found().iter().filter(|log| !staging::is_left_to_swap(image, log, me)) {
+        for log in log_dir.found().iter().filter(|log| !standby::is_left_to_swap(image, log, me)) {
             let id = TopicIdPartition { topic_id: log.topic_id, partition: log.partition };
             if is_of_a_forgotten_incarnation(log, image) {
                 set_aside(&log_dir, log.clone(), self.host.clock.wall_time());

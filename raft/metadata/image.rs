@@ -11,7 +11,6 @@ mod mirrors;
 mod replicas;
 mod responses;
 mod snapshot;
-mod staging;
 mod topics;
 
 pub use cluster::ClusterImage;

@@ -2,25 +2,16 @@
 //! their own files. The controller checks only desired states, not actual ones, and never connects
 //! to a source.
 
-mod attach;
-mod automatic_failover;
-mod backfill;
-mod binding;
 mod bootstrap;
-mod forwarding;
-mod freeze;
 mod history;
 mod hold;
-mod loss;
+pub(crate) mod loss;
 pub(crate) mod patterns;
-mod source_ids;
-mod staging;
+pub(crate) mod source_ids;
 mod start;
 mod status;
-mod stop;
+pub(crate) mod stop;
 mod stopped;
-mod swap;
-mod transactions;
 
 use mirror::names::name_fault;
 use protocol::ids::{TopicId, TopicName};
@@ -29,10 +20,10 @@ use protocol::messages::{
     RecordSourceClusterIdRequest, RecordSourceClusterIdResponse,
 };
 
+pub use super::standby::staging::is_staging_name;
+pub use super::standby::swap::StagedTopic;
 pub use history::MirrorEventKind;
-pub use staging::is_staging_name;
 pub use start::StartArgs;
-pub use swap::StagedTopic;
 
 use crate::metadata::configs::config_changes;
 use crate::metadata::decision::Decision;
@@ -175,12 +166,12 @@ impl MetadataImage {
     }
 
     /// The mirror that an operator's request names, provided that mirroring is enabled.
-    fn enabled_mirror(&self, mirror: &str) -> Result<MirrorName, Error> {
+    pub(crate) fn enabled_mirror(&self, mirror: &str) -> Result<MirrorName, Error> {
         self.check_mirroring_enabled()?;
         self.existing_mirror(mirror)
     }
 
-    fn existing_mirror(&self, mirror: &str) -> Result<MirrorName, Error> {
+    pub(crate) fn existing_mirror(&self, mirror: &str) -> Result<MirrorName, Error> {
         if self.mirror_exists(mirror) {
             Ok(MirrorName::from(mirror))
         } else {
@@ -188,7 +179,7 @@ impl MetadataImage {
         }
     }
 
-    fn check_other_cluster(&self, cluster_id: &str) -> Result<(), Error> {
+    pub(crate) fn check_other_cluster(&self, cluster_id: &str) -> Result<(), Error> {
         if self.cluster.id() != Some(cluster_id) {
             return Ok(());
         }
@@ -201,7 +192,7 @@ impl MetadataImage {
     }
 }
 
-fn mirror_config(settings: &ExplicitSettings) -> Result<config::MirrorConfig, Error> {
+pub(crate) fn mirror_config(settings: &ExplicitSettings) -> Result<config::MirrorConfig, Error> {
     config::MirrorConfig::from_settings(settings)
         .map_err(|error| Error::InvalidConfig { reason: error.to_string() })
 }
@@ -227,7 +218,7 @@ fn mirror_settings(request: &CreateMirrorRequest) -> Result<ExplicitSettings, Er
     Ok(settings)
 }
 
-fn source_record(mirror: &MirrorName, cluster_id: &str) -> MetadataRecord {
+pub(crate) fn source_record(mirror: &MirrorName, cluster_id: &str) -> MetadataRecord {
     MetadataRecord::MirrorSourceClusterId(MirrorSourceClusterId {
         mirror: mirror.clone(),
         cluster_id: cluster_id.to_owned(),
@@ -235,7 +226,7 @@ fn source_record(mirror: &MirrorName, cluster_id: &str) -> MetadataRecord {
 }
 
 /// Checks a topic name from a request.
-fn topic_name(name: &str) -> Result<TopicName, Error> {
+pub(crate) fn topic_name(name: &str) -> Result<TopicName, Error> {
     match name_fault(name) {
         None => Ok(TopicName::from(name)),
         Some(fault) => Err(Error::InvalidTopic { reason: format!("Topic name {fault}") }),

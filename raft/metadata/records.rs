@@ -11,8 +11,8 @@ mod mirror_history;
 mod mirror_status;
 mod mirror_stop;
 mod numbers;
-mod staging;
 
+pub use super::standby::records::{Staging, StagingRecord, StagingStart, Swap, SwapRecord};
 pub use eligibility::{
     Eligibility, LastKnownReplica, LogEnd, ReplicaFault, SurvivorElection, TruncationCause,
 };
@@ -21,7 +21,6 @@ pub use mirror_status::{
     MirrorHold, MirrorSourceTopicId, MirrorStatus, MirrorStoppedPatterns, MirrorTopicLoss,
 };
 pub use mirror_stop::{Backfill, Failover, MirrorPartitionRestore, MirrorStop};
-pub use staging::{Staging, StagingRecord, StagingStart, Swap, SwapRecord};
 
 #[cfg(test)]
 pub(crate) mod tests;

@@ -10,7 +10,7 @@ mod commands;
 mod log_ends;
 mod reassignments;
 mod show;
-mod staging;
+mod standby;
 
 use std::path::PathBuf;
 
@@ -99,20 +99,26 @@ fn run(text: &str) -> String {
     output
 }
 
-#[test]
-fn scripts_give_what_they_say() {
-    let directory: PathBuf = crate::GOLDEN.directory().join("metadata");
-    let entries = std::fs::read_dir(&directory).expect("the scripts' directory exists");
+/// Runs every script in a directory below `testscripts/`.
+fn check_scripts(directory: &str) {
+    let path: PathBuf = crate::GOLDEN.directory().join(directory);
+    let entries = std::fs::read_dir(&path).expect("the scripts' directory exists");
     let mut files: Vec<String> = entries
         .map(|entry| entry.expect("the directory is readable").file_name())
         .map(|name| name.to_string_lossy().into_owned())
+        .filter(|name| !path.join(name).is_dir())
         .collect();
     files.sort();
     assert!(files.len() >= 10, "the scripts are there");
     for file in files {
-        let text = std::fs::read_to_string(directory.join(&file)).expect("a script is readable");
-        crate::GOLDEN.check(&format!("metadata/{file}"), &run(&text));
+        let text = std::fs::read_to_string(path.join(&file)).expect("a script is readable");
+        crate::GOLDEN.check(&format!("{directory}/{file}"), &run(&text));
     }
+}
+
+#[test]
+fn scripts_give_what_they_say() {
+    check_scripts("metadata");
 }
 
 #[test]

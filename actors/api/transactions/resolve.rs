@@ -13,7 +13,7 @@ use protocol::messages::{ResolveTransactionRequest, ResolveTransactionResponse};
 use tokio::time::timeout;
 
 use crate::api::records::serving_replica::{AllowedReplicas, ServingReplica, serving_replica};
-use crate::partition::mirror::transactions::{Action, Part};
+use crate::partition::standby::transactions::{Action, Part};
 use crate::request::broker::Broker;
 
 /// How long a request waits for a final state. It takes up a place on its link meanwhile.

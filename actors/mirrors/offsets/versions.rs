@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use super::groups::GroupOffsets;
 use super::stored::coordinator;
 use crate::host::leader_client;
-use crate::host::offset_owners::STALLED_STATE;
+use crate::host::standby::offset_owners::STALLED_STATE;
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::error::expect;
 

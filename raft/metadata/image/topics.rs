@@ -26,8 +26,8 @@ pub struct TopicsImage {
     by_name: OrdMap<TopicName, TopicId>,
     /// Metric names with the topics that have them, to find collisions.
     by_metric_name: OrdSet<(TopicName, TopicName)>,
-    pub(super) staging_by_name: OrdMap<TopicName, TopicId>,
-    pub(super) staging_by_live_id: OrdMap<TopicId, TopicId>,
+    pub(crate) staging_by_name: OrdMap<TopicName, TopicId>,
+    pub(crate) staging_by_live_id: OrdMap<TopicId, TopicId>,
 }
 
 /// The name in a topic's metrics, where '.' becomes '_'. `None` if no other topic can share it.
@@ -248,14 +248,14 @@ impl TopicsImage {
         &self.by_id
     }
 
-    pub(super) fn forget_name(&mut self, name: &TopicName) {
+    pub(crate) fn forget_name(&mut self, name: &TopicName) {
         self.by_name.remove(name);
         if let Some(metric) = metric_name(name) {
             self.by_metric_name.remove(&(metric, name.clone()));
         }
     }
 
-    pub(super) fn topic_mut(&mut self, id: TopicId) -> Result<&mut TopicImage, ReplayError> {
+    pub(crate) fn topic_mut(&mut self, id: TopicId) -> Result<&mut TopicImage, ReplayError> {
         let topic = self.by_id.get_mut(&id).ok_or(ReplayError::UnknownTopic { topic_id: id })?;
         Ok(Arc::make_mut(topic))
     }

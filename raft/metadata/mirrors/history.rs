@@ -166,7 +166,7 @@ impl MirrorHistory {
     }
 
     /// The history after the log was replaced with one that has the history `staged`.
-    pub(super) fn after_swap(&self, staged: &Self, swap: Truncation, end: Offset) -> Self {
+    pub(crate) fn after_swap(&self, staged: &Self, swap: Truncation, end: Offset) -> Self {
         let mut history = Self {
             fetched_at: staged.fetched_at,
             may_lack_tombstones: staged.may_lack_tombstones,

@@ -31,7 +31,7 @@ impl MetadataImage {
     }
 
     /// For a decision that pauses topics: a hold that a failover has ended must not return then.
-    pub(super) fn release_ended_hold(&self, mirror: &MirrorName) -> Option<MetadataRecord> {
+    pub(crate) fn release_ended_hold(&self, mirror: &MirrorName) -> Option<MetadataRecord> {
         self.release_hold(mirror).filter(|_| !self.is_mirror_held(mirror))
     }
 

@@ -86,6 +86,6 @@ impl MetadataImage {
     }
 }
 
-pub(super) fn loss_record(topic_id: TopicId, loss: Option<TopicLoss>) -> MetadataRecord {
+pub(crate) fn loss_record(topic_id: TopicId, loss: Option<TopicLoss>) -> MetadataRecord {
     MetadataRecord::MirrorTopicLoss(MirrorTopicLoss { topic_id, loss: TopicLoss::encode(loss) })
 }

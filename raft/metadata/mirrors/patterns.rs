@@ -22,7 +22,7 @@ const EXCLUDE: &str = "mirror.topics.exclude";
 /// # Errors
 /// A pattern is not a regular expression, or has a comma, which separates list entries; or the
 /// patterns are too expensive (40).
-pub(super) fn compile<S: AsRef<str>>(patterns: &[S]) -> Result<PatternSet, Error> {
+pub(crate) fn compile<S: AsRef<str>>(patterns: &[S]) -> Result<PatternSet, Error> {
     let invalid = |reason: String| Error::InvalidConfig { reason };
     let is_split = |text: &&str| text.contains(',') && split_list(text) != [text.trim()];
     if let Some(pattern) = patterns.iter().map(AsRef::as_ref).find(is_split) {

@@ -56,6 +56,6 @@ impl MetadataImage {
 }
 
 /// Records that a topic's source has no id for it.
-pub(super) fn no_source_id(topic_id: TopicId) -> MetadataRecord {
+pub(crate) fn no_source_id(topic_id: TopicId) -> MetadataRecord {
     MetadataRecord::MirrorSourceTopicId(MirrorSourceTopicId { topic_id, source_id: TopicId::ZERO })
 }

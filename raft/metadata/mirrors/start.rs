@@ -16,7 +16,6 @@ use protocol::messages::{
 
 use super::patterns;
 use super::source_ids::no_source_id;
-use super::staging::active_state;
 use super::stop::desired_record;
 use super::topic_name;
 use crate::metadata::acl::TopicAwaitsAcls;
@@ -33,6 +32,7 @@ use crate::metadata::records::{
     Listing, MetadataRecord, MirrorDesired, MirrorHistory, MirrorPartitionStarted,
     MirrorTopicListing, MirrorTopicState, PartitionChange, ResourceKind,
 };
+use crate::metadata::standby::staging::active_state;
 use crate::metadata::topics::{Authority, NewTopic, check_room};
 
 /// Input for a Start besides its request.

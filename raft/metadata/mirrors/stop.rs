@@ -196,7 +196,7 @@ impl MetadataImage {
     }
 
     /// A topic of the mirror, by name; a given id has to match.
-    pub(super) fn member(
+    pub(crate) fn member(
         &self,
         mirror: &MirrorName,
         name: &str,
@@ -221,7 +221,7 @@ impl MetadataImage {
 }
 
 /// The record of a topic's membership in a mirror with this desired state.
-pub(super) fn desired_record(
+pub(crate) fn desired_record(
     topic: &TopicImage,
     member: &MirrorTopic,
     desired: MirrorDesired,

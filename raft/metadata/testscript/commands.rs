@@ -11,7 +11,7 @@ use protocol::messages::*;
 use uuid::Uuid;
 
 use super::arguments::{Arguments, numbers, parse};
-use super::{Script, log_ends, reassignments, show, staging};
+use super::{Script, log_ends, reassignments, show, standby};
 use crate::metadata::cluster::RegistrationArgs;
 use crate::metadata::decision::Decision;
 use crate::metadata::error::Error;
@@ -114,11 +114,11 @@ pub(super) fn run(script: &mut Script, line: &str) -> Vec<String> {
         "fail-over" => fail_over(script, &args),
         "attach" => attach(script, &args),
         "backfill" => backfill(script, &args),
-        "staging" => staging::act(script, &args),
-        "swap" => staging::swap(script, &args),
-        "bind" => staging::bind(script, &args),
-        "freeze" => staging::freeze(script, &args, false),
-        "unfreeze" => staging::freeze(script, &args, true),
+        "staging" => standby::act(script, &args),
+        "swap" => standby::swap(script, &args),
+        "bind" => standby::bind(script, &args),
+        "freeze" => standby::freeze(script, &args, false),
+        "unfreeze" => standby::freeze(script, &args, true),
         "pause" => pause(script, &args),
         "resume" => resume(script, &args),
         "stopped" => stopped(script, &args),

@@ -17,15 +17,15 @@ use crate::checkpoints::SharedCheckpoints;
 use crate::command::{Command, Queue};
 use crate::compaction::{CompactionJob, CompactionOutcome};
 use crate::error::Error;
-use crate::hard_links;
 use crate::open_files::Files;
 use crate::partition_log::repair::job::{RepairJob, RepairStep};
-use crate::partition_log::seed::{SeedJob, SeedOutcome};
+use crate::partition_log::standby::seed::{SeedJob, SeedOutcome};
 use crate::partition_log::{Recovery, RecoveryOutcome};
 use crate::pending_write::PendingWrite;
 use crate::sealed_segments::{SyncJob, SyncOutcome};
 use crate::segment::Segment;
 use crate::set_aside::review::Review;
+use crate::standby::hard_links;
 
 /// Work that would take the writer too long.
 pub(crate) enum Job {

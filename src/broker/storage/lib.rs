@@ -16,7 +16,6 @@ mod background;
 mod cleaning;
 mod command;
 mod compaction;
-mod hard_links;
 mod last_use;
 mod log_id;
 mod log_names;
@@ -48,6 +47,7 @@ mod saved_states;
 pub mod disk;
 pub mod disk_space;
 pub mod open_files;
+mod standby;
 
 pub use cleaning::{Cleaning, CleaningKind};
 pub use compaction::reach::CompactionReach;

@@ -61,9 +61,8 @@ mod producer_state;
 mod recover;
 pub(crate) mod repair;
 mod retention;
-pub(crate) mod seed;
+pub(crate) mod standby;
 mod stop;
-mod takeover;
 mod truncate;
 
 use append::StagedAppend;

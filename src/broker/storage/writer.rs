@@ -21,10 +21,10 @@ use crate::partition_log::{LogCheckpoint, PartitionLog, Stop};
 use crate::pending_write::PendingWrite;
 
 use self::cleaners::Cleaners;
-use self::seeds::PendingSeed;
+use self::standby::seeds::PendingSeed;
+use self::standby::takeovers::Takeover;
 use self::sync_requests::SyncRequest;
 use self::sync_timers::{RunningTimers, SyncTimers};
-use self::takeovers::Takeover;
 use self::truncations::PendingTruncation;
 use self::upkeep::Upkeep;
 use crate::log_id::LogId;
@@ -35,11 +35,10 @@ mod cleaners;
 mod directories;
 pub(crate) mod lifecycle;
 mod repairs;
-mod seeds;
+mod standby;
 mod swaps;
 mod sync_requests;
 pub(crate) mod sync_timers;
-mod takeovers;
 mod truncations;
 mod upkeep;
 

@@ -19,7 +19,7 @@ use uuid::Uuid;
 use super::IMAGE_WAIT;
 use crate::api::mirrors::describe::leader_report;
 use crate::partition::mirror::removal::MirrorLog;
-use crate::partition::staging::available_bytes;
+use crate::partition::standby::staging::available_bytes;
 use crate::request::broker::Broker;
 use crate::runtime::runtimes::run_blocking;
 

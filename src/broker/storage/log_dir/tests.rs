@@ -13,11 +13,10 @@ mod hostile;
 mod recovery;
 mod repair;
 mod retention;
-mod seeds;
 mod several_writers;
+mod standby;
 mod stop;
 mod tail;
-mod takeovers;
 mod transaction;
 mod writer;
 

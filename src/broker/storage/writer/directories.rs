@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use protocol::ids::{MirrorIncarnation, TimestampMs, TopicId};
 
-use super::takeovers::Takeover;
+use super::standby::takeovers::Takeover;
 use super::{DELETE_SUFFIX, Writer};
 use crate::background::Job;
 use crate::command::{Command, LeaseRequest};

@@ -4,6 +4,8 @@
 //! One test needs Kafka's jars, which `scripts/kafka.sh fetch` downloads. It runs only with
 //! `--ignored`, as in the step `java` of the gate.
 
+mod standby;
+
 #[cfg(test)]
 mod directory;
 #[cfg(test)]
@@ -12,4 +14,3 @@ mod kafka_dump;
 mod readers;
 #[cfg(test)]
 mod setup;
-mod staging;

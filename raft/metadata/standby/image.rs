@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use protocol::ids::{MirrorIncarnation, PartitionIndex, TopicId, TopicIdPartition, TopicName};
 
-use super::{MetadataImage, PartitionImage, TopicImage, TopicsImage};
 use crate::metadata::error::ReplayError;
+use crate::metadata::image::{MetadataImage, PartitionImage, TopicImage, TopicsImage};
 use crate::metadata::records::{StagingRecord, StagingStart, SwapRecord};
 
 impl TopicImage {
@@ -94,7 +94,7 @@ impl MetadataImage {
         staging.is_some_and(|staging| staging.is_sealed)
     }
 
-    pub(super) fn replay_staging(&mut self, record: &StagingRecord) -> Result<(), ReplayError> {
+    pub(crate) fn replay_staging(&mut self, record: &StagingRecord) -> Result<(), ReplayError> {
         let topic = self.topics.topic_mut(record.topic_id)?;
         topic.staging = Some(Arc::new(record.staging.clone()));
         let name = topic.name.clone();
@@ -104,7 +104,7 @@ impl MetadataImage {
         Ok(())
     }
 
-    pub(super) fn replay_swap(&mut self, record: &SwapRecord) -> Result<(), ReplayError> {
+    pub(crate) fn replay_swap(&mut self, record: &SwapRecord) -> Result<(), ReplayError> {
         self.topics.topic_mut(record.topic_id)?.swap = Some(Arc::new(record.swap.clone()));
         Ok(())
     }

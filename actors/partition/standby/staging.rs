@@ -9,10 +9,10 @@ use storage::{
 };
 use tokio::sync::oneshot;
 
-use super::reads::read_cached_first;
-use super::{PartitionShared, PartitionState};
 use crate::error::Error;
 use crate::host::Host;
+use crate::partition::reads::read_cached_first;
+use crate::partition::{PartitionShared, PartitionState};
 use crate::runtime::runtimes::run_blocking;
 
 const NO_LOG: Error = Error::NoReply { what: "the log" };
@@ -38,7 +38,7 @@ pub(crate) struct LogFacts {
 
 impl PartitionShared {
     /// How its log is related to another one on this node.
-    pub(super) fn lineage(&self, image: &MetadataImage) -> Lineage {
+    pub(in crate::partition) fn lineage(&self, image: &MetadataImage) -> Lineage {
         let Some(topic) = image.topics.by_id(self.topic_id) else { return Lineage::None };
         let log_of = |topic: &TopicImage| LogId {
             topic: topic.name.clone(),
@@ -126,7 +126,11 @@ impl PartitionState {
     /// Decides about the log that a swap has replaced, in case this replica still has it. That may
     /// be the last copy of acknowledged records, so it is removed only if the new log is known to
     /// have them. Reaching the verified end proves nothing, because later writes can do that too.
-    pub(super) fn dispose_of_old_log(&self, image: &MetadataImage, partition: &PartitionImage) {
+    pub(in crate::partition) fn dispose_of_old_log(
+        &self,
+        image: &MetadataImage,
+        partition: &PartitionImage,
+    ) {
         if image.topics.by_id(self.shared.topic_id).is_none_or(|topic| topic.swap.is_none()) {
             return;
         }
@@ -148,7 +152,7 @@ impl PartitionState {
 
     /// Raises the high watermark to the end that a swap has verified on this replica. After a
     /// crash the log may have an older one, and a failover must keep all those records.
-    pub(super) fn commit_verified_records(&self) {
+    pub(in crate::partition) fn commit_verified_records(&self) {
         let (image, me) = (self.host.image(), self.host.node_id());
         if let Some(partition) = image.topics.partition(self.shared.id())
             && partition.history.is_swapped

@@ -12,24 +12,24 @@
 
 use protocol::ids::{Offset, TopicId};
 
-use super::Writer;
 use crate::background::Job;
 use crate::command::{Command, LeaseRequest};
 use crate::error::Error;
 use crate::lease::{Lineage, OldLogFate, is_damaged_id};
 use crate::log_id::LogId;
 use crate::strays;
+use crate::writer::Writer;
 
 /// A lease that waits for the takeover of a staging log.
-pub(super) struct Takeover {
-    pub(super) lease: LeaseRequest,
-    pub(super) staging: LogId,
-    pub(super) verified_end: Offset,
+pub(in crate::writer) struct Takeover {
+    pub(in crate::writer) lease: LeaseRequest,
+    pub(in crate::writer) staging: LogId,
+    pub(in crate::writer) verified_end: Offset,
 }
 
 impl Writer {
     /// Grants the lease of a swapped log, or queues the takeover that must come first.
-    pub(super) fn lease_swapped(&mut self, takeover: Takeover) {
+    pub(in crate::writer) fn lease_swapped(&mut self, takeover: Takeover) {
         self.cancel_seed(&takeover.staging);
         match self.needs_takeover(&takeover.lease.id, &takeover.staging) {
             Ok(true) => {
@@ -67,7 +67,7 @@ impl Writer {
     }
 
     /// Whether a command needs the outcome of a queued takeover.
-    pub(super) fn follows_takeover(&self, command: &Command) -> bool {
+    pub(in crate::writer) fn follows_takeover(&self, command: &Command) -> bool {
         let is_queued = |id: &LogId| self.takeovers.contains_key(&id.key());
         let Command::Lease(lease) = command else { return command.directory().is_some() };
         is_queued(&lease.id)
@@ -75,7 +75,7 @@ impl Writer {
     }
 
     /// Runs the queued takeovers, and replies to their leases.
-    pub(super) fn run_takeovers(&mut self) {
+    pub(in crate::writer) fn run_takeovers(&mut self) {
         if self.takeovers.is_empty() {
             return;
         }
@@ -160,7 +160,7 @@ impl Writer {
     }
 
     /// Carries out the fate of the log that `id` has replaced, or leaves it for the next tick.
-    pub(super) fn dispose_of_old_log(&mut self, id: LogId, fate: OldLogFate) {
+    pub(in crate::writer) fn dispose_of_old_log(&mut self, id: LogId, fate: OldLogFate) {
         let earlier = self.old_logs.remove(&id);
         let fate = earlier.filter(|it| matches!(it, OldLogFate::SetAside { .. })).unwrap_or(fate);
         let Some(log) = self.log_named(&id).filter(|log| log.id == id) else { return };

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use config::standby::TRANSACTIONAL_IDS;
 
-use super::patterns;
 use crate::metadata::error::Error;
 use crate::metadata::image::{ExplicitSettings, MetadataImage};
 use crate::metadata::internal_topics::TRANSACTION_STATE;
+use crate::metadata::mirrors::patterns;
 use crate::metadata::records::{MetadataRecord, ResourceKind};
 
 impl MetadataImage {
@@ -98,7 +98,7 @@ impl MetadataImage {
     /// over together. Only those that the mirror excludes may leave it alone.
     ///
     /// Returns whether the stop makes the forwarded transactional ids local.
-    pub(super) fn check_stopped_together(
+    pub(crate) fn check_stopped_together(
         &self,
         mirror: &str,
         records: &[MetadataRecord],

@@ -10,9 +10,9 @@ use protocol::control::{ControlRecord, TransactionEnd};
 use protocol::ids::Offset;
 use storage::{ReadUpTo, ReadView, Serving};
 
-use super::{MirrorInput, own_log};
 use crate::host::Host;
 use crate::partition::PartitionHandle;
+use crate::partition::mirror::{MirrorInput, own_log};
 use crate::runtime::runtimes::run_blocking;
 
 /// What a ResolveTransaction request asks for, with its number on the wire.

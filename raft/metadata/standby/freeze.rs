@@ -10,10 +10,10 @@ use mirror::backfill::{BackfillPhase, BackfilledRange};
 use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use protocol::messages::{FreezeMirrorTopicsRequest, FreezeMirrorTopicsResponse};
 
-use super::stop::desired_record;
 use crate::metadata::decision::Decision;
 use crate::metadata::error::Error;
 use crate::metadata::image::{MetadataImage, MirrorTopic, TopicImage};
+use crate::metadata::mirrors::stop::desired_record;
 use crate::metadata::records::{Backfill, MetadataRecord, MirrorDesired, MirrorPartitionRestore};
 
 /// The backfill of a frozen partition before its first checkpoint.
@@ -38,7 +38,7 @@ impl TopicImage {
     }
 
     /// Refuses a command that would make a frozen topic follow its source.
-    pub(super) fn check_not_frozen(&self) -> Result<(), Error> {
+    pub(crate) fn check_not_frozen(&self) -> Result<(), Error> {
         if self.is_frozen() {
             Err(Error::MirrorTopicFrozen { topic: self.name.clone() })
         } else {
@@ -67,7 +67,7 @@ impl TopicImage {
 
     /// The records with which a stop fences a restore. Its checkpoints stay, so that a failback
     /// repeats no record.
-    pub(super) fn records_interrupting_restore(&self) -> impl Iterator<Item = MetadataRecord> {
+    pub(crate) fn records_interrupting_restore(&self) -> impl Iterator<Item = MetadataRecord> {
         let restored = self.partitions.iter().filter(|(_, image)| image.restore.is_some());
         restored.map(|(index, image)| {
             self.restore_record(*index, image.backfill().map(Backfill::reopened))

@@ -56,7 +56,7 @@ impl Backfill {
 
     /// The state after the operator has stopped the topic again. The partition accepts writes, and
     /// the new version fences any run of the tool that is still alive.
-    pub(super) fn reopened(&self) -> Box<Backfill> {
+    pub(crate) fn reopened(&self) -> Box<Backfill> {
         let version = self.version.saturating_add(1);
         Box::new(Backfill { version, phase: BackfillPhase::Abandoned, ..self.clone() })
     }
@@ -86,7 +86,7 @@ impl TopicImage {
     }
 
     /// The records that end the backfill of each partition that has one.
-    pub(super) fn reopening_records(&self) -> impl Iterator<Item = MetadataRecord> {
+    pub(crate) fn reopening_records(&self) -> impl Iterator<Item = MetadataRecord> {
         self.partitions.iter().filter_map(move |(partition, image)| {
             let StopState::Stopped(stop) = &image.stop else { return None };
             let backfill = stop.backfill.as_ref()?;

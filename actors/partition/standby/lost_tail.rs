@@ -20,10 +20,10 @@ use raft::MetadataImage;
 use storage::ReadView;
 use tokio::time::{Instant, sleep};
 
-use super::MirrorRunner;
 use crate::host::Host;
 use crate::host::peers::Plane;
 use crate::partition::PartitionShared;
+use crate::partition::mirror::MirrorRunner;
 
 /// How long after a restart a whole log waits for the source's end. It may still lack what an
 /// earlier power cut took, but that is too rare to block consumers while the source is down.
@@ -58,7 +58,7 @@ impl LostTail {
         }
     }
 
-    pub(super) fn limit_to(&self, end: Offset) {
+    pub(in crate::partition) fn limit_to(&self, end: Offset) {
         self.end.fetch_min(end.min(self.end()).0, Ordering::Relaxed);
     }
 }
@@ -73,7 +73,7 @@ impl PartitionShared {
 impl MirrorRunner {
     /// Ends the wait if only an operator can make the partition copy again. The tools with which
     /// the operator does that need the log's end.
-    pub(super) fn give_up_lost_tail(&self) {
+    pub(in crate::partition) fn give_up_lost_tail(&self) {
         if self.desired != DesiredState::Active || self.failure.is_some() {
             self.shared.lost_tail.limit_to(Offset::ZERO);
         }

@@ -4,24 +4,29 @@ use std::sync::{Arc, Weak};
 
 use protocol::ids::Offset;
 
-use super::Writer;
 use crate::background::Job;
 use crate::command::LeaseRequest;
 use crate::error::Error;
 use crate::log_id::LogId;
 use crate::partition_log::PartitionLog;
-use crate::partition_log::seed::{SeedJob, SeedOutcome};
+use crate::partition_log::standby::seed::{SeedJob, SeedOutcome};
+use crate::writer::Writer;
 
 /// A seed that is being built.
-pub(super) struct PendingSeed {
+pub(in crate::writer) struct PendingSeed {
     /// Dropping this cancels the job.
     request: Arc<()>,
-    pub(super) leases: Vec<LeaseRequest>,
+    pub(in crate::writer) leases: Vec<LeaseRequest>,
 }
 
 impl Writer {
     /// Grants the lease of a staging log, which is seeded first if it is new.
-    pub(super) fn lease_seeded(&mut self, lease: LeaseRequest, live: &LogId, divergence: Offset) {
+    pub(in crate::writer) fn lease_seeded(
+        &mut self,
+        lease: LeaseRequest,
+        live: &LogId,
+        divergence: Offset,
+    ) {
         let key = lease.id.key();
         if let Some(pending) = self.seeds.get_mut(&key) {
             return pending.leases.push(lease);
@@ -48,7 +53,7 @@ impl Writer {
         self.start(Job::Seed(Box::new(job)));
     }
 
-    pub(super) fn on_seeded(&mut self, SeedOutcome { job, seed }: SeedOutcome) {
+    pub(in crate::writer) fn on_seeded(&mut self, SeedOutcome { job, seed }: SeedOutcome) {
         let key = job.id.key();
         let pending = Weak::upgrade(&job.request).and_then(|request| {
             let pending = self.seeds.remove(&key)?;
@@ -86,7 +91,7 @@ impl Writer {
     }
 
     /// Gives up the seed that is being built for a log, if any.
-    pub(super) fn cancel_seed(&mut self, id: &LogId) {
+    pub(in crate::writer) fn cancel_seed(&mut self, id: &LogId) {
         for lease in self.seeds.remove(&id.key()).into_iter().flat_map(|seed| seed.leases) {
             (lease.reply)(Err(Error::StaleLease { log: id.to_string(), held: 0, current: 0 }));
         }

@@ -1,7 +1,7 @@
 //! Runs the forwarding of writes on a leader whose mirror has `mirror.writes=forward`. The rules
 //! are in [`mirror::forwarding`]: this file supplies their events and executes their effects.
 
-pub(super) mod caller;
+pub(in crate::partition) mod caller;
 mod confirmation;
 
 use std::sync::Arc;
@@ -25,22 +25,22 @@ use storage::ReadView;
 use tokio::time::Instant;
 
 use self::caller::Caller;
-use super::leader::{AppendReply, send};
-use super::mirror::services::{ForwardedBatch, SourcePartition};
-use super::{Acks, AppendRequest, AppendResult, PartitionMsg, PartitionState, Role};
 use crate::error::{ActorRefusal, Error};
+use crate::partition::leader::{AppendReply, send};
+use crate::partition::mirror::services::{ForwardedBatch, SourcePartition};
+use crate::partition::{Acks, AppendRequest, AppendResult, PartitionMsg, PartitionState, Role};
 use crate::runtime::mailbox::respond;
 
 /// The state machine, and the mirror whose connections carry its batches.
 #[derive(Debug)]
-pub(super) struct ForwardingRunner {
+pub(in crate::partition) struct ForwardingRunner {
     mirror: MirrorName,
     machine: Forwarding<WaitingRequest>,
 }
 
 /// A client's request, which keeps its append permit until the response is sent.
 #[derive(Debug)]
-pub(super) struct WaitingRequest {
+pub(in crate::partition) struct WaitingRequest {
     append: AppendRequest,
     reply: AppendReply,
     caller: Arc<Caller>,
@@ -57,7 +57,7 @@ impl ClientRequest for WaitingRequest {
 }
 
 impl ForwardingRunner {
-    pub(super) fn needs_tick(&self) -> bool {
+    pub(in crate::partition) fn needs_tick(&self) -> bool {
         self.machine.needs_tick()
     }
 }
@@ -65,7 +65,11 @@ impl ForwardingRunner {
 impl PartitionState {
     /// Starts, updates or ends forwarding according to the image, while this replica leads.
     /// `is_handover` says that it has just taken over from an earlier leader.
-    pub(super) fn configure_forwarding(&mut self, image: &MetadataImage, is_handover: bool) {
+    pub(in crate::partition) fn configure_forwarding(
+        &mut self,
+        image: &MetadataImage,
+        is_handover: bool,
+    ) {
         let topic = image.topics.visible_by_id(self.shared.topic_id);
         let mirror = topic.and_then(|topic| Some(&topic.mirror.as_ref()?.mirror));
         let settings = |mirror: &str| image.configs.settings(ResourceKind::Mirror, mirror);
@@ -86,7 +90,7 @@ impl PartitionState {
     }
 
     /// Fails all pending writes, because the leadership has ended or `mirror.writes` has changed.
-    pub(super) fn end_forwarding(&mut self) {
+    pub(in crate::partition) fn end_forwarding(&mut self) {
         let Some(runner) = self.forwarding.take() else { return };
         for request in runner.machine.end(&mut self.producer_order, self.host.clock.now()) {
             respond(request.reply, Err(ActorRefusal::NotLeader.into()));
@@ -94,7 +98,7 @@ impl PartitionState {
     }
 
     /// Hands a client's write to the state machine. `batch` comes from `batch_to_forward`.
-    pub(super) fn forward(
+    pub(in crate::partition) fn forward(
         &mut self,
         mut append: AppendRequest,
         reply: AppendReply,
@@ -128,21 +132,25 @@ impl PartitionState {
     }
 
     /// Passes an event to the state machine, if this leader forwards writes.
-    pub(super) fn on_forwarding(&mut self, event: Event<WaitingRequest>) {
+    pub(in crate::partition) fn on_forwarding(&mut self, event: Event<WaitingRequest>) {
         if let Some(facts) = self.forwarding_facts() {
             self.run_forwarding(event, facts);
         }
     }
 
     /// Reports the progress of the copy to the state machine, if this leader forwards writes.
-    pub(super) fn observe_copy(&mut self, event: CopyEvent<'_>) {
+    pub(in crate::partition) fn observe_copy(&mut self, event: CopyEvent<'_>) {
         if let Some(runner) = &mut self.forwarding {
             runner.machine.observe(event, &self.producer_order, self.host.clock.now());
         }
     }
 
     /// Reports each of the batches as [`CopyEvent::Copied`].
-    pub(super) fn observe_copied_batches(&mut self, batches: &Bytes, history_end: Offset) {
+    pub(in crate::partition) fn observe_copied_batches(
+        &mut self,
+        batches: &Bytes,
+        history_end: Offset,
+    ) {
         let Some(runner) = &mut self.forwarding else { return };
         self.shared.blocked_bytes.store(runner.machine.blocked_bytes(), Ordering::Relaxed);
         let now = self.host.clock.now();
@@ -153,7 +161,7 @@ impl PartitionState {
     }
 
     /// The forwarding status that DescribeMirrorDetails reports for this partition.
-    pub(super) fn forwarding_status(&self) -> ForwardingStatus {
+    pub(in crate::partition) fn forwarding_status(&self) -> ForwardingStatus {
         let now = self.host.clock.now();
         let status = self.forwarding.as_ref().and_then(|runner| runner.machine.status(now));
         let Some(mut status) = status else { return ForwardingStatus::default() };
@@ -167,7 +175,7 @@ impl PartitionState {
     }
 
     /// Returns `None` unless this replica leads, and its mirror is set to forward writes.
-    pub(super) fn forwarding_facts(&self) -> Option<LeaderFacts> {
+    pub(in crate::partition) fn forwarding_facts(&self) -> Option<LeaderFacts> {
         self.forwarding.as_ref()?;
         let Role::Leader(leader) = &self.role else { return None };
         let topic = self.shared.topic_id;
@@ -188,7 +196,7 @@ impl PartitionState {
     }
 
     /// The client's batch as it was sent; `None` if the write goes straight to the local log.
-    pub(super) fn batch_to_forward(
+    pub(in crate::partition) fn batch_to_forward(
         &self,
         append: &AppendRequest,
         facts: &LeaderFacts,

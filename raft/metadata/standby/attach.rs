@@ -10,13 +10,13 @@ use protocol::messages::attach_mirror_topics_request::AttachedTopic;
 use protocol::messages::start_mirror_topics_response::MirrorTopicResult;
 use protocol::messages::{AttachMirrorTopicsRequest, AttachMirrorTopicsResponse};
 
-use super::source_ids::no_source_id;
-use super::topic_name;
 use crate::metadata::decision::Decision;
 use crate::metadata::error::Error;
 use crate::metadata::image::{MetadataImage, MirrorRole, TopicImage};
 use crate::metadata::internal_topics::is_internal;
 use crate::metadata::mirror_name::MirrorName;
+use crate::metadata::mirrors::source_ids::no_source_id;
+use crate::metadata::mirrors::topic_name;
 use crate::metadata::records::{
     Failover, MetadataRecord, MirrorDesired, MirrorPartitionStopped, MirrorStop, MirrorTopicState,
 };

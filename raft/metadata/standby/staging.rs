@@ -315,7 +315,7 @@ fn first_histories(
 }
 
 /// The membership of a topic whose logs have only records of the source.
-pub(super) fn active_state(
+pub(crate) fn active_state(
     topic_id: TopicId,
     mirror: &MirrorName,
     incarnation: MirrorIncarnation,

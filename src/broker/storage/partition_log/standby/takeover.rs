@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use protocol::ids::{MirrorIncarnation, Offset};
 
-use super::open::write_metadata;
-use super::{LogCheckpoint, Opening, PartitionLog, Stop};
 use crate::error::Error;
 use crate::log_id::LogId;
 use crate::log_names;
+use crate::partition_log::open::write_metadata;
+use crate::partition_log::{LogCheckpoint, Opening, PartitionLog, Stop};
 use crate::read_view::Loss;
 use crate::sealed_segments::SealedSegment;
 

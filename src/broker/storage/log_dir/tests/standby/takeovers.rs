@@ -1,8 +1,8 @@
 //! Tests of staging logs that take the place of their live logs, whatever interrupts that.
 
 use super::seeds::{at_every_step, contents, live_id, staging_id};
-use super::writer::Replies;
-use super::*;
+use crate::log_dir::tests::writer::Replies;
+use crate::log_dir::tests::*;
 
 /// The verified end. It is below the old log's, whose checkpoints would therefore show a loss.
 const END: i64 = 39;

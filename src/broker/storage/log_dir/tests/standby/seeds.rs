@@ -2,17 +2,17 @@
 
 use protocol::control::TransactionEnd;
 
-use super::compaction::{compact, compacted};
-use super::transaction::{aborted, marker, transactional};
-use super::writer::{Replies, finish_all, hold_jobs, partition};
-use super::*;
 use crate::disk_space::WritePriority;
+use crate::log_dir::tests::compaction::{compact, compacted};
+use crate::log_dir::tests::transaction::{aborted, marker, transactional};
+use crate::log_dir::tests::writer::{Replies, finish_all, hold_jobs, partition};
+use crate::log_dir::tests::*;
 
-pub(super) fn live_id() -> LogId {
+pub(in crate::log_dir::tests) fn live_id() -> LogId {
     LogId { incarnation: Some(MirrorIncarnation(1)), ..id() }
 }
 
-pub(super) fn staging_id() -> LogId {
+pub(in crate::log_dir::tests) fn staging_id() -> LogId {
     LogId {
         topic: TopicName::from("t+2"),
         topic_id: "BBBBAAAAAAAAAAAAAAAABw".parse().unwrap(),
@@ -25,12 +25,12 @@ fn seeded_below(divergence: i64) -> Lineage {
     Lineage::Staging { live: live_id(), divergence: Offset(divergence) }
 }
 
-pub(super) fn contents(lease: &Lease) -> Vec<Bytes> {
+pub(in crate::log_dir::tests) fn contents(lease: &Lease) -> Vec<Bytes> {
     read_all(lease).into_iter().map(|batch| batch.bytes).collect()
 }
 
 /// The ways in which a process can end abruptly.
-pub(super) const CRASHES: [fn(&MemoryDisk); 4] = [
+pub(in crate::log_dir::tests) const CRASHES: [fn(&MemoryDisk); 4] = [
     |_killed| {},
     MemoryDisk::crash,
     |disk| disk.crash_unevenly(1),
@@ -39,7 +39,7 @@ pub(super) const CRASHES: [fn(&MemoryDisk); 4] = [
 
 /// Calls `attempt` with every kind of crash, and with the number of each change of the disk until
 /// it returns that nothing was interrupted.
-pub(super) fn at_every_step(attempt: impl Fn(u64, fn(&MemoryDisk)) -> bool) {
+pub(in crate::log_dir::tests) fn at_every_step(attempt: impl Fn(u64, fn(&MemoryDisk)) -> bool) {
     for crash in CRASHES {
         let steps = (1..).take_while(|step| attempt(*step, crash)).count();
         assert!(steps > 5, "only {steps} steps were interrupted");
@@ -52,7 +52,7 @@ impl Bench {
     }
 
     /// A durable live log with 20 committed batches of 3 records, in epochs 0 to 3.
-    pub(super) fn filled_live(&self) -> Lease {
+    pub(in crate::log_dir::tests) fn filled_live(&self) -> Lease {
         let live = self.live(small());
         for at in 0..20 {
             self.append(&live, replica(batch_at(i64::from(at) * 3, 3, at / 5))).unwrap();
@@ -63,16 +63,16 @@ impl Bench {
         live
     }
 
-    pub(super) fn stage(&self, divergence: i64) -> Result<Lease, Error> {
+    pub(in crate::log_dir::tests) fn stage(&self, divergence: i64) -> Result<Lease, Error> {
         let lineage = seeded_below(divergence);
         call(&self.dir, |reply| self.dir.lease_related(staging_id(), small(), lineage, reply))
     }
 
-    pub(super) fn sync(&self, lease: &Lease) -> Result<Offset, Error> {
+    pub(in crate::log_dir::tests) fn sync(&self, lease: &Lease) -> Result<Offset, Error> {
         call(&self.dir, |reply| self.dir.sync(lease.id.clone(), lease.view.log_end(), reply))
     }
 
-    pub(super) fn subdirectories(&self, path: &str) -> Vec<String> {
+    pub(in crate::log_dir::tests) fn subdirectories(&self, path: &str) -> Vec<String> {
         let entries = self.dir.disk().list(&Path::new(DIR).join(path)).unwrap();
         entries.into_iter().filter(|entry| entry.is_dir).map(|entry| entry.name).collect()
     }

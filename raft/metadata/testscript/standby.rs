@@ -132,3 +132,8 @@ fn verified_partitions(
     });
     partitions.collect()
 }
+
+#[test]
+fn scripts_give_what_they_say() {
+    super::check_scripts("metadata/standby");
+}

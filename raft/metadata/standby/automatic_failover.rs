@@ -6,10 +6,10 @@ use mirror::backfill::BackfillPhase;
 use mirror::problem::Problem;
 use protocol::messages::{FailOverMirrorRequest, FailOverMirrorResponse, StopMirroringRequest};
 
-use super::patterns;
 use crate::metadata::decision::Decision;
 use crate::metadata::error::Error;
 use crate::metadata::image::{MetadataImage, TopicImage};
+use crate::metadata::mirrors::patterns;
 use crate::metadata::records::{MetadataRecord, MirrorDesired, ResourceKind};
 
 impl MetadataImage {

@@ -1,0 +1,3 @@
+//! What the active controller does only for a standby.
+
+pub(crate) mod staging_leases;

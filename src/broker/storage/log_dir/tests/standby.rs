@@ -1,0 +1,4 @@
+//! Tests of the staging logs of a standby's failback.
+
+mod seeds;
+mod takeovers;
