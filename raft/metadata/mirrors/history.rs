@@ -156,7 +156,7 @@ impl MirrorHistory {
     }
 
     /// The history after a stop that left the log with this end.
-    pub(super) fn after_stop(&self, log_end: Offset, now: TimestampMs) -> Self {
+    pub(crate) fn after_stop(&self, log_end: Offset, now: TimestampMs) -> Self {
         let mut history =
             Self { stopped_at: now, has_copied_offsets: false, is_swapped: false, ..self.clone() };
         if log_end >= Offset::ZERO {
