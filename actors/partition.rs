@@ -29,9 +29,9 @@ pub(crate) mod standby;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::mirror::forwarding::events::{Event as ForwardingEvent, Sender, WriteId};
-use ::mirror::forwarding::outcome::ForwardOutcome;
 use ::mirror::producer_order::ProducerOrder;
+use ::mirror::standby::forwarding::events::{Event as ForwardingEvent, Sender, WriteId};
+use ::mirror::standby::forwarding::outcome::ForwardOutcome;
 use bytes::Bytes;
 use protocol::batch::BatchHeader;
 use protocol::ids::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch, TopicName};

@@ -1,6 +1,6 @@
 //! The task that every broker runs for a mirror with `mirror.failover.after.ms`. It counts the
 //! source's silence. On the mirror's coordinator, it also observes the mirror, polls the brokers,
-//! and requests the failover. The rule is in [`mirror::automatic_failover`].
+//! and requests the failover. The rule is in [`mirror::standby::automatic_failover`].
 
 mod probes;
 mod source_profile;
@@ -11,9 +11,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
-use mirror::automatic_failover::observation::Observation;
-use mirror::automatic_failover::{Decision, Monitor, Report, State, Status, Tick, Trigger};
 use mirror::problem::Problem;
+use mirror::standby::automatic_failover::observation::Observation;
+use mirror::standby::automatic_failover::{
+    Decision, Monitor, Report, State, Status, Tick, Trigger,
+};
 use net::Client;
 use protocol::ids::NodeId;
 use protocol::messages::{

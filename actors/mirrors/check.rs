@@ -1,5 +1,5 @@
 //! Collects facts about a mirror and its source. Rates none of them:
-//! `src/broker/mirror/verdict.rs` does.
+//! `src/broker/mirror/standby/verdict.rs` does.
 
 pub(super) mod availability;
 pub(crate) mod certificates;

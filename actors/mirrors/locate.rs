@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use mirror::watermarks::{Watermark, Watermarks};
+use mirror::standby::watermarks::{Watermark, Watermarks};
 use protocol::api::Request;
 use protocol::ids::{NodeId, Offset, PartitionIndex, TopicId, TopicIdPartition};
 use protocol::messages::locate_offsets_request::{LocatePartition, LocateTopic};

@@ -1,5 +1,5 @@
 //! Finds out what the source has lost, has the controller record it, and keeps the sync from
-//! copying a disaster. [`mirror::loss`] has the rules.
+//! copying a disaster. [`mirror::standby::loss`] has the rules.
 //!
 //! A source can be emptied between any two requests. So each step calls [`rule_out`] after it has
 //! read the source, and before it changes anything here.
@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use mirror::SourceError;
-use mirror::loss::{Presence, TopicCheck, TopicLoss};
 use mirror::patterns::PatternSet;
 use mirror::problem::Problem;
-use mirror::watermarks::Watermark;
+use mirror::standby::loss::{Presence, TopicCheck, TopicLoss};
+use mirror::standby::watermarks::Watermark;
 use protocol::ids::{TopicId, TopicIdPartition, TopicName};
 use protocol::messages::RecordMirrorStatusRequest;
 use protocol::messages::record_mirror_status_request::LossChange;

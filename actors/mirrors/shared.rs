@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwapOption;
 use config::MirrorFetchConfig;
-use mirror::automatic_failover::Monitor;
-use mirror::availability::Availability;
+use mirror::standby::automatic_failover::Monitor;
+use mirror::standby::availability::Availability;
 use parking_lot::Mutex;
 use protocol::ids::TimestampMs;
 use raft::MirrorName;

@@ -74,7 +74,7 @@ pub struct PartitionShared {
     pub copy_limit: CopyLimit,
     pub(crate) lost_tail: LostTail,
     pub(super) stop_report: StopReport,
-    /// [`mirror::forwarding::Forwarding::blocked_bytes`] when batches were last copied.
+    /// [`mirror::standby::forwarding::Forwarding::blocked_bytes`] when batches were last copied.
     pub(crate) blocked_bytes: AtomicUsize,
     /// What its followers hold, while it leads.
     pub follower_ranges: FollowerRanges,

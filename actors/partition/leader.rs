@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ::mirror::FetchEvent;
-use ::mirror::forwarding::events::{CopyEvent, IsrSize};
+use ::mirror::standby::forwarding::events::{CopyEvent, IsrSize};
 use bytes::Bytes;
 use protocol::batch;
 use protocol::ids::{LeaderEpoch, NodeId, Offset, PartitionEpoch, TimestampMs};

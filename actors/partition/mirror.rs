@@ -26,12 +26,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator::transactions::Producer;
-use mirror::backfill::BackfillPhase;
-use mirror::forwarding::events::CopyEvent;
 use mirror::machine::Lead;
 use mirror::problem::Problem;
 use mirror::producer_order::ProducerOrder;
 use mirror::retry::FailureRetries;
+use mirror::standby::backfill::BackfillPhase;
+use mirror::standby::forwarding::events::CopyEvent;
 use mirror::truncation::LogFacts;
 use mirror::{
     ControllerRecord, DesiredState, FetchEvent, LeadershipEvent, LogEvent, MirrorEvent,

@@ -8,7 +8,7 @@ use config::schema::{Key, split_list};
 use config::standby::{CHECK_EXCLUDE, MIRROR_WRITES, TRANSACTIONAL_IDS};
 use config::{BOOTSTRAP_PORT, QUOTAS_INCLUDE};
 use mirror::patterns::PatternSet;
-use mirror::positions::Translation;
+use mirror::standby::positions::Translation;
 use protocol::api::Request;
 use protocol::messages::create_mirror_request::CreatableMirrorConfig;
 use protocol::messages::incremental_alter_configs_request::{

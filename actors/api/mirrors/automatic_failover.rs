@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use mirror::automatic_failover::{Evidence, Status};
-use mirror::recovery_point::has_direct_writers;
+use mirror::standby::automatic_failover::{Evidence, Status};
+use mirror::standby::recovery_point::has_direct_writers;
 use protocol::api::Response;
 use protocol::error_code::ErrorCode;
 use protocol::ids::NodeId;
@@ -28,7 +28,7 @@ pub fn status(broker: &Broker, mirror: &str) -> Option<Status> {
     let now = broker.host.clock.now();
     Some(image.suspended_failover(mirror).unwrap_or_else(|| match broker.mirrors.get(mirror) {
         Some(handle) => handle.shared().failover.lock().status(after_ms, now),
-        None => mirror::automatic_failover::Monitor::default().status(after_ms, now),
+        None => mirror::standby::automatic_failover::Monitor::default().status(after_ms, now),
     }))
 }
 

@@ -1,5 +1,5 @@
 //! Answers whether a mirror could fail over. `facts` collects what this broker knows, and
-//! [`mirror::verdict::decide`] decides.
+//! [`mirror::standby::verdict::decide`] decides.
 
 mod facts;
 
@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mirror::problem::Problem;
-use mirror::verdict::comparison::Comparison;
-use mirror::verdict::finding::{Finding, Permission};
-use mirror::verdict::remedy::Argument;
-use mirror::verdict::{self, Readiness};
+use mirror::standby::verdict::comparison::Comparison;
+use mirror::standby::verdict::finding::{Finding, Permission};
+use mirror::standby::verdict::remedy::Argument;
+use mirror::standby::verdict::{self, Readiness};
 use protocol::messages::describe_mirror_details_response::DescribedMirror;
 use protocol::messages::{
     CheckMirrorRequest, CheckMirrorResponse, DescribeMirrorDetailsRequest,

@@ -8,7 +8,7 @@ pub(crate) mod swap;
 
 use std::time::Duration;
 
-use mirror::staging::StagingAction;
+use mirror::standby::staging::StagingAction;
 use protocol::error_code::ErrorCode;
 use protocol::messages::{StageMirrorTopicsRequest, StageMirrorTopicsResponse};
 use raft::MetadataImage;

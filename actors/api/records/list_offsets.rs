@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use mirror::backfill::LAST_WRITE;
+use mirror::standby::backfill::LAST_WRITE;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicIdPartition};
 use protocol::messages::list_offsets_request::ListOffsetsPartition;

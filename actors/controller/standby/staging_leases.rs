@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mirror::staging::{SEAL_LEASE, STAGING_LEASE};
+use mirror::standby::staging::{SEAL_LEASE, STAGING_LEASE};
 use protocol::api::Request;
 use raft::{MetadataImage, MetadataRecord, MirrorName};
 use tokio::time::Instant;

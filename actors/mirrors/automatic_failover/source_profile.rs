@@ -4,9 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use mirror::automatic_failover::Trigger;
-use mirror::automatic_failover::observation::Observation;
-use mirror::automatic_failover::tolerance::{Settings, Tolerance, Tolerances, expected_replicas};
+use mirror::standby::automatic_failover::Trigger;
+use mirror::standby::automatic_failover::observation::Observation;
+use mirror::standby::automatic_failover::tolerance::{
+    Settings, Tolerance, Tolerances, expected_replicas,
+};
 use protocol::api::Request;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{TopicId, TopicName};

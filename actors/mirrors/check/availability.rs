@@ -1,14 +1,14 @@
 //! Probes a mirror's source for partitions that cannot take writes, and for dead controllers.
 //! Fetches show neither: they go on working while a partition is below its minimum ISR.
-//! [`mirror::availability`] decides what counts as an outage.
+//! [`mirror::standby::availability`] decides what counts as an outage.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use mirror::SourceError;
-use mirror::availability::Fault;
 use mirror::names::METADATA_TOPIC;
+use mirror::standby::availability::Fault;
 use net::Client;
 use protocol::api::Response;
 use protocol::error_code::ErrorCode;

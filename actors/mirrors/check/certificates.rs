@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use mirror::problem::Item;
-use mirror::verdict::comparison;
-use mirror::verdict::finding::Finding;
+use mirror::standby::verdict::comparison;
+use mirror::standby::verdict::finding::Finding;
 use tokio::time::{Instant, timeout_at};
 
 use crate::host::Host;

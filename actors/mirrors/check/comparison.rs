@@ -1,6 +1,6 @@
 //! Finds what applications would miss after a failover, by comparing this cluster with the source.
 //! It only reads, with the mirror's own login, and any broker can run it. How much each difference
-//! matters is for `mirror::verdict` to say.
+//! matters is for `mirror::standby::verdict` to say.
 
 mod forwarding;
 pub(crate) mod security;
@@ -13,11 +13,11 @@ use config::standby::CHECK_EXCLUDE;
 use mirror::SourceError;
 use mirror::patterns::{PatternSet, TopicPatterns};
 use mirror::problem::{Item, Problem, Subject};
-use mirror::verdict::comparison::{Comparison, not_compared};
-use mirror::verdict::differences::{
+use mirror::standby::verdict::comparison::{Comparison, not_compared};
+use mirror::standby::verdict::differences::{
     Differences, GroupFacts, MissingTopic, TopicFacts, TopicSettings,
 };
-use mirror::verdict::finding::Finding;
+use mirror::standby::verdict::finding::Finding;
 use net::Dialect;
 use protocol::ids::TopicName;
 use raft::{ExplicitSettings, Listing, MetadataImage, ResourceKind};

@@ -9,11 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use mirror::backfill::BackfillPhase;
 use mirror::describe::await_stops_ms;
 use mirror::patterns::PatternSet;
-use mirror::protection::{Cause, Protection};
-use mirror::verdict::Readiness;
+use mirror::standby::backfill::BackfillPhase;
+use mirror::standby::protection::{Cause, Protection};
+use mirror::standby::verdict::Readiness;
 use protocol::api::{Request, Response};
 use protocol::messages::check_mirror_source_request::SourceCheck;
 use protocol::messages::describe_mirror_details_response::DescribedMirror;

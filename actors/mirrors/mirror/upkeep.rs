@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mirror::availability::Availability;
 use mirror::problem::Problem;
+use mirror::standby::availability::Availability;
 use mirror::{SourceError, SourceEvent};
 use protocol::api::Response;
 use protocol::ids::LeaderEpoch;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use mirror::watermarks::Watermarks;
+use mirror::standby::watermarks::Watermarks;
 use protocol::ids::{TimestampMs, TopicIdPartition};
 use tokio::time::Instant;
 

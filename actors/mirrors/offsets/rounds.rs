@@ -1,5 +1,5 @@
 //! Holds back the offsets of groups until the records that were written before them are here
-//! (`mirror.groups.sync.after.records`). `mirror::watermarks` has the rule.
+//! (`mirror.groups.sync.after.records`). `mirror::standby::watermarks` has the rule.
 //!
 //! A round consists of the groups' offsets and of the source's high watermarks, which are read
 //! right after them. It is released when the logs here have reached those watermarks. Every copy
@@ -16,10 +16,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use config::MirrorConfig;
-use mirror::loss::TopicLoss;
 use mirror::patterns::{PatternSet, TopicPatterns};
 use mirror::problem::Problem;
-use mirror::watermarks::{CopyProgress, PartitionName, Watermark, Watermarks};
+use mirror::standby::loss::TopicLoss;
+use mirror::standby::watermarks::{CopyProgress, PartitionName, Watermark, Watermarks};
 use protocol::ids::{Offset, PartitionIndex, TimestampMs, TopicIdPartition, TopicName};
 use raft::{Listing, MetadataImage, TopicImage};
 use tokio::time::{Instant, sleep};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use mirror::deletion::keeps_less;
 use mirror::problem::{Item, List, Problem};
+use mirror::standby::deletion::keeps_less;
 use protocol::ids::TimestampMs;
 use protocol::messages::incremental_alter_configs_request::AlterableConfig;
 use raft::{ExplicitSettings, TopicImage};

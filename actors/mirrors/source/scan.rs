@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mirror::loss::Presence;
+use mirror::standby::loss::Presence;
 use mirror::truncation::Stop;
 use mirror::{MirroringState, SourceError, SourceFacts};
 use protocol::error_code::{ErrorCode, MirrorErrorCode};

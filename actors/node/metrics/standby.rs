@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use mirror::problem::Subject;
-use mirror::protection::Cause;
-use mirror::verdict::Readiness;
+use mirror::standby::protection::Cause;
+use mirror::standby::verdict::Readiness;
 use protocol::messages::DescribeMirrorDetailsRequest;
 
 use super::families::{Definition, Families};

@@ -1,6 +1,6 @@
 //! Translates a partition's role in the metadata image into the inputs of its state machine.
 
-use mirror::backfill::BackfilledRange;
+use mirror::standby::backfill::BackfilledRange;
 use mirror::{ControllerRecord, CopyOrigin, DesiredState};
 use protocol::ids::{LeaderEpoch, Offset};
 use raft::{MirrorDesired, MirrorName, MirrorRole, MirrorStop};

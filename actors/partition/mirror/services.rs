@@ -7,9 +7,9 @@ use std::ops::Range;
 use std::sync::{Arc, Weak};
 
 use futures_util::future::BoxFuture;
-use mirror::forwarding::events::Acks;
-use mirror::forwarding::outcome::{ForwardError, ForwardOutcome};
 use mirror::problem::Problem;
+use mirror::standby::forwarding::events::Acks;
+use mirror::standby::forwarding::outcome::{ForwardError, ForwardOutcome};
 use mirror::truncation::CommonPrefix;
 use mirror::{SourceError, SourceFacts, StoredState};
 use protocol::batch::{BatchHeader, RecordBatch};

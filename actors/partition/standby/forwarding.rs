@@ -1,5 +1,6 @@
 //! Runs the forwarding of writes on a leader whose mirror has `mirror.writes=forward`. The rules
-//! are in [`mirror::forwarding`]: this file supplies their events and executes their effects.
+//! are in [`mirror::standby::forwarding`]: this file supplies their events and executes their
+//! effects.
 
 pub(in crate::partition) mod caller;
 mod confirmation;
@@ -10,13 +11,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mirror::WriteAccess;
-use mirror::forwarding::effects::{Effect, Failure};
-use mirror::forwarding::events::{
+use mirror::problem::Problem;
+use mirror::standby::forwarding::effects::{Effect, Failure};
+use mirror::standby::forwarding::events::{
     self, ClientRequest, CopyEvent, Event, LeaderFacts, LoggedSequences, Write, WriteId,
 };
-use mirror::forwarding::outcome::SourceAppend;
-use mirror::forwarding::{Context, Forwarding};
-use mirror::problem::Problem;
+use mirror::standby::forwarding::outcome::SourceAppend;
+use mirror::standby::forwarding::{Context, Forwarding};
 use protocol::batch::{self, BatchHeader, RecordBatch};
 use protocol::ids::{Offset, TimestampMs};
 use protocol::messages::describe_mirror_details_response::ForwardingStatus;

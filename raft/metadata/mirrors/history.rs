@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use mirror::epochs::STOP_INCREMENT;
-use mirror::positions::{TRANSLATION_BYTES_MAX, Translation};
+use mirror::standby::positions::{TRANSLATION_BYTES_MAX, Translation};
 use protocol::commit_metadata::CommitMove;
 use protocol::ids::{
     LeaderEpoch, NodeId, Offset, PartitionIndex, TimestampMs, TopicId, TopicIdPartition,
@@ -345,7 +345,7 @@ impl MetadataImage {
 
 #[cfg(test)]
 mod tests {
-    use mirror::positions::Point;
+    use mirror::standby::positions::Point;
 
     use super::*;
 

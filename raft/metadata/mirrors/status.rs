@@ -1,7 +1,7 @@
 //! Stores what brokers have observed of a mirror, so that it is still known when the source is
 //! gone and the brokers have restarted.
 
-use mirror::protection::Timeline;
+use mirror::standby::protection::Timeline;
 use protocol::messages::{RecordMirrorStatusRequest, RecordMirrorStatusResponse};
 
 use crate::metadata::decision::Decision;

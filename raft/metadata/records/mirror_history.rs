@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use mirror::positions::Translation;
+use mirror::standby::positions::Translation;
 use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
 use serde::{Deserialize, Serialize};
 

@@ -1,6 +1,6 @@
 //! Metadata records that store a mirror's internal state, and what is known about its source.
 
-use mirror::protection::Timeline;
+use mirror::standby::protection::Timeline;
 use protocol::ids::TopicId;
 use serde::{Deserialize, Serialize};
 
@@ -11,8 +11,8 @@ use crate::metadata::mirror_name::MirrorName;
 pub struct MirrorStatus {
     pub mirror: MirrorName,
     pub timeline: Option<Timeline>,
-    /// A [`mirror::verdict::comparison::Comparison`] as JSON, so that checks can be added without
-    /// a new record. The controller does not read it.
+    /// A [`mirror::standby::verdict::comparison::Comparison`] as JSON, so that checks can be
+    /// added without a new record. The controller does not read it.
     pub comparison: Option<Vec<u8>>,
 }
 
@@ -46,6 +46,6 @@ pub struct MirrorStoppedPatterns {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorTopicLoss {
     pub topic_id: TopicId,
-    /// The result of [`mirror::loss::TopicLoss::encode`].
+    /// The result of [`mirror::standby::loss::TopicLoss::encode`].
     pub loss: i8,
 }

@@ -1,6 +1,6 @@
 //! What is recorded of a partition's stop, and of the backfill that may follow it.
 
-use mirror::backfill::{BackfillPhase, BackfilledRange};
+use mirror::standby::backfill::{BackfillPhase, BackfilledRange};
 use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
 use protocol::messages::describe_mirror_details_response::FailoverPoint;
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,7 @@
 //! The bytes of every record, pinned: a difference here is a new format.
 
 use bincode::Options;
-use mirror::positions::{Point, Translation};
+use mirror::standby::positions::{Point, Translation};
 use protocol::ids::{Offset, TimestampMs};
 
 use super::*;
@@ -112,7 +112,7 @@ pub(crate) fn one_of_each() -> Vec<MetadataRecord> {
         }),
         MetadataRecord::MirrorStatus(MirrorStatus {
             mirror: mirror.clone(),
-            timeline: Some(mirror::protection::Timeline {
+            timeline: Some(mirror::standby::protection::Timeline {
                 protected_ms: Some(1),
                 lapsed_ms: Some(2),
                 source_written_ms: None,

@@ -1,9 +1,9 @@
 //! The controller's part of an automatic failover. Brokers find out that the source is gone; the
 //! controller checks that nothing has changed since they looked, and makes an ordinary stop.
 
-use mirror::automatic_failover::{State, Status};
-use mirror::backfill::BackfillPhase;
 use mirror::problem::Problem;
+use mirror::standby::automatic_failover::{State, Status};
+use mirror::standby::backfill::BackfillPhase;
 use protocol::messages::{FailOverMirrorRequest, FailOverMirrorResponse, StopMirroringRequest};
 
 use crate::metadata::decision::Decision;

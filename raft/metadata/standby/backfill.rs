@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use mirror::backfill::{BackfillPhase, BackfilledRange};
+use mirror::standby::backfill::{BackfillPhase, BackfilledRange};
 use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use protocol::messages::update_backfill_request::{BackfillTopic, BackfillUpdate};
 use protocol::messages::update_backfill_response::{BackfillResult, StoredBackfill};

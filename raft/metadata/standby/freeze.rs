@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use mirror::backfill::{BackfillPhase, BackfilledRange};
+use mirror::standby::backfill::{BackfillPhase, BackfilledRange};
 use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use protocol::messages::{FreezeMirrorTopicsRequest, FreezeMirrorTopicsResponse};
 

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use mirror::staging::StagingAction;
+use mirror::standby::staging::StagingAction;
 use protocol::ids::{
     MirrorIncarnation, Offset, PartitionEpoch, PartitionIndex, TimestampMs, TopicId, TopicName,
 };

@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use mirror::positions::Translation;
+use mirror::standby::positions::Translation;
 use protocol::ids::{LeaderEpoch, NodeId, Offset, PartitionIndex, TimestampMs};
 use protocol::messages::swap_mirror_topics_request::{PartitionToSwap, TopicToSwap};
 use protocol::messages::{SwapMirrorTopicsRequest, SwapMirrorTopicsResponse};

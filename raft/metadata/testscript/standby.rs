@@ -1,7 +1,7 @@
 //! The commands for a failback's staging topics. `by=` names the run, and `seed=` the seal.
 
-use mirror::positions::Translation;
-use mirror::staging::StagingAction;
+use mirror::standby::positions::Translation;
+use mirror::standby::staging::StagingAction;
 use protocol::ids::TimestampMs;
 use protocol::messages::freeze_mirror_topics_request::TopicToFreeze;
 use protocol::messages::stage_mirror_topics_request::{PartitionToStage, TopicToStage};

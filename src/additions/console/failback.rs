@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use mirror::backfill::BackfillPhase;
+use mirror::standby::backfill::BackfillPhase;
 use operations::rows::PartitionRow;
 use protocol::ids::PartitionIndex;
 use raft::MetadataImage;

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use client::{Error, Result};
 pub use mirror::problem::Subject;
-pub use mirror::protection::{Cause, Protection, Verdict};
-pub use mirror::verdict::finding::Finding;
-pub use mirror::verdict::{Readiness, Severity};
+pub use mirror::standby::protection::{Cause, Protection, Verdict};
+pub use mirror::standby::verdict::finding::Finding;
+pub use mirror::standby::verdict::{Readiness, Severity};
 use protocol::messages::CheckMirrorRequest;
 
 use super::admin::MirrorAdmin;

@@ -7,7 +7,7 @@
 use mirror::codes;
 use mirror::problem::sentences::Table;
 use mirror::problem::{List, Problem};
-use mirror::verdict::finding::Finding;
+use mirror::standby::verdict::finding::Finding;
 
 use crate::partitions::Partitions;
 

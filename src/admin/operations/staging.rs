@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use client::admin::offsets::by_topic;
 use client::{Error, Result};
-use mirror::staging::{StagingAction, SwapObstacle};
+use mirror::standby::staging::{StagingAction, SwapObstacle};
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicPartition;
 use protocol::messages::describe_staged_topics_request::QueriedTopic;

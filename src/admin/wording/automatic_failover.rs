@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use mirror::automatic_failover::{State, Status, Trigger};
 use mirror::problem::Clusters;
+use mirror::standby::automatic_failover::{State, Status, Trigger};
 
 /// The status as whole sentences.
 pub fn status(status: &Status) -> String {

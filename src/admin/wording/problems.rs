@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use client::text::plural;
 use mirror::MirroringState;
-use mirror::backfill::BackfillPhase;
 use mirror::problem::{List, Problem, escape};
-use mirror::verdict::direct_writers;
+use mirror::standby::backfill::BackfillPhase;
+use mirror::standby::verdict::direct_writers;
 use operations::admin::{STATE_TOPIC, StateReplication};
 use operations::description::{Description, MirrorProblems};
 use operations::notice::Notice;

@@ -5,7 +5,7 @@
 
 use mirror::patterns::is_literal;
 use mirror::problem::{Item, Problem, escape};
-use mirror::verdict::remedy::Remedy;
+use mirror::standby::verdict::remedy::Remedy;
 use operations::check::Finding;
 use standby::settings::{EXCLUDE, GROUPS_EXCLUDE, INTERNAL_TOPICS, exact_pattern};
 

@@ -102,38 +102,26 @@
 //! queries the source about partitions that are paused or rarely fetched. The lag of a stopped one
 //! is what the source had at the stop and the copy had not.
 
-pub mod automatic_failover;
-pub mod availability;
 pub mod bootstrap;
-pub mod deletion;
 pub mod describe;
 pub mod epochs;
-pub mod forwarding;
 #[cfg(test)]
 const GOLDEN: golden::Golden = golden::Golden::of(env!("CARGO_MANIFEST_DIR"));
-pub mod backfill;
 mod java_regex;
 pub mod keys;
-pub mod loss;
 pub mod machine;
 pub mod names;
 pub mod overlap;
 pub mod patterns;
-pub mod positions;
 pub mod problem;
 pub mod producer_order;
-pub mod protection;
-pub mod recovery_point;
 pub mod removal;
 pub mod retry;
-pub mod staging;
+pub mod standby;
 pub mod states;
 pub mod stored;
 pub mod sync_step;
 pub mod truncation;
-pub mod verdict;
-pub mod watermarks;
-mod wire;
 
 pub use machine::{
     ControllerRecord, CopyOrigin, FetchEvent, LeadershipEvent, LogEvent, MirrorEffect,

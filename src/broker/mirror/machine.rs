@@ -501,9 +501,9 @@ fn on_timer_fired(state: PartitionMirror, now: TimestampMs) -> Outcome {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     mod display;
     mod preview;
     mod properties;
-    mod scripted;
+    pub(crate) mod scripted;
 }

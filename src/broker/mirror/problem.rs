@@ -28,7 +28,7 @@ pub(crate) use self::field::Field;
 pub use self::field::{List, UnknownCode};
 pub use self::sentences::{Clusters, escape, quote};
 pub use self::subject::Subject;
-use crate::verdict::finding::Permission;
+use crate::standby::verdict::finding::Permission;
 
 /// The limit for all fields of an encoded problem together. They may come from a hostile source.
 const FIELD_BYTES_MAX: usize = 8_192;

@@ -3,10 +3,10 @@
 
 use std::collections::VecDeque;
 
-use mirror::backfill::BackfilledRange;
-use mirror::deletion::DelayedStarts;
 use mirror::describe::LagTracker;
 use mirror::machine::Lead;
+use mirror::standby::backfill::BackfilledRange;
+use mirror::standby::deletion::DelayedStarts;
 use mirror::truncation::{CommonPrefix, LogFacts, Stop};
 use mirror::{
     ControllerRecord, DesiredState, FetchEvent, LeadershipEvent, LogEvent, MirrorEffect,

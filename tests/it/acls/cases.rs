@@ -556,8 +556,8 @@ fn mirror_extensions(of: &Inputs) -> Vec<Case> {
 }
 
 fn moving_a_group(mut swap: SwapMirrorTopicsRequest, of: &Inputs) -> SwapMirrorTopicsRequest {
-    let moved = (of.groups[0].as_str(), mirror::positions::Point { old: 0, new: 5 });
-    let translation = mirror::positions::Translation::new(0, [], [moved]);
+    let moved = (of.groups[0].as_str(), mirror::standby::positions::Point { old: 0, new: 5 });
+    let translation = mirror::standby::positions::Translation::new(0, [], [moved]);
     each(&mut swap.topics[0].partitions, [translation], |it, new| it.translation = new.encode());
     swap
 }

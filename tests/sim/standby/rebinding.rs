@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use client::admin::{Admin, TIMEOUT};
-use mirror::backfill::BackfillPhase;
 use mirror::problem::Problem;
+use mirror::standby::backfill::BackfillPhase;
 use operations::admin::MirrorAdmin;
 use operations::binding::SourceContact;
 use operations::staging::is_fenced;

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use mirror::backfill::BackfillPhase;
-use mirror::positions::Translation;
 use mirror::problem::Problem;
+use mirror::standby::backfill::BackfillPhase;
+use mirror::standby::positions::Translation;
 use operations::admin::MirrorAdmin;
 use operations::staging::Staging;
 use protocol::batch::BatchBuilder;

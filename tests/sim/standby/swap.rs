@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use mirror::positions::Translation;
-use mirror::staging::{RecordDigest, SEAL_LEASE, STAGING_LEASE, SwapObstacle};
+use mirror::standby::positions::Translation;
+use mirror::standby::staging::{RecordDigest, SEAL_LEASE, STAGING_LEASE, SwapObstacle};
 use operations::admin::MirrorAdmin;
 use operations::request::{TopicRequest, TopicSelector};
 use operations::staging::{Staging, is_fenced};

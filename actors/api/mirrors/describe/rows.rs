@@ -1,8 +1,8 @@
 //! Builds a partition's row of DescribeMirrorDetails from its role, its state and its lag.
 
-use mirror::backfill::BackfillPhase;
 use mirror::describe::{Lag, LagTracker};
 use mirror::problem::Problem;
+use mirror::standby::backfill::BackfillPhase;
 use mirror::{MirroringState, NEVER_COMPARED, StoredState};
 use protocol::error_code::ErrorCode;
 use protocol::ids::{Offset, PartitionIndex, TopicIdPartition};

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use mirror::DesiredState;
-use mirror::loss::TopicLoss;
 use mirror::problem::Problem;
-use mirror::verdict::comparison::Comparison;
-use mirror::verdict::facts::{ClusterFacts, Facts, PartitionFacts};
+use mirror::standby::loss::TopicLoss;
+use mirror::standby::verdict::comparison::Comparison;
+use mirror::standby::verdict::facts::{ClusterFacts, Facts, PartitionFacts};
 use protocol::ids::{PartitionIndex, TopicIdPartition};
 use protocol::messages::describe_mirror_details_response::DescribedMirror;
 use raft::{MetadataImage, MirrorDesired, ResourceKind};

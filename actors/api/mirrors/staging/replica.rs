@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use mirror::MirroringState;
-use mirror::staging::RecordDigest;
+use mirror::standby::staging::RecordDigest;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{Offset, PartitionIndex, TopicId, TopicIdPartition};
 use protocol::messages::inspect_staging_logs_request::LogQuery;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use mirror::staging::verified_replicas;
+use mirror::standby::staging::verified_replicas;
 use protocol::error_code::ErrorCode;
 use protocol::ids::NodeId;
 use protocol::messages::swap_mirror_topics_request::{PartitionToSwap, Verification};

@@ -4,7 +4,7 @@
 use futures_util::future::try_join_all;
 use mirror::patterns::TopicPatterns;
 use mirror::problem::{Item, Problem};
-use mirror::verdict::differences::{DeniedWrites, Differences, TransactionProbe};
+use mirror::standby::verdict::differences::{DeniedWrites, Differences, TransactionProbe};
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicName;
 use protocol::messages::{

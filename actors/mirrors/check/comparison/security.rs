@@ -7,9 +7,9 @@ use config::standby::CHECK_EXCLUDE;
 use config::{ListenerKind, LoginCheck, SaslConfig, ScramMechanism};
 use futures_util::future::join_all;
 use mirror::problem::{Item, List, Problem};
-use mirror::verdict::comparison::Comparison;
-use mirror::verdict::differences::{AclFacts, Authorizer, Differences};
-use mirror::verdict::facts::{LoginFacts, Mechanism};
+use mirror::standby::verdict::comparison::Comparison;
+use mirror::standby::verdict::differences::{AclFacts, Authorizer, Differences};
+use mirror::standby::verdict::facts::{LoginFacts, Mechanism};
 use protocol::error_code::ErrorCode;
 use protocol::messages::{
     DescribeTransactionsRequest, DescribeTransactionsResponse,

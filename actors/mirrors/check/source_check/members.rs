@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
-use mirror::automatic_failover::Members;
 use mirror::patterns::TopicPatterns;
 use mirror::problem::Problem;
+use mirror::standby::automatic_failover::Members;
 use raft::acl::Operation;
 use tokio::time::timeout_at;
 

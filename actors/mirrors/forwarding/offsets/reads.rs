@@ -6,7 +6,7 @@ use std::time::Duration;
 use coordinator::offset_call::{
     LocalPositions, OffsetFailure, OffsetReport, OffsetResult, Position, Positions,
 };
-use mirror::watermarks::Watermark;
+use mirror::standby::watermarks::Watermark;
 use net::Connection;
 use protocol::api::{ApiKey, Request};
 use protocol::commit_metadata::may_count_offsets;

@@ -7,7 +7,7 @@
 mod search;
 
 use client::topic::{Isolation, LogMark};
-use mirror::staging::RecordDigest;
+use mirror::standby::staging::RecordDigest;
 use protocol::batch::{BatchHeader, RecordBatch};
 use protocol::error_code::ErrorCode;
 

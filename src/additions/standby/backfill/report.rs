@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use client::admin::offsets::topic_names;
 use client::admin::transactions::OpenTransaction;
-use mirror::backfill::BackfillPhase;
 use mirror::problem::List;
+use mirror::standby::backfill::BackfillPhase;
 use protocol::ids::TopicPartition;
 
 use super::Blocker;

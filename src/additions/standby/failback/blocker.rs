@@ -57,7 +57,7 @@ fn has_conflicting_schemas(partition: &PartitionReport) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use mirror::backfill::BackfillPhase;
+    use mirror::standby::backfill::BackfillPhase;
     use protocol::ids::TopicPartition;
 
     use super::*;

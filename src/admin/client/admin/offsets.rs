@@ -79,7 +79,7 @@ pub fn request(partitions: &[&TopicPartition], spec: OffsetSpec) -> ListOffsetsR
         OffsetSpec::Earliest => (EARLIEST, Isolation::Uncommitted),
         OffsetSpec::Latest(isolation) => (LATEST, isolation),
         OffsetSpec::Timestamp(timestamp) => (timestamp, Isolation::Uncommitted),
-        OffsetSpec::LastWrite => (mirror::backfill::LAST_WRITE, Isolation::Uncommitted),
+        OffsetSpec::LastWrite => (mirror::standby::backfill::LAST_WRITE, Isolation::Uncommitted),
     };
     let partitions = partitions.iter().map(|id| (id.topic.as_str(), id.partition.0));
     ListOffsetsRequest {

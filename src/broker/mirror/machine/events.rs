@@ -3,9 +3,9 @@
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs, TopicId};
 
 use super::Lead;
-use crate::backfill::BackfilledRange;
 use crate::problem::Problem;
 use crate::removal::StartRemoval;
+use crate::standby::backfill::BackfilledRange;
 use crate::states::DesiredState;
 use crate::stored::StoredState;
 use crate::truncation::{CommonPrefix, LogFacts, Stop};

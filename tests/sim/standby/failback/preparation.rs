@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use mirror::staging::StagingAction;
+use mirror::standby::staging::StagingAction;
 use protocol::api::{ApiKey, Request};
 use protocol::control::TransactionEnd;
 use protocol::ids::{NodeId, TopicPartition};

@@ -1,6 +1,6 @@
 //! Takes a checkpoint back to what the source still has after a loss. No I/O.
 
-use mirror::staging::RecordDigest;
+use mirror::standby::staging::RecordDigest;
 use protocol::batch::RecordBatch;
 use serde::{Deserialize, Serialize};
 

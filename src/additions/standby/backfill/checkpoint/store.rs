@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use client::topic::Isolation;
 use client::wait::Wait;
-use mirror::backfill::BackfillPhase;
+use mirror::standby::backfill::BackfillPhase;
 use net::Batcher;
 use operations::admin::MirrorAdmin;
 use operations::checkpoints::PARTITIONS_MAX;

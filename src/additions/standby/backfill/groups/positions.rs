@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use client::admin::group::commits::Commits;
 use client::admin::group::origins::StoredOffsets;
-use mirror::positions::{Point, Translation};
+use mirror::standby::positions::{Point, Translation};
 use protocol::ids::TopicPartition;
 
 use super::search::{PendingOffsets, find_groups, group_patterns};

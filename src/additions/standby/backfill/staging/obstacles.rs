@@ -1,6 +1,6 @@
 //! Explains why staging logs that have been copied cannot be swapped in.
 
-use mirror::staging::SwapObstacle;
+use mirror::standby::staging::SwapObstacle;
 use operations::staging::StagedLogs;
 use protocol::ids::TopicPartition;
 use tokio::time::Instant;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::rc::Rc;
 
-use mirror::backfill::BackfillPhase;
+use mirror::standby::backfill::BackfillPhase;
 use operations::rows::{Failover, PartitionRow};
 use protocol::batch::BatchHeader;
 use protocol::ids::TopicPartition;

@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use mirror::backfill::BackfillPhase;
 use mirror::problem::List;
+use mirror::standby::backfill::BackfillPhase;
 use protocol::ids::TopicPartition;
 use tokio::time::Instant;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use client::admin::TIMEOUT;
 use client::wait::Wait;
-use mirror::backfill::BackfillPhase;
+use mirror::standby::backfill::BackfillPhase;
 use operations::admin::MirrorAdmin;
 use operations::request::{TopicRequest, TopicSelector};
 use protocol::ids::TopicPartition;

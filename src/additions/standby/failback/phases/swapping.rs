@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use client::wait::Wait;
-use mirror::staging::SwapObstacle;
+use mirror::standby::staging::SwapObstacle;
 use operations::staging::{Seal, is_fenced};
 use protocol::ids::TopicPartition;
 use protocol::messages::swap_mirror_topics_request::PartitionToSwap;

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
+use golden::Golden;
 use protocol::backoff::Backoff;
 use protocol::ids::{LeaderEpoch, Offset, ProducerId, TimestampMs, TopicId};
 
@@ -78,12 +79,14 @@ impl<'a> Words<'a> {
                 Some("swap") => CopyOrigin::Swap,
                 _ => CopyOrigin::Start,
             },
-            backfilled: self.has("backfilled").then(|| crate::backfill::BackfilledRange {
-                start: self.offset("from"),
-                end: self.offset("to"),
-                leader_epoch: LeaderEpoch::NONE,
-                source_end: self.offset("source-end"),
-                source_epoch: LeaderEpoch::NONE,
+            backfilled: self.has("backfilled").then(|| {
+                crate::standby::backfill::BackfilledRange {
+                    start: self.offset("from"),
+                    end: self.offset("to"),
+                    leader_epoch: LeaderEpoch::NONE,
+                    source_end: self.offset("source-end"),
+                    source_epoch: LeaderEpoch::NONE,
+                }
             }),
         }
     }
@@ -293,13 +296,18 @@ fn work_event(name: &str, words: &Words<'_>) -> MirrorEvent {
     }
 }
 
-#[test]
-fn scripts_match_their_golden_output() {
-    for name in GOLDEN.scripts() {
+/// Runs each script of a directory on a new machine.
+pub(crate) fn run_scripts(golden: Golden) {
+    for name in golden.scripts() {
         let mut script =
             Script { machine: PartitionMirror::Following, durable: None, now: TimestampMs(0) };
-        GOLDEN.run(&name, |command| script.command(command));
+        golden.run(&name, |command| script.command(command));
     }
+}
+
+#[test]
+fn scripts_match_their_golden_output() {
+    run_scripts(GOLDEN);
 }
 
 #[test]

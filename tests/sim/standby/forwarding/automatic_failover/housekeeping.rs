@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use client::admin::acls::Acl;
 use client::admin::topics::new_topic;
-use mirror::automatic_failover::State;
+use mirror::standby::automatic_failover::State;
 use operations::admin::MirrorAdmin;
 use protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
 use protocol::messages::create_partitions_request::CreatePartitionsTopic;

@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use client::admin::topics::new_topic;
-use mirror::automatic_failover::State;
 use mirror::problem::{List, Problem};
-use mirror::protection::Verdict;
+use mirror::standby::automatic_failover::State;
+use mirror::standby::protection::Verdict;
 use operations::admin::MirrorAdmin;
 use protocol::ids::{NodeId, TopicPartition};
 use protocol::items::TRANSACTION_KEY_TYPE;

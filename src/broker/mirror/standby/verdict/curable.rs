@@ -3,7 +3,7 @@
 
 use super::facts::PartitionFacts;
 use crate::problem::Problem;
-use crate::protection::Cause;
+use crate::standby::protection::Cause;
 
 /// The problem of a partition for which the usual remedy of its `cause` would fail.
 pub(super) fn special_problem(

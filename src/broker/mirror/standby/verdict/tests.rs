@@ -11,7 +11,7 @@ use super::remedy::Remedy;
 use super::*;
 use crate::DesiredState::{self, Active, Paused, Stopped};
 use crate::problem::{Item, List, Subject};
-use crate::protection::Verdict::{FailedOver, KafkaUnavailable, NotReady, Ready};
+use crate::standby::protection::Verdict::{FailedOver, KafkaUnavailable, NotReady, Ready};
 use crate::sync_step::SyncStep;
 
 const NOW: i64 = 1_000_000;
@@ -401,7 +401,7 @@ fn stored_finding_of_a_known_code_is_rated_again() {
 fn backfill_is_reported_while_other_topics_are_copied() {
     let mut mirror = Mirror::healthy();
     assert!(!mirror.partition(Stopped, "STOPPED").decide().is_failing_back());
-    mirror.rows[1].1.backfill_phase = crate::backfill::BackfillPhase::ReadOnly.code();
+    mirror.rows[1].1.backfill_phase = crate::standby::backfill::BackfillPhase::ReadOnly.code();
     assert!(mirror.decide().is_failing_back());
 }
 

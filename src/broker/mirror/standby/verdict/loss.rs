@@ -2,8 +2,8 @@
 
 use super::facts::Facts;
 use super::finding::Finding;
-use crate::loss::TopicLoss;
 use crate::problem::Problem;
+use crate::standby::loss::TopicLoss;
 
 /// A topic that is being restored is listed only as such, because the operator has decided.
 pub(super) fn findings(facts: &Facts<'_>) -> Vec<Finding> {

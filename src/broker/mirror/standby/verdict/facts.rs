@@ -8,11 +8,11 @@ use protocol::messages::describe_mirror_details_response::{
 };
 
 use super::comparison::Comparison;
-use crate::automatic_failover;
-use crate::backfill::BackfillPhase;
-use crate::loss::TopicLoss;
 use crate::problem::{Item, Problem};
-use crate::protection::Timeline;
+use crate::standby::automatic_failover;
+use crate::standby::backfill::BackfillPhase;
+use crate::standby::loss::TopicLoss;
+use crate::standby::protection::Timeline;
 use crate::states::{DesiredState, MirroringState};
 use crate::sync_step::SyncStep;
 

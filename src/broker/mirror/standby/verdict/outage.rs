@@ -1,4 +1,5 @@
-//! Sums up the partitions that are unavailable at the source. [`crate::availability`] finds them.
+//! Sums up the partitions that are unavailable at the source.
+//! [`crate::standby::availability`] finds them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -77,7 +78,7 @@ fn brokers_of(cause: &mut Problem) -> Option<&mut Option<List<i32>>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::availability::Fault::{BelowMinIsr, NoLeader};
+    use crate::standby::availability::Fault::{BelowMinIsr, NoLeader};
 
     #[test]
     fn each_cause_appears_once_with_the_brokers_of_all_its_partitions() {

@@ -26,8 +26,8 @@ use self::facts::Facts;
 use self::finding::{Finding, Permission};
 pub use self::rating::Severity;
 pub use self::rules::direct_writers;
+use super::protection::{Cause, Protection, Verdict};
 use crate::problem::{Problem, Subject};
-use crate::protection::{Cause, Protection, Verdict};
 
 /// The verdict, with the findings that it follows from.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -261,7 +261,7 @@ fn transactions(probe: Option<TransactionProbe>, unforwarded_ids: &[String]) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::verdict::Severity::{self, Blocker, Ok, Warning};
+    use crate::standby::verdict::Severity::{self, Blocker, Ok, Warning};
 
     fn rated(differences: Differences) -> Vec<(Problem, Severity)> {
         let findings = differences.findings().into_iter();

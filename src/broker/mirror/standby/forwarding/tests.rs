@@ -17,7 +17,7 @@ use super::events::{Acks, IsrSize, LoggedSequences};
 use super::outcome::outcome_of;
 use super::*;
 
-const GOLDEN: Golden = Golden::of(concat!(env!("CARGO_MANIFEST_DIR"), "/forwarding"));
+const GOLDEN: Golden = Golden::of(concat!(env!("CARGO_MANIFEST_DIR"), "/standby/forwarding"));
 
 /// How many batches of each producer a log remembers.
 const REMEMBERED_BATCHES: usize = 5;

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{TimestampMs, TopicIdPartition};
 
-use crate::forwarding::events::Acks;
+use super::forwarding::events::Acks;
 use crate::problem::{List, Problem};
 
 /// How long an ordinary election may take. By default, Kafka notices a dead broker after 9 s.

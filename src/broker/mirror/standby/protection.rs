@@ -1,5 +1,5 @@
 //! The state of a mirror's copy: whether it is being copied, since when it is not, and why.
-//! [`crate::verdict::decide`] computes it.
+//! [`super::verdict::decide`] computes it.
 //!
 //! All times are wall times in milliseconds.
 
@@ -7,9 +7,9 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::automatic_failover;
+use super::automatic_failover;
+use super::recovery_point::Forwarding;
 use crate::problem::Problem;
-use crate::recovery_point::Forwarding;
 
 /// How often a [`Timeline`] is renewed while nothing changes.
 const RENEWAL_MS: i64 = 60_000;

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::curable;
 use super::facts::{Facts, PartitionFacts};
 use super::finding::Finding;
-use crate::backfill::BackfillPhase;
 use crate::problem::{List, Problem};
-use crate::protection::{Cause, Timeline};
-use crate::recovery_point::Forwarding;
+use crate::standby::backfill::BackfillPhase;
+use crate::standby::protection::{Cause, Timeline};
+use crate::standby::recovery_point::Forwarding;
 use crate::states::{DesiredState, MirroringState};
 
 /// How long a source counts as in use after a write to it was seen.
@@ -28,7 +28,7 @@ pub(super) enum Phase {
     FailingBack,
 }
 
-/// The state of the copy. [`crate::protection::Protection`] explains the fields.
+/// The state of the copy. [`crate::standby::protection::Protection`] explains the fields.
 pub(super) struct CopyState {
     pub phase: Phase,
     pub findings: Vec<Finding>,
@@ -258,8 +258,8 @@ mod tests {
 
     use super::DesiredState::{Active, Paused, Stopped};
     use super::*;
-    use crate::protection::{Protection, Verdict};
-    use crate::verdict::comparison::Comparison;
+    use crate::standby::protection::{Protection, Verdict};
+    use crate::standby::verdict::comparison::Comparison;
 
     type Row = DescribedMirrorPartition;
 
@@ -283,7 +283,7 @@ mod tests {
             comparison: Some(comparison),
             ..Facts::default()
         };
-        crate::verdict::decide(&facts).protection
+        crate::standby::verdict::decide(&facts).protection
     }
 
     fn row(state: &str) -> Row {

@@ -18,8 +18,8 @@ use protocol::ids::{NodeId, TimestampMs};
 use serde::{Deserialize, Serialize};
 
 use self::observation::Observation;
+use super::recovery_point::RECENT_MS;
 use crate::problem::{List, Problem};
-use crate::recovery_point::RECENT_MS;
 
 /// How long before the source began to fail a failover must have been seen to be safe.
 const LOOK_BACK_MS: i64 = 60_000;

@@ -8,7 +8,7 @@ use super::finding::Finding;
 use super::rating::{self, BEHIND_MAX_SECONDS, Severity};
 use super::remedy::Remedy;
 use crate::problem::{Item, List, Problem, Subject};
-use crate::recovery_point::{DirectWriter, Forwarding};
+use crate::standby::recovery_point::{DirectWriter, Forwarding};
 use crate::states::MirroringState;
 use crate::sync_step::SyncStep;
 

@@ -6,11 +6,11 @@ use protocol::messages::describe_mirror_details_response::{
 };
 use protocol::messages::poll_source_silence_request::FailoverEvidence;
 
-use crate::automatic_failover::{Evidence, State, Status, Trigger};
+use super::automatic_failover::{Evidence, State, Status, Trigger};
+use super::protection::{Cause, Protection, Verdict};
+use super::recovery_point::{DirectWriter, Forwarding};
+use super::verdict::Readiness;
 use crate::problem::{Field, Problem};
-use crate::protection::{Cause, Protection, Verdict};
-use crate::recovery_point::{DirectWriter, Forwarding};
-use crate::verdict::Readiness;
 
 /// Gives each variant its number on the wire. The numbers never change, whereas the order of the
 /// variants may, because it ranks them.
@@ -240,7 +240,7 @@ mod tests {
     use protocol::Message;
 
     use super::*;
-    use crate::verdict::finding::Finding;
+    use crate::standby::verdict::finding::Finding;
 
     #[test]
     fn result_of_a_check_survives_encoding_with_and_without_a_comparison() {
