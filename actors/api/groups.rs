@@ -35,7 +35,7 @@ use crate::coordinators::locate;
 use crate::error::{ActorRefusal, Error};
 use crate::host::Host;
 use crate::host::standby::offset_owners::STALLED_STATE;
-use crate::mirrors::forwarding::offsets::changelogs;
+use crate::mirrors::standby::forwarding::offsets::changelogs;
 use crate::request::context::RequestContext;
 
 /// Timeout for requests that do not wait for other members.

@@ -34,12 +34,12 @@ use self::scans::Scans;
 pub use self::scans::{EpochQuery, Query};
 use super::context::MirrorContext;
 use super::error::Error;
-use super::forwarding::forwarder;
 use super::mirror_fetcher::{FetcherId, FetcherReport};
 use super::shared::MirrorShared;
 use super::shared_budget::SharedBudget;
 use super::source::scan::{MetadataScan, TopicListing};
 use super::source::{self, CallError, TopicSettings};
+use super::standby::forwarding::forwarder;
 use super::sync_status::{CopyPurpose, UncopiedOffsets};
 use crate::host::Host;
 use crate::limits::throttled_rate::ThrottledRate;
@@ -254,7 +254,10 @@ impl Supervisor for MirrorState {
         state.schedule_offset_copy();
         state.restart_automatic_failover();
         state.restart_probes();
-        state.spawn(super::check::watch::run(Arc::clone(&state.host), Arc::clone(&state.shared)));
+        state.spawn(super::standby::check::watch::run(
+            Arc::clone(&state.host),
+            Arc::clone(&state.shared),
+        ));
         Ok(state)
     }
 

@@ -11,22 +11,18 @@
 
 mod contact;
 mod epoch_check;
-mod gap;
 mod history_check;
-mod idle_watch;
 mod lost_request;
 mod obstacles;
-mod offset_topics;
 mod pacing;
 mod parallel;
 mod positions;
-mod read_ahead;
 mod request;
 mod responses;
 mod sending;
 mod sizing;
 mod splitting;
-mod staging;
+mod standby;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -60,19 +56,18 @@ use crate::runtime::retries::Retries;
 use crate::runtime::runtimes::AbortOnDrop;
 use crate::supervision::supervisor::ActorResult;
 use crate::supervision::worker::{Worker, WorkerActor};
-
 use contact::{Contact, ContactReports};
-use gap::PendingGap;
 use history_check::HistoryCheck;
 use lost_request::LostRequest;
-use offset_topics::{AwaitedLimit, OffsetTopics};
 use parallel::Parallel;
 use parallel::plan::Backlogs;
-use read_ahead::{ReadAheads, Streak};
 use request::SourceResponse;
 use responses::Outstanding;
 use sizing::Sizing;
-use staging::StagingTopics;
+use standby::gap::PendingGap;
+use standby::offset_topics::{AwaitedLimit, OffsetTopics};
+use standby::read_ahead::{ReadAheads, Streak};
+use standby::staging::StagingTopics;
 
 /// Pauses after failed appends to a partition.
 const APPEND_RETRIES: Retries = Retries::doubling_ms(50, 10_000);

@@ -1,6 +1,5 @@
 //! Copies the offsets of the source's groups. `copy.rs` runs one copy: `groups.rs` reads the
-//! source, `rounds.rs` holds offsets back until their records have arrived, and `commit.rs`
-//! decides what to commit. `stored.rs` calls this cluster's coordinators.
+//! source, and `commit.rs` decides what to commit. `stored.rs` calls this cluster's coordinators.
 //!
 //! The periodic sync is only one of the callers, and nothing here depends on it.
 
@@ -16,8 +15,6 @@ pub(super) mod groups;
 mod metadata;
 mod origins;
 pub(crate) mod rewinds;
-pub(super) mod round_state;
-mod rounds;
 pub(super) mod share_groups;
+pub(super) mod standby;
 pub(super) mod stored;
-mod versions;

@@ -2,8 +2,6 @@
 //! topic keeps and accepts. Settings that the mirror excludes are left alone, and named where they
 //! differ.
 
-pub(crate) mod delayed_settings;
-pub(crate) mod settings_cache;
 pub(crate) mod write_rules;
 
 use std::collections::BTreeSet;
@@ -18,13 +16,13 @@ use protocol::messages::incremental_alter_configs_request::{
 use protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 use raft::{ExplicitSettings, ResourceKind};
 
-use self::delayed_settings::{Delay, DelayedSettings};
 use self::write_rules::refuses_more;
 use super::context::{MirrorContext, send_to_controller};
 use super::error::{Error, join_errors, refusal};
 use super::locate::CopiedTopics;
-use super::loss;
 use super::source::{self, SOURCE_TIMEOUT, SourceSettings};
+use super::standby::delayed_settings::{Delay, DelayedSettings};
+use super::standby::loss;
 
 /// `ConfigOperation`: set.
 pub(super) const SET: i8 = 0;

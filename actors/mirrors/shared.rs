@@ -13,10 +13,10 @@ use protocol::ids::TimestampMs;
 use raft::MirrorName;
 use tokio::sync::{Notify, Semaphore};
 
-use super::forwarding::offsets::lanes::Lanes;
 use super::shared_budget::SharedBudget;
 use super::source::scan::TopicListing;
 use super::source_offsets::SourceOffsets;
+use super::standby::forwarding::offsets::lanes::Lanes;
 use super::sync_status::SyncStatus;
 use crate::coordinators::locate::mirror_coordinator;
 use crate::host::Host;

@@ -11,7 +11,6 @@ mod partitions;
 pub(super) mod quotas;
 mod topic_ids;
 mod topics;
-pub(crate) mod write_permissions;
 
 use config::{MirrorConfig, StartPosition};
 use mirror::SourceError;
@@ -27,8 +26,9 @@ use super::offsets::expiry;
 use super::offsets::group_settings::{self, Report};
 use super::source::scan::{MetadataScan, metadata_request};
 use super::source::{self, CallError, SOURCE_TIMEOUT, check_cluster};
+use super::standby::loss;
 use super::sync_status::{CopyPurpose, StepResult, UncopiedOffsets};
-use super::{locate, loss, settings};
+use super::{locate, settings};
 
 /// Runs all steps once.
 pub async fn run(context: MirrorContext) {
@@ -68,7 +68,7 @@ pub async fn run(context: MirrorContext) {
     }
     drop(copy_offsets(&context, &CopyPurpose::Periodic).await);
     record(SyncStep::Epochs, epochs::sync(&context, &scan).await.map(|()| None));
-    write_permissions::note(&context, &scan);
+    super::standby::forwarding::write_permissions::note(&context, &scan);
     Box::pin(expiry::sync(&context, &config, &scan)).await;
 }
 

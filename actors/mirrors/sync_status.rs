@@ -13,10 +13,10 @@ use raft::ExplicitSettings;
 use super::error::Error;
 use super::offsets::changes::OffsetChanges;
 use super::offsets::expiry_state::Expiry;
-use super::offsets::round_state::Round;
 use super::offsets::share_groups::Floors;
-use super::settings::delayed_settings::DelayedSettings;
-use super::settings::settings_cache::SettingsCache;
+use super::offsets::standby::round_state::Round;
+use super::standby::check::settings_cache::SettingsCache;
+use super::standby::delayed_settings::DelayedSettings;
 
 /// The results of a step so far.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

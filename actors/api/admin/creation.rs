@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{forward, forward_request};
 use crate::mirrors::error::Error;
-use crate::mirrors::forwarding::source_admin::{SourceAdmin, until_failover};
+use crate::mirrors::standby::forwarding::source_admin::{SourceAdmin, until_failover};
 use crate::mirrors::unmirrored::ReservedNames;
 use crate::request::context::RequestContext;
 use crate::runtime::clock::wire_millis;

@@ -20,7 +20,7 @@ use super::{forward, refuse};
 use crate::api::mirrors::admin_listener;
 use crate::host::controller_client::{self, Forwarding};
 use crate::host::peers::typed;
-use crate::mirrors::forwarding::source_admin::{QUERY_WAIT, SourceAdmin, until_failover};
+use crate::mirrors::standby::forwarding::source_admin::{QUERY_WAIT, SourceAdmin, until_failover};
 use crate::request::context::RequestContext;
 
 /// A topic that may be deleted only if its source no longer has it.

@@ -10,7 +10,7 @@ use protocol::ids::{TopicId, TopicIdPartition};
 use raft::{MetadataImage, MirrorName};
 
 use super::{GroupError, is_from_mirror};
-use crate::mirrors::forwarding::source_admin::{QUERY_WAIT, SourceAdmin, until_failover};
+use crate::mirrors::standby::forwarding::source_admin::{QUERY_WAIT, SourceAdmin, until_failover};
 use crate::request::context::RequestContext;
 
 /// Checks a change in the `topics`. `is_undone_by` gets each of the source's offsets in them.

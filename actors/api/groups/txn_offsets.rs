@@ -27,7 +27,7 @@ use crate::api::transactions::verification::{Transaction, TransactionProtocol, U
 use crate::coordinators::locate;
 use crate::host::Host;
 use crate::limits::log_limit::Shortened;
-use crate::mirrors::forwarding::transactions::SourceTransactions;
+use crate::mirrors::standby::forwarding::transactions::SourceTransactions;
 use crate::request::context::RequestContext;
 
 /// First version whose clients retry COORDINATOR_LOAD_IN_PROGRESS.

@@ -12,7 +12,7 @@ use protocol::messages::{DescribeMirrorDetailsRequest, DescribeMirrorDetailsResp
 use crate::host::Host;
 use crate::host::peers::Plane;
 use crate::host::security::{Certificate, CertificateUse};
-use crate::mirrors::check::certificates;
+use crate::mirrors::certificates;
 
 /// Timeout for the response of a broker. The verdict has other findings for a silent one.
 const BROKER_TIMEOUT: Duration = Duration::from_secs(1);

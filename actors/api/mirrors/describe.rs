@@ -35,7 +35,7 @@ use crate::host::Host;
 use crate::host::leader_client;
 use crate::host::reachability::lost_quorum;
 use crate::mirrors::MirrorHandle;
-use crate::mirrors::check::comparison;
+use crate::mirrors::standby::check::comparison;
 use crate::mirrors::throttled::is_throttled;
 use crate::partition::PartitionHandle;
 use crate::partition::min_isr::MinIsr;

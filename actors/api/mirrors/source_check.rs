@@ -21,7 +21,7 @@ use tokio::time::{Instant, timeout_at};
 use super::admin_listener::{self, WrongListener};
 use crate::coordinators::locate::mirror_coordinator;
 use crate::host::{Host, leader_client};
-use crate::mirrors::check::source_check::SourceChecker;
+use crate::mirrors::source_check::SourceChecker;
 use crate::mirrors::sync_status::{CopyPurpose, UncopiedOffsets};
 use crate::request::access::Denial;
 use crate::request::context::RequestContext;

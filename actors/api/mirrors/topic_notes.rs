@@ -10,9 +10,9 @@ use protocol::messages::describe_mirror_details_response::DescribedMirrorTopic;
 use raft::{ExplicitSettings, MetadataImage, ReplicaFault, ResourceKind, TopicImage};
 
 use crate::host::Host;
-use crate::mirrors::settings::delayed_settings::DelayedSettings;
 use crate::mirrors::settings::{differences, effective};
 use crate::mirrors::shared::MirrorShared;
+use crate::mirrors::standby::delayed_settings::DelayedSettings;
 use crate::mirrors::sync_status::TopicStatus;
 
 /// The recorded time of a fetch can be this old without any interruption.

@@ -20,7 +20,7 @@ use storage::ReadView;
 
 use super::serving_replica::{AllowedReplicas, serving_replica};
 use crate::api::mirrors::copies::report_if_following;
-use crate::mirrors::forwarding::source_admin::{LogStarts, SourceAdmin, until_failover};
+use crate::mirrors::standby::forwarding::source_admin::{LogStarts, SourceAdmin, until_failover};
 use crate::partition::mirror::services::SourcePartition;
 use crate::request::context::RequestContext;
 

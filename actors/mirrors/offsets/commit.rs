@@ -18,11 +18,11 @@ use raft::MetadataImage;
 use super::expiry;
 use super::groups::{GroupOffsets, SourceOffset};
 use super::metadata;
-use super::rounds::Release;
+use super::standby::rounds::Release;
 use super::stored::{Committed, GroupQuery, LocalOffsets, StoredOffsets, load_stored, send_all};
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::locate::{START, locate_offsets};
-use crate::mirrors::loss;
+use crate::mirrors::standby::loss;
 
 /// Commits what has changed. The groups in `shares` are share groups. With a `release`, groups
 /// move forward only as far as that allows.

@@ -6,9 +6,9 @@ use protocol::ids::TopicId;
 use protocol::messages::RecordMirrorStatusRequest;
 use protocol::messages::record_mirror_status_request::SourceTopicId;
 
-use crate::mirrors::check::watch;
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::source::scan::MetadataScan;
+use crate::mirrors::standby::check::watch;
 
 /// The maximum number of ids in one request. The next sync records the rest.
 const IDS_MAX: usize = 5_000;

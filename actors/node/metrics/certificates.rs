@@ -2,7 +2,7 @@
 
 use super::families::{Definition, Families};
 use crate::host::Host;
-use crate::mirrors::check::certificates;
+use crate::mirrors::certificates;
 
 const REMAINING: Definition = Definition {
     name: "heliograph_certificate_remaining_seconds",

@@ -14,9 +14,9 @@ use raft::{MetadataImage, MirrorDesired, ResourceKind};
 use crate::api::mirrors::automatic_failover;
 use crate::coordinators::locate::mirror_coordinator;
 use crate::host::Host;
-use crate::mirrors::check::comparison::{self, security};
-use crate::mirrors::check::coordinators::missing_coordinators;
-use crate::mirrors::check::watch;
+use crate::mirrors::standby::check::comparison::{self, security};
+use crate::mirrors::standby::check::coordinators::missing_coordinators;
+use crate::mirrors::standby::check::watch;
 use crate::request::broker::Broker;
 
 /// `described` must have all partitions. `fresh` is the result of a comparison that has just run.

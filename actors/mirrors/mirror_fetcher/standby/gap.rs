@@ -13,15 +13,15 @@ use raft::ResourceKind;
 use storage::ReadView;
 use storage::epochs::EpochStart;
 
-use super::MirrorFetcherState;
+use crate::mirrors::mirror_fetcher::MirrorFetcherState;
 
 /// A gap that the next append to a partition has to cross.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct PendingGap {
+pub(in crate::mirrors::mirror_fetcher) struct PendingGap {
     /// The end of the mirror's log, where the gap begins.
-    pub(super) from: Offset,
+    pub(in crate::mirrors::mirror_fetcher) from: Offset,
     /// The source's log start, where the next fetch begins.
-    pub(super) to: Offset,
+    pub(in crate::mirrors::mirror_fetcher) to: Offset,
     /// The source's leader epoch at its log start. No record in the gap had a newer one.
     epoch: LeaderEpoch,
 }
@@ -30,7 +30,11 @@ impl PendingGap {
     /// Puts the gap's control record in front of `records`, which were fetched from the source's
     /// log start. Returns `None` if the end of the gap is not known yet: the source's first batch
     /// may begin below its log start.
-    pub(super) fn batches(&self, records: &Bytes, high_watermark: Offset) -> Option<Bytes> {
+    pub(in crate::mirrors::mirror_fetcher) fn batches(
+        &self,
+        records: &Bytes,
+        high_watermark: Offset,
+    ) -> Option<Bytes> {
         let (end, epoch) = match batch::split(records.clone()).next() {
             Some(Ok(first_batch)) => {
                 let end = first_batch.header.base_offset.min(self.to);
@@ -50,7 +54,11 @@ impl PendingGap {
 
 impl MirrorFetcherState {
     /// Whether a log must not be emptied: it is a staging log, or the deletion delay protects it.
-    pub(super) fn keeps_records(&self, id: TopicIdPartition, log: &ReadView) -> bool {
+    pub(in crate::mirrors::mirror_fetcher) fn keeps_records(
+        &self,
+        id: TopicIdPartition,
+        log: &ReadView,
+    ) -> bool {
         let image = self.host.image();
         let settings = image.configs.settings(ResourceKind::Mirror, &self.shared.name);
         (self.is_staging(id) || config::deletion_delay_ms(settings) > 0)
@@ -58,7 +66,12 @@ impl MirrorFetcherState {
     }
 
     /// Continues fetching at the source's log start, which is above the end of `log`.
-    pub(super) fn skip_to(&mut self, id: TopicIdPartition, source: EpochStart, log: &ReadView) {
+    pub(in crate::mirrors::mirror_fetcher) fn skip_to(
+        &mut self,
+        id: TopicIdPartition,
+        source: EpochStart,
+        log: &ReadView,
+    ) {
         let Some(assigned) = self.partitions.get_mut(&id) else {
             return;
         };

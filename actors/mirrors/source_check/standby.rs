@@ -16,7 +16,7 @@ use crate::mirrors::error::Error;
 use crate::mirrors::offsets::groups::{are_groups_hidden, fetch};
 use crate::mirrors::source::allowance::Allowance;
 use crate::mirrors::source::temporary::may_lack_leader;
-use crate::mirrors::sync::write_permissions::is_allowed_on_cluster;
+use crate::mirrors::standby::forwarding::write_permissions::is_allowed_on_cluster;
 
 impl SourceChecker<'_> {
     /// Queries every broker of the source about the groups that read the running topics.

@@ -47,7 +47,7 @@ pub(in crate::mirrors) async fn is_allowed_on_cluster(
     Ok(includes(response.cluster_authorized_operations, operation))
 }
 
-/// Takes the permissions from a scan that [`super::list_source`] has made.
+/// Takes the permissions from a scan that [`crate::mirrors::sync::list_source`] has made.
 pub(in crate::mirrors) fn of_scan(
     context: &MirrorContext,
     scan: &MetadataScan,
@@ -69,7 +69,7 @@ pub(in crate::mirrors) fn of_scan(
 
 /// Records in each topic's status whether the source denies writes. If the source does not report
 /// that, the status stays as it is.
-pub(super) fn note(context: &MirrorContext, scan: &MetadataScan) {
+pub(in crate::mirrors) fn note(context: &MirrorContext, scan: &MetadataScan) {
     let Ok(permissions) = of_scan(context, scan) else { return };
     let denied: BTreeSet<&str> = permissions.denied(Operation::Write).collect();
     for topic in context.host.image().mirror_topics(context.mirror()) {

@@ -17,7 +17,8 @@ use crate::mirrors::error::{Error, expect};
 use crate::mirrors::offsets::groups::SourceGroups;
 use crate::mirrors::source::scan::{MetadataScan, metadata_request};
 use crate::mirrors::source::{SOURCE_TIMEOUT, temporary};
-use crate::mirrors::sync::{acls, write_permissions};
+use crate::mirrors::standby::forwarding::write_permissions;
+use crate::mirrors::sync::acls;
 
 /// A transactional id and a group that no application uses.
 const PROBE: &str = "heliograph-check";

@@ -2,7 +2,8 @@
 //! changes of topics.
 
 mod coordinators;
-pub(super) mod forwarder;
+pub(in crate::mirrors) mod forwarder;
 pub(crate) mod offsets;
 pub(crate) mod source_admin;
 pub(crate) mod transactions;
+pub(crate) mod write_permissions;

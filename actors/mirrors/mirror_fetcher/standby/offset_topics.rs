@@ -11,8 +11,8 @@ use protocol::batch::BatchHeader;
 use protocol::ids::{Offset, TopicIdPartition};
 use tokio::time::Instant;
 
-use super::{MirrorFetcherMsg, MirrorFetcherState, Stage};
 use crate::host::Host;
+use crate::mirrors::mirror_fetcher::{MirrorFetcherMsg, MirrorFetcherState, Stage};
 
 /// How often a waiting partition's limit is checked.
 const CHECK_PAUSE: Duration = Duration::from_millis(20);
@@ -27,13 +27,13 @@ const SHORT_WAITS_FOR: Duration = Duration::from_millis(200);
 
 /// The patterns of `mirror.offset.topics`, compiled again when the setting changes.
 #[derive(Debug, Default)]
-pub(super) struct OffsetTopics {
+pub(in crate::mirrors::mirror_fetcher) struct OffsetTopics {
     setting: Vec<String>,
     patterns: PatternSet,
 }
 
 impl OffsetTopics {
-    pub(super) fn reload(&mut self, host: &Host, mirror: &str) {
+    pub(in crate::mirrors::mirror_fetcher) fn reload(&mut self, host: &Host, mirror: &str) {
         let image = host.image();
         let setting = image.configs.mirror(mirror).map(|settings| config::offset_topics(settings));
         if let Some(setting) = setting.filter(|setting| *setting != self.setting) {
@@ -58,7 +58,10 @@ pub struct AwaitedLimit {
 
 impl MirrorFetcherState {
     /// The copy limit of a partition, if it has one.
-    pub(super) fn copy_limit(&self, id: TopicIdPartition) -> Option<Offset> {
+    pub(in crate::mirrors::mirror_fetcher) fn copy_limit(
+        &self,
+        id: TopicIdPartition,
+    ) -> Option<Offset> {
         let topic = &self.partitions.get(&id)?.partition.topic;
         if !self.offset_topics.patterns.matches(topic) {
             return None;
@@ -75,7 +78,11 @@ impl MirrorFetcherState {
 
     /// Removes the batches above the partition's limit. Returns true if any were removed. The
     /// partition then leaves the fetch session and waits for a higher limit.
-    pub(super) fn apply_copy_limit(&mut self, id: TopicIdPartition, records: &mut Bytes) -> bool {
+    pub(in crate::mirrors::mirror_fetcher) fn apply_copy_limit(
+        &mut self,
+        id: TopicIdPartition,
+        records: &mut Bytes,
+    ) -> bool {
         let Some(limit) = self.copy_limit(id) else { return false };
         let Some(assigned) = self.partitions.get(&id) else { return false };
         let Some(length) = first_batch_above(records, limit) else { return false };
@@ -92,7 +99,10 @@ impl MirrorFetcherState {
         self.myself.send_after(CHECK_PAUSE, move || MirrorFetcherMsg::CopyLimitTimeout(awaited));
     }
 
-    pub(super) fn on_copy_limit_timeout(&mut self, awaited: AwaitedLimit) {
+    pub(in crate::mirrors::mirror_fetcher) fn on_copy_limit_timeout(
+        &mut self,
+        awaited: AwaitedLimit,
+    ) {
         let id = awaited.partition;
         let assigned = self.partitions.get(&id);
         if assigned.is_none_or(|assigned| assigned.valid_from != awaited.valid_from) {

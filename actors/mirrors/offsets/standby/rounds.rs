@@ -24,11 +24,11 @@ use protocol::ids::{Offset, PartitionIndex, TimestampMs, TopicIdPartition, Topic
 use raft::{Listing, MetadataImage, TopicImage};
 use tokio::time::{Instant, sleep};
 
-use super::groups::{SourceGroups, SourceOffset};
 use super::round_state::Round;
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::error::Error;
 use crate::mirrors::locate::{self, Located, query_ends};
+use crate::mirrors::offsets::groups::{SourceGroups, SourceOffset};
 use crate::mirrors::source::scan::{MetadataScan, TopicListing};
 use crate::mirrors::source::{self, SOURCE_TIMEOUT};
 use crate::mirrors::sync_status::CopyPurpose;
@@ -45,25 +45,29 @@ const REPEAT_PER_PARTITION: Duration = Duration::from_millis(50);
 const REPEAT_MAX: Duration = Duration::from_secs(300);
 
 /// What one copy of offsets may commit.
-pub(super) struct Release {
+pub(in crate::mirrors::offsets) struct Release {
     /// The newest round whose records have all been copied.
     round: Option<Round>,
     /// What keeps the newest round from being released.
-    pub(super) holdup: Option<Problem>,
+    pub(in crate::mirrors::offsets) holdup: Option<Problem>,
     /// When the pending round began, if there is one.
-    pub(super) pending_since: Option<TimestampMs>,
+    pub(in crate::mirrors::offsets) pending_since: Option<TimestampMs>,
     /// The log start offset of each of the mirror's partitions on this cluster.
-    pub(super) log_starts: BTreeMap<TopicIdPartition, Offset>,
+    pub(in crate::mirrors::offsets) log_starts: BTreeMap<TopicIdPartition, Offset>,
 }
 
 impl Release {
     /// The released offset of a group in a partition.
-    pub(super) fn offset(&self, group: &str, id: TopicIdPartition) -> Option<&SourceOffset> {
+    pub(in crate::mirrors::offsets) fn offset(
+        &self,
+        group: &str,
+        id: TopicIdPartition,
+    ) -> Option<&SourceOffset> {
         self.round.as_ref()?.offsets.get(group)?.get(&id)
     }
 
     /// When the released offsets were read; `None` if some groups could not be read.
-    pub(super) fn offsets_read_at(&self) -> Option<TimestampMs> {
+    pub(in crate::mirrors::offsets) fn offsets_read_at(&self) -> Option<TimestampMs> {
         self.round.as_ref().filter(|round| round.is_complete).map(|round| round.began_at)
     }
 }
@@ -72,7 +76,7 @@ impl Release {
 ///
 /// # Errors
 /// The source does not list its topics, or cannot describe one that may hold output.
-pub(super) async fn advance(
+pub(in crate::mirrors::offsets) async fn advance(
     context: &MirrorContext,
     image_before_read: &MetadataImage,
     config: &MirrorConfig,

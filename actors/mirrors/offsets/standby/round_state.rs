@@ -7,26 +7,26 @@ use mirror::standby::watermarks::Watermarks;
 use protocol::ids::{TimestampMs, TopicIdPartition};
 use tokio::time::Instant;
 
-use super::groups::GroupOffsets;
+use crate::mirrors::offsets::groups::GroupOffsets;
 
 /// The offsets of the source's groups, and the watermarks that the mirror's logs must reach first.
 #[derive(Debug, Clone)]
 pub(in crate::mirrors) struct Round {
     /// The wall time before the offsets were read.
-    pub(super) began_at: TimestampMs,
-    pub(super) offsets: GroupOffsets,
+    pub(in crate::mirrors::offsets) began_at: TimestampMs,
+    pub(in crate::mirrors::offsets) offsets: GroupOffsets,
     /// Whether all groups could be read.
-    pub(super) is_complete: bool,
+    pub(in crate::mirrors::offsets) is_complete: bool,
     /// The ends of the partitions of `mirror.offset.topics`.
-    pub(super) offset_topic_ends: Watermarks,
-    pub(super) watermarks: Watermarks,
+    pub(in crate::mirrors::offsets) offset_topic_ends: Watermarks,
+    pub(in crate::mirrors::offsets) watermarks: Watermarks,
     /// The number of the last truncation of each partition here, before the offsets were read.
-    pub(super) truncations: BTreeMap<TopicIdPartition, i32>,
-    pub(super) repeatable_until: Instant,
+    pub(in crate::mirrors::offsets) truncations: BTreeMap<TopicIdPartition, i32>,
+    pub(in crate::mirrors::offsets) repeatable_until: Instant,
     /// Whether its watermarks are those of an earlier round with the same offsets.
-    pub(super) is_repeat: bool,
+    pub(in crate::mirrors::offsets) is_repeat: bool,
     /// How long it took to read the watermarks.
-    pub(super) query_time: Duration,
+    pub(in crate::mirrors::offsets) query_time: Duration,
 }
 
 impl Round {
@@ -39,7 +39,7 @@ impl Round {
 
     /// Lowers each offset that is above its `newer` value. A group that was reset at the source
     /// must not get its old offset here.
-    pub(super) fn lower_to(&mut self, newer: &GroupOffsets) {
+    pub(in crate::mirrors::offsets) fn lower_to(&mut self, newer: &GroupOffsets) {
         for (group, offsets) in &mut self.offsets {
             for (id, pending) in offsets {
                 let latest = newer.get(group).and_then(|offsets| offsets.get(id));

@@ -23,14 +23,14 @@ use protocol::ids::TopicName;
 use raft::{ExplicitSettings, Listing, MetadataImage, ResourceKind};
 use tokio::time::{Instant, timeout_at};
 
-use super::certificates;
+use super::settings_cache::Freshness;
 use super::watch::check_interval;
+use crate::mirrors::certificates;
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::error::{Error, join_errors};
 use crate::mirrors::offsets::group_settings::{self, SourceGroupSettings};
 use crate::mirrors::offsets::groups;
 use crate::mirrors::settings;
-use crate::mirrors::settings::settings_cache::Freshness;
 use crate::mirrors::settings::write_rules::{OLD_TIMESTAMP_LIMIT, refuses_more};
 use crate::mirrors::source::scan::MetadataScan;
 use crate::mirrors::source::{self, SOURCE_TIMEOUT, SourceSettings};

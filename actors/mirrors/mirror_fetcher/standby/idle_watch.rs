@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use tokio::time::{sleep, sleep_until};
 
-use super::{MirrorFetcherState, Stage};
+use crate::mirrors::mirror_fetcher::{MirrorFetcherState, Stage};
 use crate::runtime::runtimes::AbortOnDrop;
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 impl MirrorFetcherState {
     /// Starts or ends the probes on the session's connections. It runs after every message.
-    pub(super) fn update_idle_watch(&mut self) {
+    pub(in crate::mirrors::mirror_fetcher) fn update_idle_watch(&mut self) {
         let is_needed = matches!(self.stage, Stage::Idle)
             && self.config.forwards_writes
             && !self.partitions.is_empty();

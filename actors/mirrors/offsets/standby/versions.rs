@@ -12,12 +12,12 @@ use protocol::messages::{ListGroupsRequest, ListGroupsResponse};
 use raft::MetadataImage;
 use tokio::time::{Instant, sleep};
 
-use super::groups::GroupOffsets;
-use super::stored::coordinator;
 use crate::host::leader_client;
 use crate::host::standby::offset_owners::STALLED_STATE;
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::error::expect;
+use crate::mirrors::offsets::groups::GroupOffsets;
+use crate::mirrors::offsets::stored::coordinator;
 
 /// How long a node may take to respond and to load its coordinators, and how often it is polled.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -27,11 +27,14 @@ const LOADING_PAUSE: Duration = Duration::from_millis(100);
 const UNKNOWN: i64 = -1;
 
 /// The version of each node that has responded.
-pub(super) struct LocalVersions(BTreeMap<NodeId, i64>);
+pub(in crate::mirrors::offsets) struct LocalVersions(BTreeMap<NodeId, i64>);
 
 impl LocalVersions {
     /// `None` if no commit can have been forwarded yet.
-    pub(super) async fn query(context: &MirrorContext, image: &MetadataImage) -> Option<Self> {
+    pub(in crate::mirrors::offsets) async fn query(
+        context: &MirrorContext,
+        image: &MetadataImage,
+    ) -> Option<Self> {
         let topic = image.topics.by_name(raft::CONSUMER_OFFSETS);
         let topic = topic.filter(|_| image.is_forwarding(context.mirror()))?;
         let nodes = BTreeSet::from_iter(topic.partitions.values().filter_map(|it| it.leader));
@@ -43,7 +46,11 @@ impl LocalVersions {
     }
 
     /// Gives offsets that were read after the query the versions of their coordinators.
-    pub(super) fn attach(&self, image: &MetadataImage, groups: &mut GroupOffsets) {
+    pub(in crate::mirrors::offsets) fn attach(
+        &self,
+        image: &MetadataImage,
+        groups: &mut GroupOffsets,
+    ) {
         for (group, offsets) in groups {
             let version = coordinator(image, group).and_then(|node| self.0.get(&node).copied());
             offsets.values_mut().for_each(|it| it.local_version = version.unwrap_or(UNKNOWN));

@@ -25,12 +25,12 @@ use raft::MetadataImage;
 use tokio::time::{Instant, sleep};
 
 use self::source_profile::SourceProfile;
-use super::check::source_check::SourceChecker;
+use super::check::coordinators::missing_coordinators;
 use super::check::watch;
-use super::context::MirrorContext;
-use super::shared::MirrorShared;
 use crate::host::{Host, controller_client, leader_client};
-use crate::mirrors::check::coordinators::missing_coordinators;
+use crate::mirrors::context::MirrorContext;
+use crate::mirrors::shared::MirrorShared;
+use crate::mirrors::source_check::SourceChecker;
 
 const TICK: Duration = Duration::from_millis(100);
 
@@ -54,7 +54,7 @@ struct Runner {
 }
 
 /// Runs until the mirror's connection or `after_ms` changes. The client is the mirror's own.
-pub(super) async fn run(context: MirrorContext, after_ms: i64) {
+pub(in crate::mirrors) async fn run(context: MirrorContext, after_ms: i64) {
     let MirrorContext { host, shared, client } = context;
     let runner = Runner { host, shared, after_ms };
     loop {

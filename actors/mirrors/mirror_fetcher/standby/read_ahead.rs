@@ -23,8 +23,8 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use self::reader::{Reader, is_same_write};
-use super::history_check::HistoryCheck;
-use super::{MirrorFetcherMsg, MirrorFetcherState, Stage};
+use crate::mirrors::mirror_fetcher::history_check::HistoryCheck;
+use crate::mirrors::mirror_fetcher::{MirrorFetcherMsg, MirrorFetcherState, Stage};
 use crate::runtime::runtimes::AbortOnDrop;
 
 /// The readers of one fetcher. Each needs a connection, because its last fetch is always waiting.
@@ -48,7 +48,7 @@ const PAUSE_AFTER_EARLY_END: Duration = Duration::from_secs(30);
 
 /// The latest forwarded batches of a partition that continue one producer's sequence.
 #[derive(Debug, Default)]
-pub(super) struct Streak {
+pub(in crate::mirrors::mirror_fetcher) struct Streak {
     latest: VecDeque<BatchHeader>,
     length: usize,
     paused_until: Option<Instant>,
@@ -79,11 +79,11 @@ impl Streak {
     }
 }
 
-pub(super) type ReadAheads = BTreeMap<TopicIdPartition, ReadAhead>;
+pub(in crate::mirrors::mirror_fetcher) type ReadAheads = BTreeMap<TopicIdPartition, ReadAhead>;
 
 /// The fetcher's side of a running reader.
 #[derive(Debug)]
-pub(super) struct ReadAhead {
+pub(in crate::mirrors::mirror_fetcher) struct ReadAhead {
     lane: u16,
     /// The number of the request after which it began.
     number: u64,
@@ -96,7 +96,11 @@ pub(super) struct ReadAhead {
 }
 
 impl MirrorFetcherState {
-    pub(super) fn on_forwarded(&mut self, id: TopicIdPartition, batch: BatchHeader) {
+    pub(in crate::mirrors::mirror_fetcher) fn on_forwarded(
+        &mut self,
+        id: TopicIdPartition,
+        batch: BatchHeader,
+    ) {
         let Some(assigned) = self.partitions.get_mut(&id) else { return };
         let continues = assigned.streak.extend(batch);
         if let Some(ahead) = self.read_aheads.get(&id)
@@ -108,7 +112,11 @@ impl MirrorFetcherState {
 
     /// Starts a reader if that pays. `copied` are the partition's batches in the response that is
     /// being processed, so no request of the session is in flight.
-    pub(super) fn consider_read_ahead(&mut self, id: TopicIdPartition, copied: &Bytes) {
+    pub(in crate::mirrors::mirror_fetcher) fn consider_read_ahead(
+        &mut self,
+        id: TopicIdPartition,
+        copied: &Bytes,
+    ) {
         let assigned = self.partitions.get(&id);
         let Some(assigned) = assigned.filter(|it| it.streak.is_worth_a_reader()) else { return };
         let first_lane = FIRST_LANE + READERS_MAX * u16::from(self.id.index);
@@ -163,7 +171,7 @@ impl MirrorFetcherState {
 
     /// Appends the next batch of each reader. It runs after every message, so that a reader also
     /// ends whenever its partition is released, parked or positioned again.
-    pub(super) fn continue_read_aheads(&mut self) {
+    pub(in crate::mirrors::mirror_fetcher) fn continue_read_aheads(&mut self) {
         self.read_aheads.retain(|id, ahead| {
             let assigned = self.partitions.get(id);
             assigned.is_some_and(|it| !it.parked && it.valid_from <= ahead.number)

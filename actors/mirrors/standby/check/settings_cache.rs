@@ -51,7 +51,11 @@ impl SettingsCache {
     }
 
     /// Returns whether anything that was remembered has changed.
-    pub(super) fn replace(&mut self, image: &MetadataImage, found: &TopicSettings) -> bool {
+    pub(in crate::mirrors) fn replace(
+        &mut self,
+        image: &MetadataImage,
+        found: &TopicSettings,
+    ) -> bool {
         let earlier = std::mem::take(&mut self.topics);
         if found.len() <= ALWAYS_READ_TOPICS {
             return !earlier.is_empty();

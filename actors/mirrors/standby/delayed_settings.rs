@@ -18,21 +18,21 @@ pub struct DelayedSettings {
 }
 
 /// What decides whether a change waits.
-pub(super) struct Delay<'a> {
+pub(in crate::mirrors) struct Delay<'a> {
     /// The values in force for the topic.
-    pub(super) ours: &'a ExplicitSettings,
+    pub(in crate::mirrors) ours: &'a ExplicitSettings,
     /// The values of keys that are unset.
-    pub(super) defaults: &'a ExplicitSettings,
-    pub(super) delay_ms: i64,
+    pub(in crate::mirrors) defaults: &'a ExplicitSettings,
+    pub(in crate::mirrors) delay_ms: i64,
     /// Monotonic time.
-    pub(super) now: TimestampMs,
+    pub(in crate::mirrors) now: TimestampMs,
     /// Whether all partitions are MIRRORING.
-    pub(super) is_mirroring: bool,
+    pub(in crate::mirrors) is_mirroring: bool,
 }
 
 impl DelayedSettings {
     /// Removes from `changes` what has to wait. Forgets values that the source no longer has.
-    pub(super) fn hold_back(
+    pub(in crate::mirrors) fn hold_back(
         &mut self,
         topic: &TopicImage,
         changes: &mut Vec<AlterableConfig>,

@@ -17,11 +17,11 @@ use protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse, Metada
 use tokio::time::Instant;
 
 use super::probes;
-use crate::mirrors::check::source_check::SourceChecker;
 use crate::mirrors::error::{Error, expect};
 use crate::mirrors::source::check_cluster;
 use crate::mirrors::source::scan::metadata_request;
 use crate::mirrors::source::temporary::{check_metadata, is_temporary};
+use crate::mirrors::source_check::SourceChecker;
 
 /// How often a source is read while it blocks no writes.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(30);

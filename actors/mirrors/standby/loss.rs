@@ -18,11 +18,11 @@ use protocol::messages::record_mirror_status_request::LossChange;
 use raft::{MetadataImage, TopicImage};
 
 use super::check::watch;
-use super::context::MirrorContext;
-use super::error::Error;
-use super::locate::{self, Located, query_ends};
-use super::source::scan::MetadataScan;
-use super::source::{self, SOURCE_TIMEOUT, check_cluster};
+use crate::mirrors::context::MirrorContext;
+use crate::mirrors::error::Error;
+use crate::mirrors::locate::{self, Located, query_ends};
+use crate::mirrors::source::scan::MetadataScan;
+use crate::mirrors::source::{self, SOURCE_TIMEOUT, check_cluster};
 
 /// A topic must be gone in two scans this far apart, because a broker's metadata may be outdated.
 const CONFIRMATION_PAUSE: Duration = Duration::from_secs(1);
@@ -43,9 +43,9 @@ struct LossCheck {
 
 /// A scan of all topics that the caller has just made.
 #[derive(Clone, Copy)]
-pub(super) struct Listing<'a> {
-    pub(super) image_before: &'a MetadataImage,
-    pub(super) scan: &'a MetadataScan,
+pub(in crate::mirrors) struct Listing<'a> {
+    pub(in crate::mirrors) image_before: &'a MetadataImage,
+    pub(in crate::mirrors) scan: &'a MetadataScan,
 }
 
 impl Listing<'_> {
@@ -61,7 +61,7 @@ impl Listing<'_> {
 ///
 /// # Errors
 /// The source does not respond, or a loss could not be decided or recorded.
-pub(super) async fn update(
+pub(in crate::mirrors) async fn update(
     context: &MirrorContext,
     listing: Option<Listing<'_>>,
 ) -> Result<(), Error> {
@@ -72,7 +72,7 @@ pub(super) async fn update(
 ///
 /// # Errors
 /// The source has lost data, or may have.
-pub(super) async fn rule_out(context: &MirrorContext) -> Result<(), Error> {
+pub(in crate::mirrors) async fn rule_out(context: &MirrorContext) -> Result<(), Error> {
     let has_lost_data = || context.host.image().has_lost_data(context.mirror());
     // If a restore ended during the check, what was read before it would be outdated.
     if has_lost_data() {

@@ -3,9 +3,9 @@
 //! Offsets and groups are never taken from an earlier response.
 
 mod groups;
-mod members;
 pub(super) mod min_isr;
 mod pending_offsets;
+mod standby;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +24,7 @@ use protocol::messages::{ListOffsetsRequest, ListOffsetsResponse, MetadataRespon
 use protocol::queries::{EARLIEST, LATEST};
 use tokio::time::{Instant, timeout_at};
 
-use super::source_check::min_isr::Shortfall;
+use self::min_isr::Shortfall;
 use crate::coordinators::unfinished::check_everywhere;
 use crate::host::Host;
 use crate::mirrors::error::{Error, expect};

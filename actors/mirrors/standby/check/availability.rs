@@ -17,13 +17,13 @@ use protocol::messages::describe_quorum_request::{PartitionData, TopicData};
 use protocol::messages::{DescribeQuorumRequest, MetadataResponse};
 use tokio::time::{Instant, sleep};
 
-use super::source_check::SourceChecker;
-use super::source_check::min_isr::Shortfall;
 use crate::host::Host;
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::shared::MirrorShared;
 use crate::mirrors::source::scan::{MetadataScan, metadata_request};
 use crate::mirrors::source::{self, CallError};
+use crate::mirrors::source_check::SourceChecker;
+use crate::mirrors::source_check::min_isr::Shortfall;
 use crate::partition::mirror::services::SourcePartition;
 
 /// Timeout for each request to the source.

@@ -1,9 +1,8 @@
 //! Collects facts about a mirror and its source. Rates none of them:
 //! `src/broker/mirror/standby/verdict.rs` does.
 
-pub(super) mod availability;
-pub(crate) mod certificates;
+pub(in crate::mirrors) mod availability;
 pub(crate) mod comparison;
 pub(crate) mod coordinators;
-pub(crate) mod source_check;
+pub(crate) mod settings_cache;
 pub(crate) mod watch;

@@ -8,14 +8,14 @@ use protocol::ids::{LeaderEpoch, PartitionIndex, TopicId, TopicIdPartition};
 use protocol::messages::FetchRequest;
 use raft::MetadataImage;
 
-use super::history_check::HistoryCheck;
-use super::{AssignedPartition, MirrorFetcherState};
+use crate::mirrors::mirror_fetcher::history_check::HistoryCheck;
+use crate::mirrors::mirror_fetcher::{AssignedPartition, MirrorFetcherState};
 use crate::partition::mirror::services::SourcePartition;
 use crate::replicas::fetch_session::FetchLimits;
 
 /// What a fetcher remembers about staging topics.
 #[derive(Debug, Default)]
-pub(super) struct StagingTopics {
+pub(in crate::mirrors::mirror_fetcher) struct StagingTopics {
     /// The ids of the topics that receive records, by the source's ids, where the two differ.
     ids: BTreeMap<TopicId, TopicId>,
     /// The staging logs that were following the source when they were released, by live partition.
@@ -34,13 +34,13 @@ struct CheckedLog {
 
 impl StagingTopics {
     /// The topic that receives the records which the source sends for `topic_id`.
-    pub(super) fn receiver_of(&self, topic_id: TopicId) -> TopicId {
+    pub(in crate::mirrors::mirror_fetcher) fn receiver_of(&self, topic_id: TopicId) -> TopicId {
         self.ids.get(&topic_id).copied().unwrap_or(topic_id)
     }
 
     /// Notes which topic receives a partition's records, and returns whether its log has to be
     /// compared with the source's.
-    pub(super) fn on_assign(
+    pub(in crate::mirrors::mirror_fetcher) fn on_assign(
         &mut self,
         partition: &SourcePartition,
         source_epoch: LeaderEpoch,
@@ -68,12 +68,15 @@ impl StagingTopics {
 }
 
 impl MirrorFetcherState {
-    pub(super) fn is_staging(&self, id: TopicIdPartition) -> bool {
+    pub(in crate::mirrors::mirror_fetcher) fn is_staging(&self, id: TopicIdPartition) -> bool {
         self.partitions.get(&id).is_some_and(|assigned| assigned.partition.staging_id.is_some())
     }
 
     /// Prepares for the successor of a partition that has just been released.
-    pub(super) fn prepare_for_successor(&mut self, assigned: &AssignedPartition) {
+    pub(in crate::mirrors::mirror_fetcher) fn prepare_for_successor(
+        &mut self,
+        assigned: &AssignedPartition,
+    ) {
         let AssignedPartition { partition, source_epoch, history, parked, .. } = assigned;
         // The session would ask the source to forget an id that it does not know, or one that the
         // successor uses too.
@@ -91,7 +94,10 @@ impl MirrorFetcherState {
     }
 
     /// The session's next request, with the topic ids that the source knows.
-    pub(super) fn next_request(&mut self, limits: FetchLimits) -> FetchRequest {
+    pub(in crate::mirrors::mirror_fetcher) fn next_request(
+        &mut self,
+        limits: FetchLimits,
+    ) -> FetchRequest {
         let mut request = self.session.next_request(limits);
         let fetched = request.topics.iter_mut().map(|topic| &mut topic.topic_id);
         let forgotten = request.forgotten_topics_data.iter_mut().map(|topic| &mut topic.topic_id);

@@ -1,0 +1,16 @@
+//! What a mirror does for `heliograph standby`. None of it is part of KIP-1279, and a reader who
+//! wants only the KIP can skip this directory. The rules are in [`mirror::standby`].
+//!
+//! - `check/` collects the facts for the verdict.
+//! - `loss.rs` and `delayed_settings.rs` keep the sync from copying a disaster or a mistake.
+//! - `forwarding/` sends the writes, commits and transactions of clients to the source.
+//! - `automatic_failover.rs` stops the mirror when its source has failed.
+//!
+//! Code that needs the private state of a core module lies in the `standby` of that module, such
+//! as `mirror_fetcher/standby/`.
+
+pub(super) mod automatic_failover;
+pub(crate) mod check;
+pub(crate) mod delayed_settings;
+pub(crate) mod forwarding;
+pub(super) mod loss;
