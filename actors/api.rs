@@ -1,7 +1,7 @@
 //! Every API this node serves, in one table: who may call it, which permissions it needs, and what
 //! handles it. The handlers are in their own files. What an API's items are, and where its errors
-//! go, is marked in its schema (see `protocol::items`). [`effects`] says which cluster an API
-//! changes while a mirror forwards writes.
+//! go, is marked in its schema (see `protocol::items`). [`standby::effects`] says which
+//! cluster an API changes while a mirror forwards writes.
 
 pub(crate) mod admin;
 mod audit;
@@ -9,7 +9,6 @@ pub mod authorization;
 mod batching;
 pub(crate) mod cluster;
 mod configs;
-pub mod effects;
 pub(crate) mod groups;
 pub(crate) mod merging;
 pub(crate) mod mirrors;
@@ -17,6 +16,7 @@ pub(crate) mod records;
 pub(crate) mod security;
 mod shares;
 pub(crate) mod special;
+pub mod standby;
 pub(crate) mod transactions;
 
 use std::sync::Arc;
@@ -30,7 +30,8 @@ use protocol::messages::{
 };
 use raft::acl::{Operation, ResourceType};
 
-use crate::coordinators::{served_states, unfinished};
+use crate::coordinators::served_states;
+use crate::coordinators::standby::unfinished;
 use crate::host::reachability;
 use crate::request::access::Access;
 use crate::request::context::RequestContext;
@@ -39,10 +40,9 @@ use crate::request::started::{Reply, StartedRequest};
 use admin::reassignments;
 use authorization::{Divided, Rule, authorize, controller, mirror_permissions};
 use cluster::await_topics::await_topics;
-use cluster::open_link;
 use cluster::{
     api_versions, describe_cluster, describe_quorum, describe_topic_partitions, find_coordinator,
-    metadata, quorum,
+    metadata, open_link, quorum,
 };
 use configs::{alter_configs, describe_configs, list_config_resources};
 use groups::{consumer, deletion, offsets, streams, txn_offsets};
@@ -53,8 +53,11 @@ use records::{
 };
 use security::{acls, delegation_tokens, sasl, scram_credentials};
 use special::Split;
-use transactions::{add_partitions, copied_commits, listing, resolve};
-use transactions::{describe_producers, init_producer_id, write_txn_markers};
+use standby::resolve;
+use transactions::{
+    add_partitions, copied_commits, describe_producers, init_producer_id, listing,
+    write_txn_markers,
+};
 
 /// Who may call an API, and so which listeners serve it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -410,7 +413,7 @@ apis! {
         DescribeMirrorDetails, Clients, InHandler(ClusterMirror, Describe):
             mirrors::descriptions::details(&context, request).await;
         CheckMirror, Clients, Mirror(Describe):
-            mirrors::readiness::check(&context, request).await;
+            standby::readiness::check(&context, request).await;
         // The checks that belong to a start or a stop need ALTER instead.
         CheckMirrorSource, Clients, InHandler(ClusterMirror, Describe):
             mirrors::source_check::check(&context, request).await;
@@ -441,25 +444,25 @@ apis! {
             admin::forward::<AttachMirrorTopicsResponse>(&context, request).await;
         BindMirrorSource, MirrorAdmins, Mirror(Alter),
         also_needs(mirror_permissions::bind):
-            Box::pin(mirrors::binding::bind(&context, request)).await;
+            Box::pin(standby::binding::bind(&context, request)).await;
         FreezeMirrorTopics, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
         also_needs(mirror_permissions::nothing):
             admin::forward::<FreezeMirrorTopicsResponse>(&context, request).await;
         UpdateBackfill, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
-        also_needs(mirror_permissions::nothing), audit_if(mirrors::backfill::changes_phase):
+        also_needs(mirror_permissions::nothing), audit_if(standby::backfill::changes_phase):
             admin::forward::<UpdateBackfillResponse>(&context, request).await;
         StageMirrorTopics, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
-        also_needs(mirror_permissions::stage), audit_if(mirrors::staging::is_change):
-            mirrors::staging::stage(&context, request).await;
+        also_needs(mirror_permissions::stage), audit_if(standby::staging::is_change):
+            standby::staging::stage(&context, request).await;
         DescribeStagedTopics, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
         also_needs(mirror_permissions::describe_staged), audit_if(audit::only_denials):
-            mirrors::staging::describe::describe(&context, request).await;
+            standby::staging::describe::describe(&context, request).await;
         SwapMirrorTopics, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
         also_needs(mirror_permissions::swap):
-            mirrors::staging::swap::swap(&context, request).await;
+            standby::staging::swap::swap(&context, request).await;
 
         InspectStagingLogs, Brokers, Cluster(ClusterAction):
-            mirrors::staging::replica::inspect(&context.broker, request).await;
+            standby::staging::replica::inspect(&context.broker, request).await;
         ScanMirrorLogs, Brokers, Cluster(ClusterAction):
             mirrors::stop_check::scan(&context.broker, request).await;
         DescribeBootstrapPort, Brokers, Cluster(ClusterAction):
@@ -475,7 +478,7 @@ apis! {
         PreviewTruncations, Brokers, Cluster(ClusterAction):
             mirrors::start::truncations::here(&context, &request).await;
         PollSourceSilence, Brokers, Cluster(ClusterAction):
-            mirrors::automatic_failover::poll(&context.broker, request).await;
+            standby::automatic_failover::poll(&context.broker, request).await;
         RetryMirrorTopics, Brokers, Cluster(ClusterAction):
             mirrors::retry::here(&context, &request);
         ApplyDrainLease, Brokers, Cluster(ClusterAction):
@@ -501,7 +504,7 @@ apis! {
         AllocateProducerIds, Nodes, Cluster(ClusterAction):
             quorum::submit(&context, request).await;
         FailOverMirror, Nodes, Cluster(ClusterAction):
-            mirrors::automatic_failover::fail_over(&context, request).await;
+            standby::automatic_failover::fail_over(&context, request).await;
         RecordMirrorAcls, Nodes, Cluster(ClusterAction): quorum::submit(&context, request).await;
         RecordMirrorEvents, Nodes, Cluster(ClusterAction): quorum::submit(&context, request).await;
         RecordMirrorQuotas, Nodes, Cluster(ClusterAction): quorum::submit(&context, request).await;

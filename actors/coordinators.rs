@@ -4,7 +4,6 @@
 //! If this node still leads after the leader epoch rose by one, the shard continues: no other node
 //! can have led in between. A larger step may hide another leader, so the shard reloads.
 
-pub(crate) mod forwarding;
 pub(crate) mod handle;
 pub mod locate;
 pub mod mirror_states;
@@ -12,17 +11,16 @@ pub(crate) mod pruning;
 pub(crate) mod sender;
 pub(crate) mod served_states;
 pub mod share_states;
-pub(crate) mod unfinished;
 
 mod coordinator_shard;
 pub(crate) mod shard_machine;
 
 mod appends;
 mod current_image;
-mod hanging_offsets;
 mod load;
 mod markers;
 mod stale;
+pub(crate) mod standby;
 mod timers;
 
 use std::collections::BTreeMap;
@@ -43,12 +41,12 @@ use crate::supervision::registry::Registry;
 use crate::supervision::supervisor::{ActorResult, Supervisor, SupervisorActor};
 use appends::InFlight;
 use coordinator_shard::{CoordinatorShard, CoordinatorShardArgs};
-use forwarding::{Forwarder, SourceCoordinators};
 pub(crate) use handle::ShardHandle;
 use load::LoadSource;
 pub(crate) use locate::Shards;
 use markers::MarkerSender;
 use stale::{Stale, StaleTopics};
+use standby::forwarding::{Forwarder, SourceCoordinators};
 
 /// Which machine a shard runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -2,7 +2,6 @@
 //! quotas, features. The node forwards them and responds once its own image shows the change,
 //! so that the client's next request sees it. It decides nothing.
 
-pub(crate) mod creation;
 mod deletion;
 pub(crate) mod reassignments;
 
@@ -61,7 +60,7 @@ where
     forward_request(context, request.into()).await
 }
 
-async fn forward_request<T>(context: &RequestContext, request: Request) -> T
+pub(super) async fn forward_request<T>(context: &RequestContext, request: Request) -> T
 where
     T: TryFrom<Response, Error = protocol::Error>,
 {
@@ -102,7 +101,7 @@ pub async fn create_topics(
     request: CreateTopicsRequest,
 ) -> CreateTopicsResponse {
     let (arrived, timeout_ms) = (Instant::now(), request.timeout_ms);
-    let mut response = creation::create_topics(&context, request).await;
+    let mut response = super::standby::creation::create_topics(&context, request).await;
     // A topic that was only validated has no id.
     let (created, names): (Vec<TopicId>, Vec<&str>) = response
         .topics
@@ -190,7 +189,7 @@ pub async fn create_partitions(
         request.topics.iter().map(|topic| (topic.name.clone(), topic.count)).collect();
     let validate_only = request.validate_only;
     let (arrived, timeout_ms) = (Instant::now(), request.timeout_ms);
-    let response = creation::create_partitions(&context, request).await;
+    let response = super::standby::creation::create_partitions(&context, request).await;
     if !validate_only {
         let done = response.results.iter().filter(|result| result.error_code == 0);
         let done: BTreeSet<&str> = done.map(|result| result.name.as_str()).collect();

@@ -11,7 +11,6 @@ mod modern;
 pub(crate) mod offsets;
 pub(crate) mod share;
 pub(crate) mod share_offsets;
-mod share_resets;
 pub(crate) mod streams;
 pub(crate) mod txn_offsets;
 
@@ -55,13 +54,13 @@ const NULL_PROTOCOL_VERSION: i16 = 7;
 const SYNC_NAMES_PROTOCOL_FROM: i16 = 5;
 
 /// An error code, perhaps with a message.
-struct GroupError {
+pub(super) struct GroupError {
     code: ErrorCode,
     message: Option<String>,
 }
 
 impl GroupError {
-    fn new(code: ErrorCode, message: impl Into<String>) -> GroupError {
+    pub(super) fn new(code: ErrorCode, message: impl Into<String>) -> GroupError {
         GroupError { code, message: Some(message.into()) }
     }
 }
@@ -108,7 +107,7 @@ fn client_code(host: &Host, group_id: &str, error: &Error) -> ErrorCode {
 }
 
 /// Whether a request for offsets comes from a mirror. Brokers send them for no other reason.
-fn is_from_mirror(context: &RequestContext) -> bool {
+pub(super) fn is_from_mirror(context: &RequestContext) -> bool {
     context.peer.is_some() || context.is_from_node()
 }
 

@@ -5,11 +5,7 @@
 //! Codes 134 to 145 appear only in these responses: elsewhere they mean something else to Kafka.
 
 pub(crate) mod admin_listener;
-pub(crate) mod automatic_failover;
-pub(crate) mod backfill;
-pub(crate) mod binding;
 pub(crate) mod bootstrap_ports;
-mod certificates;
 pub(crate) mod copies;
 pub(crate) mod describe;
 pub(crate) mod descriptions;
@@ -18,10 +14,8 @@ pub(crate) mod early_writes;
 pub(crate) mod key_names;
 pub(crate) mod locate_offsets;
 pub(crate) mod pause;
-pub(crate) mod readiness;
 pub(crate) mod retry;
 pub(crate) mod source_check;
-pub(crate) mod staging;
 pub(crate) mod start;
 pub(crate) mod stop;
 pub(crate) mod stop_check;

@@ -7,7 +7,6 @@ pub(crate) mod copied_commits;
 pub(crate) mod describe_producers;
 pub(crate) mod init_producer_id;
 pub(crate) mod listing;
-pub(crate) mod resolve;
 pub(crate) mod verification;
 pub(crate) mod write_txn_markers;
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use coordinator::events::Events;
-use coordinator::forwarding_call::ForwardingResult;
+use coordinator::standby::forwarding_call::ForwardingResult;
 use coordinator::{Effect, Machine, Markers, RequestId, Token};
 use futures_util::future::BoxFuture;
 use net::Grant;
@@ -20,15 +20,16 @@ use protocol::transaction::TransactionGuard;
 use ractor::{ActorRef, RpcReplyPort};
 use storage::Origin;
 
+use super::ShardKind;
 use super::appends::{self, Outcome, Reports};
-use super::forwarding::Forwarder;
 use super::load::{self, LoadSource};
 use super::markers::MarkerSender;
 use super::sender::Sender;
 use super::shard_machine::ShardMachine;
 use super::stale::Stale;
+use super::standby::forwarding::Forwarder;
+use super::standby::hanging_offsets;
 use super::timers::Timers;
-use super::{ShardKind, hanging_offsets};
 use crate::error::{ActorRefusal, Error};
 use crate::host::Host;
 use crate::limits::admission::AppendPermit;

@@ -90,7 +90,7 @@ pub fn leader(image: &MetadataImage, id: ShardId) -> Option<NodeId> {
     partition(image, id).and_then(|partition| partition.leader)
 }
 
-pub(super) fn partition(image: &MetadataImage, id: ShardId) -> Option<&Arc<PartitionImage>> {
+pub(crate) fn partition(image: &MetadataImage, id: ShardId) -> Option<&Arc<PartitionImage>> {
     image.topics.by_name(id.kind.topic())?.partitions.get(&id.partition)
 }
 

@@ -125,7 +125,7 @@ impl ShardMachine for GroupMachine {
     }
 
     fn prerequisite(source: &LoadSource, command: &GroupCommand) -> Option<GroupCommand> {
-        super::hanging_offsets::abort_before(source, command)
+        super::standby::hanging_offsets::abort_before(source, command)
     }
 
     fn remove_stale(&self, host: &Host, stale: &Stale) -> Option<GroupCommand> {

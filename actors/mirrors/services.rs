@@ -24,7 +24,8 @@ use uuid::Uuid;
 
 use super::mirror::MirrorMsg;
 use super::{MirrorHandle, RunningMirrors};
-use crate::coordinators::{Shards, mirror_states, unfinished};
+use crate::coordinators::standby::unfinished;
+use crate::coordinators::{Shards, mirror_states};
 use crate::error::Error;
 use crate::host::Host;
 use crate::host::controller_client;

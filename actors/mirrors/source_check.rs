@@ -25,7 +25,7 @@ use protocol::queries::{EARLIEST, LATEST};
 use tokio::time::{Instant, timeout_at};
 
 use self::min_isr::Shortfall;
-use crate::coordinators::unfinished::check_everywhere;
+use crate::coordinators::standby::unfinished::check_everywhere;
 use crate::host::Host;
 use crate::mirrors::error::{Error, expect};
 use crate::mirrors::shared::MirrorShared;

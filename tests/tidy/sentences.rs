@@ -4,8 +4,9 @@
 use super::*;
 
 /// The code that makes, sends or shows the problems of mirrors.
-const OPERATOR_LAYER: [&str; 17] = [
+const OPERATOR_LAYER: [&str; 18] = [
     "actors/api/mirrors",
+    "actors/api/standby",
     "actors/mirrors",
     "actors/node/metrics",
     "actors/partition/mirror",

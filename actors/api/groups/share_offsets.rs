@@ -32,10 +32,10 @@ use uuid::Uuid;
 
 use super::modern::check_enabled;
 use super::share::{call, delete_state, initialize_state};
-use super::share_resets::check_lasts;
 use super::{GroupError, check_group_id, is_from_mirror};
 use crate::api::batching;
 use crate::api::records::list_offsets::LATEST;
+use crate::api::standby::share_resets::check_lasts;
 use crate::coordinators::share_states;
 use crate::host::leader_offsets;
 use crate::request::context::RequestContext;

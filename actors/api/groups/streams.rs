@@ -25,7 +25,7 @@ use raft::is_internal;
 
 use super::modern::{self, check_enabled, check_topics, check_visible};
 use super::{CALL_TIMEOUT, GroupError, call_coordinator, client_identity};
-use crate::api::admin::creation::create_topics;
+use crate::api::standby::creation::create_topics;
 use crate::mirrors::standby::forwarding::offsets::changelogs;
 use crate::request::context::RequestContext;
 

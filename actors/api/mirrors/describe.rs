@@ -28,8 +28,9 @@ use raft::{MetadataImage, MirrorRole};
 use tokio::sync::oneshot;
 
 use self::rows::{frozen_phase, row_of, stored_row};
-use super::{certificates, source_ends, topic_notes, write_gaps};
-use crate::coordinators::unfinished::check_everywhere;
+use super::{source_ends, topic_notes, write_gaps};
+use crate::api::standby::certificates;
+use crate::coordinators::standby::unfinished::check_everywhere;
 use crate::coordinators::{locate, mirror_states};
 use crate::host::Host;
 use crate::host::leader_client;
@@ -344,7 +345,7 @@ fn throttle(host: &Host, mirror: &MirrorHandle, partition: &SourcePartition) -> 
 }
 
 /// The report of a partition's leader; `None` if it has none, or is too slow.
-pub(super) async fn leader_report(partition: &PartitionHandle) -> Option<MirrorReport> {
+pub async fn leader_report(partition: &PartitionHandle) -> Option<MirrorReport> {
     let (sender, reply) = oneshot::channel();
     partition.mirror(MirrorInput::Describe(RpcReplyPort::from(sender)));
     tokio::time::timeout(REPORT_TIMEOUT, reply).await.ok()?.ok()

@@ -16,8 +16,9 @@ use protocol::messages::{
 use raft::acl::{Operation, ResourceType};
 use raft::{MetadataImage, MirrorDesired};
 
-use super::{bootstrap_ports, describe, readiness};
+use super::{bootstrap_ports, describe};
 use crate::api::merging;
+use crate::api::standby::readiness;
 use crate::request::context::RequestContext;
 
 /// Upper limit for the time that a description waits for stops.

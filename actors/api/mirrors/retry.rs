@@ -34,7 +34,7 @@ pub(super) fn already_active<'a>(
 
 /// Makes the leaders of all the topics' partitions retry. With `discard`, those that cannot
 /// follow their source may drop the records in the way.
-pub(super) async fn everywhere(context: &RequestContext, topics: Vec<String>, discard: bool) {
+pub async fn everywhere(context: &RequestContext, topics: Vec<String>, discard: bool) {
     if topics.is_empty() {
         return;
     }

@@ -27,7 +27,7 @@ use crate::request::access::Denial;
 use crate::request::context::RequestContext;
 
 /// Upper limit for the timeout in a request.
-pub(super) const TIMEOUT_MAX: Duration = Duration::from_secs(30);
+pub const TIMEOUT_MAX: Duration = Duration::from_secs(30);
 
 /// Time for the coordinator's response to arrive after the check has timed out there.
 const FORWARDING_SLACK: Duration = Duration::from_millis(100);

@@ -11,7 +11,7 @@ use protocol::messages::DescribeMirrorDetailsRequest;
 use super::families::{Definition, Families};
 use super::mirrors::seconds;
 use crate::api::mirrors::describe::describe;
-use crate::api::mirrors::readiness::readiness;
+use crate::api::standby::readiness::readiness;
 use crate::coordinators::locate::mirror_coordinator;
 use crate::request::broker::Broker;
 

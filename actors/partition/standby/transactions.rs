@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use coordinator::forwarding_call::PartState;
+use coordinator::standby::forwarding_call::PartState;
 use coordinator::transactions::Producer;
 use protocol::control::{ControlRecord, TransactionEnd};
 use protocol::ids::Offset;

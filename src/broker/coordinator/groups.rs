@@ -7,7 +7,6 @@ mod consumer;
 mod consumer_protocol;
 mod dispatch;
 mod disruption;
-mod forwarding;
 mod group;
 mod join;
 mod listing;
@@ -24,6 +23,7 @@ mod records;
 mod refusals;
 mod removal;
 mod share;
+mod standby;
 mod streams;
 mod sync;
 mod topics_deleted;
@@ -38,10 +38,10 @@ use protocol::ids::{ProducerId, TimestampMs};
 use protocol::messages::{JoinGroupResponse, LeaveGroupResponse};
 
 use crate::events::Events;
-use crate::forwarding_call::ForwardingResult;
 use crate::machine::{
     CoordinatorRecord, Effect, Effects, Machine, RequestId, Token, UnreadableRecord,
 };
+use crate::standby::forwarding_call::ForwardingResult;
 pub use cluster_metadata::{ClusterMetadata, GroupTiming, StreamsSettings};
 pub use commands::{
     ClientIdentity, ConsumerHeartbeat, Disruption, GroupCommand, GroupResponse, RegexMatches,
@@ -50,7 +50,6 @@ pub use commands::{
 pub use consumer::{Assignor, ConsumerLimits};
 use consumer::{Consumer, ConsumerGroup};
 pub use disruption::STREAMS_ASSIGNOR;
-use forwarding::{Forwarding, Versions};
 use group::{Group, GroupState, Member};
 pub use listing::GroupFilter;
 pub use mirrored::MirroredPartitions;
@@ -63,6 +62,7 @@ pub use records::GroupRecord;
 use refusals::join_refusal;
 use removal::{Removal, RemovalReply};
 use share::{Share, ShareGroup};
+use standby::forwarding::{Forwarding, Versions};
 use streams::{Streams, StreamsGroup};
 
 /// The limits of a group coordinator, each with the name of its Kafka setting.
@@ -535,13 +535,11 @@ impl Machine for GroupMachine {
 
 #[cfg(test)]
 mod tests {
-    mod copied_offsets;
-    mod forwarded_offsets;
     mod missing_offsets;
     mod properties;
     mod scripted;
     mod shard;
     mod share;
+    mod standby;
     mod streams;
-    mod swapped_offsets;
 }

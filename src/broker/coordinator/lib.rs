@@ -36,16 +36,15 @@
 #[cfg(test)]
 const GOLDEN: golden::Golden = golden::Golden::of(env!("CARGO_MANIFEST_DIR"));
 pub mod events;
-pub mod forwarding_call;
 pub mod groups;
 pub mod internal_topics;
 pub mod machine;
 pub mod mirror_state;
-pub mod offset_call;
 pub mod partition_for;
 mod producer;
 pub mod record_form;
 pub mod shares;
+pub mod standby;
 pub mod transactions;
 
 pub use groups::{

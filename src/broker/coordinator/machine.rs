@@ -10,8 +10,8 @@ use protocol::ids::{ProducerEpoch, ProducerId, TimestampMs, TopicPartition};
 use protocol::transaction::TransactionGuard;
 
 use crate::events::Events;
-use crate::forwarding_call::{ForwardingCall, ForwardingResult};
-use crate::offset_call::OffsetCall;
+use crate::standby::forwarding_call::{ForwardingCall, ForwardingResult};
+use crate::standby::offset_call::OffsetCall;
 
 /// Identifies a request until its response. Assigned by the actor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -10,11 +10,10 @@
 //! markers are sent, and the next transaction begins with a record that replaces it. If it is
 //! lost, the next coordinator repeats the markers, which then end nothing.
 
-mod calls;
 mod command;
-mod forwarding;
 mod listing;
 mod records;
+mod standby;
 #[cfg(test)]
 mod tests;
 mod transaction;
@@ -27,9 +26,9 @@ use protocol::error_code::ErrorCode;
 use protocol::ids::{TimestampMs, TopicPartition};
 
 use crate::events::{Event, Events};
-use crate::forwarding_call::{ForwardingResult, ForwardingStep};
 use crate::machine::{Effect, Effects, Machine, RequestId, Token, UnreadableRecord, client_code};
 use crate::record_form::KEY_STRING_BYTES_MAX;
+use crate::standby::forwarding_call::{ForwardingResult, ForwardingStep};
 
 pub use crate::producer::Producer;
 pub use command::{ProducerRequest, TransactionCommand, TransactionProtocol, TransactionResponse};
@@ -191,7 +190,7 @@ impl TransactionMachine {
         }
         let step = match self.transactions.get(id) {
             Some(open) if self.is_overtaken_by_mirror(open) => RequestAction::Abort,
-            known => forwarding::decide(&*self.metadata, now, id, known, request),
+            known => standby::forwarding::decide(&*self.metadata, now, id, known, request),
         };
         match step {
             RequestAction::Reply(response) => self.reply(to, response),

@@ -1,7 +1,7 @@
 //! No client of a forwarding standby gains a permission of the mirror's user, who may do
 //! everything at the source.
 
-use actors::api::effects::{Effect, effect};
+use actors::api::standby::effects::{Effect, effect};
 
 use super::matrix::{insufficient, user};
 use super::*;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use coordinator::offset_call::{OffsetCall, OffsetFailure, OffsetResult, OffsetStep};
+use coordinator::standby::offset_call::{OffsetCall, OffsetFailure, OffsetResult, OffsetStep};
 use net::Connection;
 use protocol::api::{Request, Response};
 use protocol::error_code::ErrorCode;

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator::offset_call::{OffsetCall, OffsetResult};
 use coordinator::partition_for;
+use coordinator::standby::offset_call::{OffsetCall, OffsetResult};
 use coordinator::transactions::Producer;
 use futures_util::future::BoxFuture;
 use net::Client;
@@ -17,7 +17,7 @@ use protocol::messages::{
 use raft::MetadataImage;
 
 use super::coordinators::{self, GROUP, TRANSACTION};
-use crate::coordinators::forwarding::{SourceCall, SourceCoordinators};
+use crate::coordinators::standby::forwarding::{SourceCall, SourceCoordinators};
 use crate::host::Host;
 use crate::limits::log_limit::Shortened;
 use crate::mirrors::RunningMirrors;

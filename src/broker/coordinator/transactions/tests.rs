@@ -1,8 +1,8 @@
 //! The transaction coordinator with a log, timers and partitions that each test controls.
 
 mod faults;
-mod forwarded;
 mod protocols;
+mod standby;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
@@ -13,8 +13,8 @@ use protocol::ids::ProducerId;
 use super::TransactionProtocol::{Classic, EpochPerTransaction};
 use super::TransactionResponse::{Done, NeedsProducerId, Refused};
 use super::*;
-use crate::forwarding_call::ForwardingCall;
 use crate::machine::{CoordinatorRecord, Markers};
+use crate::standby::forwarding_call::ForwardingCall;
 
 const ID: &str = "app";
 const TIMEOUT_MS: i32 = 60_000;

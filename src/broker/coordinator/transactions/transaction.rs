@@ -21,9 +21,9 @@ use protocol::ids::{ProducerEpoch, ProducerId, TimestampMs, TopicPartition};
 
 use super::command::TransactionProtocol::{self, Classic, EpochPerTransaction};
 use super::command::{ProducerRequest, TransactionResponse};
-use crate::forwarding_call::{FirstOffsets, ForwardingStep};
 use crate::machine::Markers;
 use crate::producer::Producer;
+use crate::standby::forwarding_call::{FirstOffsets, ForwardingStep};
 
 /// The highest epoch that a producer gets.
 pub(super) const LAST_EPOCH: ProducerEpoch = ProducerEpoch(i16::MAX - 1);

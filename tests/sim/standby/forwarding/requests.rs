@@ -7,7 +7,7 @@ mod samples;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use actors::api::effects::{Effect, effect};
+use actors::api::standby::effects::{Effect, effect};
 use client::admin::Admin;
 use client::admin::quotas::{Entity, Quotas};
 use protocol::api::{ApiKey, Request};

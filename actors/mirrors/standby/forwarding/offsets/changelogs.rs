@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use coordinator::offset_call::OffsetFailure;
+use coordinator::standby::offset_call::OffsetFailure;
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicIdPartition;
 use raft::{MetadataImage, MirrorName};

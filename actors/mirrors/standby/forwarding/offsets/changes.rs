@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coordinator::offset_call::{OffsetFailure, OffsetReport, OffsetResult, Positions};
+use coordinator::standby::offset_call::{OffsetFailure, OffsetReport, OffsetResult, Positions};
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicIdPartition;
 use protocol::messages::offset_commit_request::{

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use coordinator::offset_call::{
+use coordinator::standby::offset_call::{
     LocalPositions, OffsetFailure, OffsetReport, OffsetResult, Position, Positions,
 };
 use mirror::standby::watermarks::Watermark;

@@ -8,8 +8,8 @@ use protocol::messages::offset_commit_request::{
 };
 use protocol::transaction::TransactionGuard;
 
-use super::shard::{Shard, topic_id};
 use crate::groups::mirrored::MirroredPartitions;
+use crate::groups::tests::shard::{Shard, topic_id};
 use crate::groups::{GroupCommand, GroupResponse};
 use crate::machine::{
     Effect, Machine, RequestId, Token, TransactionalAppend, TransactionalProducer,

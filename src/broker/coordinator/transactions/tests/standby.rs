@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use protocol::ids::Offset;
 
 use super::*;
-use crate::forwarding_call::ForwardingResult::{
+use crate::standby::forwarding_call::ForwardingResult::{
     Aborted, Asked, CommitsWritten, Initialized, Located,
 };
-use crate::forwarding_call::SourceAnswer::{Abandoned, Accepted};
-use crate::forwarding_call::{FirstOffsets, PartState, SourceAnswer};
+use crate::standby::forwarding_call::SourceAnswer::{Abandoned, Accepted};
+use crate::standby::forwarding_call::{FirstOffsets, PartState, SourceAnswer};
 
 const GROUPS: &str = "__consumer_offsets";
 const FIRST: Producer = Producer::new(1_000, 5);

@@ -13,7 +13,7 @@ use crate::groups::mirrored::partition_id;
 use crate::groups::offsets::{self, Commit, Sender};
 use crate::groups::{GroupMachine, GroupResponse};
 use crate::machine::{Effect, Effects, RequestId};
-use crate::offset_call::OffsetStep;
+use crate::standby::offset_call::OffsetStep;
 
 /// A change is remembered for at least this long.
 const RETENTION_MS: i64 = 600_000;

@@ -11,8 +11,8 @@ use protocol::offset_change::{OffsetChange, SwappedOffset};
 use protocol::offset_origin::{OffsetAuthor, OffsetOrigin};
 
 use super::copied_offsets::commit_of;
-use super::shard::{Shard, topic_id};
 use crate::groups::mirrored::MirroredPartitions;
+use crate::groups::tests::shard::{Shard, topic_id};
 use crate::groups::{GroupCommand, GroupResponse};
 use crate::machine::{Effect, Machine, RequestId};
 use crate::shares::{

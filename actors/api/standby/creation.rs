@@ -20,7 +20,7 @@ use protocol::messages::{
 use raft::{Listing, MetadataImage, MirrorName};
 use tokio::time::{Instant, sleep};
 
-use super::{forward, forward_request};
+use crate::api::admin::{forward, forward_request};
 use crate::mirrors::error::Error;
 use crate::mirrors::standby::forwarding::source_admin::{SourceAdmin, until_failover};
 use crate::mirrors::unmirrored::ReservedNames;
@@ -89,7 +89,7 @@ pub(crate) async fn create_topics(
 }
 
 /// Adds partitions here or at a source.
-pub(super) async fn create_partitions(
+pub(in crate::api) async fn create_partitions(
     context: &RequestContext,
     mut request: CreatePartitionsRequest,
 ) -> CreatePartitionsResponse {

@@ -18,7 +18,7 @@ use crate::groups::offset_store::{CommittedOffset, Place};
 use crate::groups::offsets::places_in_transactions;
 use crate::groups::{GroupCommand, GroupMachine, GroupResponse};
 use crate::machine::{Effect, Effects};
-use crate::offset_call::{
+use crate::standby::offset_call::{
     LocalPosition, LocalPositions, OffsetFailure, OffsetResult, OffsetStep, Position, Positions,
 };
 

@@ -11,7 +11,7 @@ use protocol::ids::{PartitionIndex, TopicIdPartition};
 use protocol::messages::describe_mirror_details_response::DescribedMirror;
 use raft::{MetadataImage, MirrorDesired, ResourceKind};
 
-use crate::api::mirrors::automatic_failover;
+use crate::api::standby::automatic_failover;
 use crate::coordinators::locate::mirror_coordinator;
 use crate::host::Host;
 use crate::mirrors::standby::check::comparison::{self, security};

@@ -17,9 +17,9 @@ use protocol::transaction::TransactionGuard;
 use storage::ReadView;
 use tokio::time::timeout;
 
-use super::load::LoadSource;
-use super::markers::MarkerSender;
 use super::unfinished::unfinished_producers;
+use crate::coordinators::load::LoadSource;
+use crate::coordinators::markers::MarkerSender;
 use crate::runtime::retries::Retries;
 
 const RETRIES: Retries = Retries::doubling_ms(50, 2_000);
@@ -34,7 +34,7 @@ const COORDINATOR_EPOCH: LeaderEpoch = LeaderEpoch(0);
 
 /// Watches the transactions that are open when a group coordinator has loaded, until each of them
 /// has ended or has been found hanging.
-pub(super) async fn abort_all(source: LoadSource, markers: MarkerSender) {
+pub(in crate::coordinators) async fn abort_all(source: LoadSource, markers: MarkerSender) {
     let Some(log) = log_of(&source) else { return };
     let (loaded_end, mut retries) = (log.log_end(), RETRIES);
     let index = source.partition.partition;
@@ -67,7 +67,10 @@ pub(super) async fn abort_all(source: LoadSource, markers: MarkerSender) {
 
 /// The abort that must precede a command of a producer whose earlier transaction is still hanging.
 /// The later transaction's marker would otherwise commit the offsets of both.
-pub(super) fn abort_before(source: &LoadSource, command: &GroupCommand) -> Option<GroupCommand> {
+pub(in crate::coordinators) fn abort_before(
+    source: &LoadSource,
+    command: &GroupCommand,
+) -> Option<GroupCommand> {
     let (producer_id, transaction_epoch) = match command {
         GroupCommand::CommitInTransaction { producer, .. }
             if matches!(producer.guard, TransactionGuard::Verified { .. }) =>

@@ -6,17 +6,17 @@ use std::collections::BTreeSet;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{Offset, TimestampMs, TopicPartition};
 
-use super::command::TransactionResponse;
-use super::transaction::{Issuer, Phase, Transaction};
-use super::{PendingCall, PendingInit, TransactionMachine};
-use crate::forwarding_call::{
-    FirstOffsets, ForwardingCall, ForwardingResult, ForwardingStep, SourceAnswer,
-};
 use crate::machine::{Effect, Token};
 use crate::producer::Producer;
+use crate::standby::forwarding_call::{
+    FirstOffsets, ForwardingCall, ForwardingResult, ForwardingStep, SourceAnswer,
+};
+use crate::transactions::command::TransactionResponse;
+use crate::transactions::transaction::{Issuer, Phase, Transaction};
+use crate::transactions::{PendingCall, PendingInit, TransactionMachine};
 
 impl TransactionMachine {
-    pub(super) fn call(
+    pub(in crate::transactions) fn call(
         &mut self,
         id: &str,
         mirror: String,
@@ -32,14 +32,19 @@ impl TransactionMachine {
     }
 
     /// Takes the next step of a transaction in the phase AwaitingSource or Prepare.
-    pub(super) fn proceed(&mut self, id: &str) {
+    pub(in crate::transactions) fn proceed(&mut self, id: &str) {
         match self.transactions.get(id).and_then(Transaction::next_step) {
             Some((mirror, step)) => self.call(id, mirror, step, None),
             None => self.write_markers(id),
         }
     }
 
-    pub(super) fn on_result(&mut self, now: TimestampMs, token: Token, result: ForwardingResult) {
+    pub(in crate::transactions) fn on_result(
+        &mut self,
+        now: TimestampMs,
+        token: Token,
+        result: ForwardingResult,
+    ) {
         let Some(id) = self.tasks.remove(&token) else { return };
         let call = self.calls.remove(&id).expect("a call is removed together with its task");
         match result {
@@ -104,7 +109,7 @@ impl TransactionMachine {
 
     /// Makes idle ids local once their mirror has stopped, so that they have to initialize again
     /// after a failback. The records are not awaited: the source checks its own epochs anyway.
-    pub(super) fn release_identities(&mut self) {
+    pub(in crate::transactions) fn release_identities(&mut self) {
         let released = self.transactions.iter().filter(|(id, it)| {
             it.issuer == Issuer::Source
                 && it.forwarding.is_none()
@@ -119,7 +124,7 @@ impl TransactionMachine {
     }
 
     /// Aborts what the stops of these partitions need aborted, and says which have to wait.
-    pub(super) fn check_forwarded(
+    pub(in crate::transactions) fn check_forwarded(
         &mut self,
         now: TimestampMs,
         stopping: &BTreeSet<TopicPartition>,
@@ -149,7 +154,7 @@ impl TransactionMachine {
     }
 
     /// Asks again, because the decision could not be written.
-    pub(super) fn on_decision_timeout(&mut self, id: &str) {
+    pub(in crate::transactions) fn on_decision_timeout(&mut self, id: &str) {
         let is_awaiting_source =
             self.transactions.get(id).is_some_and(|it| it.phase == Phase::AwaitingSource);
         if is_awaiting_source && !self.is_busy(id) {

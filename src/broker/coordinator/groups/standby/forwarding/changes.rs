@@ -11,7 +11,7 @@ use crate::groups::mirrored::partition_id;
 use crate::groups::offsets::{self, Sender};
 use crate::groups::{GroupCommand, GroupMachine, GroupResponse};
 use crate::machine::{Effect, Effects, RequestId};
-use crate::offset_call::{OffsetFailure, OffsetResult, OffsetStep, Position};
+use crate::standby::offset_call::{OffsetFailure, OffsetResult, OffsetStep, Position};
 
 impl GroupMachine {
     /// Checks a commit, and adds the offsets that the source owns to the call.

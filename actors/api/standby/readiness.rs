@@ -19,9 +19,9 @@ use protocol::messages::{
 use raft::acl::{Operation, ResourceType};
 use tokio::time::{Instant, timeout_at};
 
-use super::admin_listener;
-use super::describe::describe;
-use super::source_check::TIMEOUT_MAX;
+use crate::api::mirrors::admin_listener;
+use crate::api::mirrors::describe::describe;
+use crate::api::mirrors::source_check::TIMEOUT_MAX;
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::source;
 use crate::mirrors::standby::check::comparison::{self, security};
@@ -128,7 +128,11 @@ fn remedy_argument(
 }
 
 /// Whether the caller has a permission that it needs to see a name.
-pub(super) fn is_allowed(access: &Access<'_>, mirror: &str, permission: Permission<'_>) -> bool {
+pub(in crate::api) fn is_allowed(
+    access: &Access<'_>,
+    mirror: &str,
+    permission: Permission<'_>,
+) -> bool {
     let describes = |kind, name| access.allows(Operation::Describe, kind, name);
     match permission {
         Permission::AlterMirror => {

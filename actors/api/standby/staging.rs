@@ -33,7 +33,7 @@ pub async fn stage(
     let mut response: StageMirrorTopicsResponse = admin::forward(context, request).await;
     if response.error_code == 0 {
         // The partitions of an earlier run may have failed, and the operator has seen to that.
-        Box::pin(super::retry::everywhere(context, reused, false)).await;
+        Box::pin(crate::api::mirrors::retry::everywhere(context, reused, false)).await;
     }
     if response.error_code != 0 || !seals {
         return response;

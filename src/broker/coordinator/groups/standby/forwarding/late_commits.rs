@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 use protocol::ids::TopicIdPartition;
 
 use super::INTERVALS_REMEMBERED;
-use crate::offset_call::Positions;
+use crate::standby::offset_call::Positions;
 
 /// The most offsets that are remembered for one group.
 const OFFSETS_MAX: usize = 4_096;

@@ -9,12 +9,12 @@ use protocol::error_code::ErrorCode;
 use protocol::ids::{TopicId, TopicIdPartition};
 use raft::{MetadataImage, MirrorName};
 
-use super::{GroupError, is_from_mirror};
+use crate::api::groups::{GroupError, is_from_mirror};
 use crate::mirrors::standby::forwarding::source_admin::{QUERY_WAIT, SourceAdmin, until_failover};
 use crate::request::context::RequestContext;
 
 /// Checks a change in the `topics`. `is_undone_by` gets each of the source's offsets in them.
-pub(super) async fn check_lasts(
+pub(in crate::api) async fn check_lasts(
     context: &RequestContext,
     group: &str,
     topics: Vec<&str>,

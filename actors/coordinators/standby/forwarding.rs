@@ -6,10 +6,10 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator::forwarding_call::{
+use coordinator::standby::forwarding_call::{
     FirstOffsets, ForwardingCall, ForwardingResult, ForwardingStep, PartState, SourceAnswer,
 };
-use coordinator::offset_call::{OffsetCall, OffsetResult};
+use coordinator::standby::offset_call::{OffsetCall, OffsetResult};
 use coordinator::transactions::Producer;
 use futures_util::future::{BoxFuture, join_all};
 use protocol::error_code::ErrorCode;
@@ -48,16 +48,22 @@ pub(crate) type SourceCall<'a> = BoxFuture<'a, Option<Result<Producer, ErrorCode
 /// Serves all coordinators of a node.
 #[derive(Debug, Clone)]
 pub struct Forwarder {
-    pub(super) host: Arc<Host>,
-    pub(super) sources: Arc<dyn SourceCoordinators>,
+    pub(in crate::coordinators) host: Arc<Host>,
+    pub(in crate::coordinators) sources: Arc<dyn SourceCoordinators>,
 }
 
 impl Forwarder {
-    pub(super) fn start(&self, call: ForwardingCall) -> BoxFuture<'static, ForwardingResult> {
+    pub(in crate::coordinators) fn start(
+        &self,
+        call: ForwardingCall,
+    ) -> BoxFuture<'static, ForwardingResult> {
         Box::pin(self.clone().run(call))
     }
 
-    pub(super) fn start_offsets(&self, call: OffsetCall) -> BoxFuture<'static, ForwardingResult> {
+    pub(in crate::coordinators) fn start_offsets(
+        &self,
+        call: OffsetCall,
+    ) -> BoxFuture<'static, ForwardingResult> {
         let sources = Arc::clone(&self.sources);
         Box::pin(async move { ForwardingResult::Offsets(sources.offsets(call).await) })
     }

@@ -19,12 +19,12 @@ use protocol::messages::{ConsumerGroupHeartbeatRequest, OffsetDeleteRequest};
 use protocol::transaction::TransactionGuard;
 
 use super::copied_offsets::commit_of;
-use super::shard::{Shard, client, topic_id};
-use crate::forwarding_call::ForwardingResult;
 use crate::groups::mirrored::{MirroredPartitions, partition_id};
+use crate::groups::tests::shard::{Shard, client, topic_id};
 use crate::groups::{ConsumerHeartbeat, GroupCommand, GroupMachine, GroupResponse, GroupTimer};
 use crate::machine::{Effect, Effects, Machine, RequestId, Token, TransactionalProducer};
-use crate::offset_call::{
+use crate::standby::forwarding_call::ForwardingResult;
+use crate::standby::offset_call::{
     OffsetFailure, OffsetReport, OffsetResult, OffsetStep, Position, Positions,
 };
 

@@ -11,9 +11,9 @@ use protocol::messages::{
     FailOverMirrorRequest, PollSourceSilenceRequest, PollSourceSilenceResponse,
 };
 
-use super::describe;
 use crate::api::audit;
 use crate::api::cluster::quorum;
+use crate::api::mirrors::describe;
 use crate::coordinators::locate::mirror_coordinator;
 use crate::request::broker::Broker;
 use crate::request::context::RequestContext;

@@ -20,18 +20,18 @@ use protocol::control::TransactionEnd::{self, Abort, Commit};
 use protocol::error_code::ErrorCode;
 use protocol::ids::{ProducerEpoch, TimestampMs, TopicPartition};
 
-use super::TransactionMetadata;
-use super::command::TransactionProtocol::{Classic, EpochPerTransaction};
-use super::command::{ProducerRequest, TransactionResponse};
-use super::transaction::{
+use crate::producer::Producer;
+use crate::standby::forwarding_call::{FirstOffsets, ForwardingStep, PartState, SourceAnswer};
+use crate::transactions::TransactionMetadata;
+use crate::transactions::command::TransactionProtocol::{Classic, EpochPerTransaction};
+use crate::transactions::command::{ProducerRequest, TransactionResponse};
+use crate::transactions::transaction::{
     Forwarding, Issuer, LAST_EPOCH, Phase, RequestAction, Transaction, previous_epoch, refuse,
 };
-use crate::forwarding_call::{FirstOffsets, ForwardingStep, PartState, SourceAnswer};
-use crate::producer::Producer;
 
 /// Decides on a request for any id. A transaction ends where it began, whatever the settings say
 /// by then.
-pub(super) fn decide(
+pub(in crate::transactions) fn decide(
     metadata: &dyn TransactionMetadata,
     now: TimestampMs,
     id: &str,
@@ -71,7 +71,7 @@ impl Forwarding {
     }
 
     /// Whether the mirror still forwards a transaction with these partitions.
-    pub(super) fn covers(
+    pub(in crate::transactions) fn covers(
         &self,
         metadata: &dyn TransactionMetadata,
         partitions: &BTreeSet<TopicPartition>,
@@ -190,7 +190,7 @@ impl Transaction {
     }
 
     /// The step that a stored phase needs next, if it is forwarded.
-    pub(super) fn next_step(&self) -> Option<(String, ForwardingStep)> {
+    pub(in crate::transactions) fn next_step(&self) -> Option<(String, ForwardingStep)> {
         let Forwarding { mirror, first_offsets } = self.forwarding.clone()?;
         let ended = previous_epoch(self.producer);
         let step = match self.phase {
@@ -203,13 +203,17 @@ impl Transaction {
     }
 
     /// The open transaction, once its partitions have located it.
-    pub(super) fn asking(&self, now: TimestampMs, first_offsets: FirstOffsets) -> Transaction {
+    pub(in crate::transactions) fn asking(
+        &self,
+        now: TimestampMs,
+        first_offsets: FirstOffsets,
+    ) -> Transaction {
         let forwarding = self.forwarding.clone().map(|it| Forwarding { first_offsets, ..it });
         Transaction { phase: Phase::AwaitingSource, forwarding, updated: now, ..self.clone() }
     }
 
     /// The decision that ends AwaitingSource.
-    pub(super) fn decided(
+    pub(in crate::transactions) fn decided(
         &self,
         now: TimestampMs,
         answer: SourceAnswer,
@@ -234,7 +238,7 @@ impl Transaction {
     }
 
     /// Takes the identity for the next transaction from the source's answer to EndTxn.
-    pub(super) fn take_answer(&mut self, answer: SourceAnswer) {
+    pub(in crate::transactions) fn take_answer(&mut self, answer: SourceAnswer) {
         match answer {
             SourceAnswer::Accepted(next) if next == self.producer && next.epoch <= LAST_EPOCH => {}
             SourceAnswer::Accepted(next)
@@ -249,7 +253,7 @@ impl Transaction {
 
     /// Leaves only the groups to get markers. A mirror partition gets its abort from the source,
     /// or from the stop.
-    pub(super) fn end_forwarding(&mut self) {
+    pub(in crate::transactions) fn end_forwarding(&mut self) {
         self.forwarding = None;
         self.partitions.retain(is_group_partition);
     }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{Offset, TopicPartition};
 
-use crate::offset_call::OffsetResult;
+use super::offset_call::OffsetResult;
 use crate::producer::Producer;
 
 /// Where a transaction begins in each partition.

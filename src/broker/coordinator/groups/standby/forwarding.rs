@@ -16,15 +16,15 @@ use protocol::control::TransactionEnd;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{TimestampMs, TopicId, TopicIdPartition};
 
-use super::mirrored::partition_id;
-use super::offset_store::Place;
-use super::offsets::Commit;
-use super::{GroupCommand, GroupMachine, GroupTimer, Pending};
+use crate::groups::mirrored::partition_id;
+use crate::groups::offset_store::Place;
+use crate::groups::offsets::Commit;
+use crate::groups::{GroupCommand, GroupMachine, GroupTimer, Pending};
 use crate::machine::{Effect, Effects, RequestId, Token};
-use crate::offset_call::{OffsetCall, OffsetFailure, OffsetResult, OffsetStep};
 use crate::partition_for;
+use crate::standby::offset_call::{OffsetCall, OffsetFailure, OffsetResult, OffsetStep};
 use late_commits::LateCommits;
-pub(super) use versions::Versions;
+pub(in crate::groups) use versions::Versions;
 
 /// How often the offsets of a group with members are compared with the source's.
 const REPAIR_INTERVAL_MS: i32 = 10_000;
@@ -38,7 +38,7 @@ const MERGED_PARTITIONS_MAX: usize = 200;
 
 /// A coordinator's state of forwarding. None of it is stored.
 #[derive(Debug, Default)]
-pub(super) struct Forwarding {
+pub(in crate::groups) struct Forwarding {
     groups: BTreeMap<String, ForwardedGroup>,
     calls: BTreeMap<Token, Call>,
     pub versions: Versions,
@@ -90,7 +90,7 @@ fn queued_group(command: &GroupCommand) -> Option<&str> {
 
 impl GroupMachine {
     /// Handles a request, behind the earlier ones of its group if the source is involved.
-    pub(super) fn route(
+    pub(in crate::groups) fn route(
         &mut self,
         now: TimestampMs,
         to: RequestId,
@@ -125,7 +125,7 @@ impl GroupMachine {
     }
 
     /// Tracks the groups whose members may never send a request, because their topics are quiet.
-    pub(super) fn track_running_groups(&mut self) -> Effects<Self> {
+    pub(in crate::groups) fn track_running_groups(&mut self) -> Effects<Self> {
         let running = self.groups.ids().filter(|id| self.is_running_forwarded(id));
         Vec::from_iter(running.cloned()).iter().flat_map(|id| self.track(id)).collect()
     }
@@ -134,7 +134,11 @@ impl GroupMachine {
         self.groups.has_members(group_id) && self.mirrored.forwards_group(group_id)
     }
 
-    pub(super) fn on_repair_timeout(&mut self, now: TimestampMs, group_id: &str) -> Effects<Self> {
+    pub(in crate::groups) fn on_repair_timeout(
+        &mut self,
+        now: TimestampMs,
+        group_id: &str,
+    ) -> Effects<Self> {
         let Some(group) = self.forwarding.groups.get_mut(group_id) else { return Vec::new() };
         group.is_repair_due = true;
         group.idle_intervals = group.idle_intervals.saturating_add(1);
@@ -146,7 +150,7 @@ impl GroupMachine {
     }
 
     /// Applies the result of an append, and serves the queues that have waited for it.
-    pub(super) fn after_append(
+    pub(in crate::groups) fn after_append(
         &mut self,
         now: TimestampMs,
         token: Token,
@@ -333,7 +337,7 @@ impl GroupMachine {
         owned
     }
 
-    pub(super) fn on_call_ended(
+    pub(in crate::groups) fn on_call_ended(
         &mut self,
         now: TimestampMs,
         token: Token,
@@ -389,7 +393,7 @@ impl Call {
 
 impl Forwarding {
     /// Every request that waits, in a queue or for a call.
-    pub(super) fn into_requests(self) -> impl Iterator<Item = RequestId> {
+    pub(in crate::groups) fn into_requests(self) -> impl Iterator<Item = RequestId> {
         let called = self.calls.into_values().flat_map(|call| call.requests);
         called.chain(self.groups.into_values().flat_map(|group| group.waiting)).map(|(to, _)| to)
     }

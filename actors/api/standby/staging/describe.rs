@@ -15,7 +15,7 @@ use protocol::messages::{
 use raft::MetadataImage;
 
 use super::inspection::{Inspection, call, inspect};
-use crate::api::mirrors::readiness;
+use crate::api::standby::readiness;
 use crate::host::Host;
 use crate::request::context::RequestContext;
 

@@ -16,7 +16,7 @@ use protocol::messages::{
 };
 use raft::MetadataImage;
 
-use super::{ShardId, ShardKind, Shards, locate};
+use crate::coordinators::{ShardId, ShardKind, Shards, locate};
 use crate::host::{Host, leader_client};
 
 /// How long a broker waits for its metadata, and for each reply of a coordinator.
@@ -36,7 +36,7 @@ pub(crate) async fn check_everywhere(host: &Host, stopping: &[TopicPartition]) -
 
 /// Those of `producers` whose transactions may still get a marker in a partition of
 /// `__consumer_offsets`. That is all of them if a coordinator does not respond.
-pub(super) async fn unfinished_producers(
+pub(in crate::coordinators) async fn unfinished_producers(
     host: &Host,
     partition: PartitionIndex,
     producers: Vec<i64>,

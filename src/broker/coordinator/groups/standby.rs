@@ -1,0 +1,3 @@
+//! What a group coordinator does only for a standby.
+
+pub(super) mod forwarding;

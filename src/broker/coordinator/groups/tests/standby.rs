@@ -1,0 +1,5 @@
+//! Tests of what a group coordinator does for a standby.
+
+mod copied_offsets;
+mod forwarded_offsets;
+mod swapped_offsets;
