@@ -219,7 +219,7 @@ fn parse_host(text: &str) -> Result<String, &'static str> {
 }
 
 /// Not left to clap, whose errors would repeat the password.
-pub fn parse_user(text: &str) -> Result<Credentials> {
+fn parse_user(text: &str) -> Result<Credentials> {
     let (name, password) = text.split_once(':').context("--user takes NAME:PASSWORD")?;
     Ok(Credentials { username: name.to_owned(), password: Secret::new(password) })
 }

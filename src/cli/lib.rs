@@ -1,16 +1,14 @@
 //! Parses the command line and picks the subcommand, which may also follow from the name the
 //! binary was called under. The subcommands that need a broker's code are in this crate, and the
-//! others in `tools`.
+//! others in `tools` and `standby_cli`.
 
 mod chaos;
 mod completions;
 mod demo;
 mod dev;
-mod drill;
 mod guide;
 mod rebuild_quorum;
 mod server;
-mod standby;
 mod storage_tool;
 
 mod additions;
@@ -46,7 +44,7 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    Standby(standby::Arguments),
+    Standby(standby_cli::Arguments),
     Dev(dev::Arguments),
     Server(server::Arguments),
     Demo(demo::Arguments),
@@ -111,20 +109,18 @@ fn hint(error: &clap::Error, arguments: &[OsString]) -> Option<String> {
         return Some(guide::not_found(&error.get(ContextKind::InvalidValue)?.to_string()));
     }
     if subcommand != "kafka-mirrors" {
-        let hint = standby::hint(subcommand, &format!("command '{subcommand}'"));
+        let hint = standby_cli::hint(subcommand, &format!("command '{subcommand}'"));
         return hint.filter(|_| error.kind() == ErrorKind::InvalidSubcommand);
     }
     let option = error.get(ContextKind::InvalidArg)?.to_string();
     let guess =
         option.strip_prefix("--").filter(|_| error.kind() == ErrorKind::UnknownArgument)?;
-    standby::hint(guess, &format!("option '{option}'"))
+    standby_cli::hint(guess, &format!("option '{option}'"))
 }
 
 fn dispatch(command: Command, started: Instant) -> ExitCode {
     match command {
-        Command::Standby(arguments) => {
-            standby::run(&arguments).unwrap_or_else(|error| exit_code("standby", Err(error)))
-        }
+        Command::Standby(arguments) => run_standby(&arguments),
         Command::Dev(arguments) => exit_code("dev", dev::run(&arguments, started)),
         Command::Server(arguments) => server::run(&arguments, started),
         Command::Demo(arguments) => exit_code("demo", demo::run(&arguments)),
@@ -155,6 +151,14 @@ fn dispatch(command: Command, started: Instant) -> ExitCode {
         Command::Guide(arguments) => guide::run(&arguments),
         Command::Completions(arguments) => completions::run(&arguments, Arguments::command()),
     }
+}
+
+fn run_standby(arguments: &standby_cli::Arguments) -> ExitCode {
+    if arguments.starts_brokers() {
+        logging::start("error", logging::LogFormat::Text);
+    }
+    let outcome = standby_cli::run(arguments, logging::silence);
+    outcome.unwrap_or_else(|error| exit_code("standby", Err(error)))
 }
 
 /// Prints an error under the subcommand's name.

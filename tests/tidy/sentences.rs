@@ -4,7 +4,7 @@
 use super::*;
 
 /// The code that makes, sends or shows the problems of mirrors.
-const OPERATOR_LAYER: [&str; 18] = [
+const OPERATOR_LAYER: [&str; 17] = [
     "actors/api/mirrors",
     "actors/api/standby",
     "actors/mirrors",
@@ -13,15 +13,14 @@ const OPERATOR_LAYER: [&str; 18] = [
     "raft/metadata/mirrors",
     "src/cli/demo",
     "src/cli/dev/mirror",
-    "src/cli/drill",
     "src/additions/console/",
     "src/testing/embedded/admin",
     "src/testing/embedded/mirrors",
     "src/broker/mirror/",
     "src/admin/operations/",
     "src/additions/standby/",
+    "src/additions/standby_cli/",
     "src/admin/tools/mirrors",
-    "src/admin/tools/standby",
     "src/admin/wording/",
 ];
 

@@ -28,7 +28,7 @@ const FILE_BYTES_MAX: usize = 1 << 20;
 
 /// The crates of ours that each crate may depend on. A crate that is not listed may depend on
 /// none.
-const DIRECTION: [(&str, &[&str]); 22] = [
+const DIRECTION: [(&str, &[&str]); 23] = [
     ("chaos-api", &[]),
     ("protocol", &[]),
     ("config", &[]),
@@ -55,8 +55,8 @@ const DIRECTION: [(&str, &[&str]); 22] = [
     ("client", &["protocol", "config", "mirror", "net"]),
     ("registry", &["protocol", "config", "chaos-api", "net", "actors", "client", "schemas"]),
     ("operations", &["protocol", "config", "mirror", "net", "client"]),
-    ("standby", &["protocol", "config", "mirror", "net", "client", "operations"]),
-    ("wording", &["protocol", "mirror", "client", "operations", "standby"]),
+    ("standby", &["protocol", "config", "mirror", "net", "client", "operations", "wording"]),
+    ("wording", &["protocol", "mirror", "client", "operations"]),
     (
         "tools",
         &[
@@ -125,8 +125,25 @@ const DIRECTION: [(&str, &[&str]); 22] = [
         ],
     ),
     (
+        "standby-cli",
+        &[
+            "protocol",
+            "config",
+            "storage",
+            "mirror",
+            "net",
+            "client",
+            "operations",
+            "wording",
+            "tools",
+            "standby",
+            "embedded",
+        ],
+    ),
+    (
         "cli",
         &[
+            "standby-cli",
             "chaos-test",
             "registry",
             "protocol",

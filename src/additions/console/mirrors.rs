@@ -15,12 +15,13 @@ use operations::admin::MirrorAdmin;
 use operations::description::{Description, MirrorStatus};
 use operations::request::TopicSelector;
 use operations::rows::{ListRow, PartitionRow};
-use operations::{check, pause, resume};
+use operations::standby::check;
+use operations::{pause, resume};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use wording::notes::Mode;
 use wording::problems;
-use wording::remedy::shell_word;
+use wording::shell::shell_word;
 
 use crate::failback::FailbackProgress;
 use crate::failover::standby_endpoint;
@@ -254,7 +255,8 @@ async fn perform(
     let outcome = match action {
         MirrorAction::Check => {
             let readiness = Box::pin(admin.check(mirror, check::TIMEOUT)).await?;
-            let (output, check) = (wording::check::verdict(&readiness), Some(readiness.into()));
+            let (output, check) =
+                (wording::standby::check::verdict(&readiness), Some(readiness.into()));
             return Ok(MirrorOutcome { ok: true, output, check, ..MirrorOutcome::default() });
         }
         MirrorAction::Pause => pause(admin, mirror, topics).await?,

@@ -7,7 +7,7 @@ use axum::Json;
 use axum::extract::State;
 use chaos_api::Error;
 use mirror::problem::{Clusters, Subject};
-use operations::check::{Cause, Protection, Readiness, Severity, Verdict};
+use operations::standby::check::{Cause, Protection, Readiness, Severity, Verdict};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -92,8 +92,10 @@ pub async fn latest_check(
 
 impl From<Protection> for MirrorProtection {
     fn from(protection: Protection) -> MirrorProtection {
-        let headline = wording::check::headline(&protection, crate::now_ms(), Clusters::MIRROR);
-        let recovery_point = wording::check::recovery_point(&protection, Clusters::MIRROR);
+        let headline =
+            wording::standby::check::headline(&protection, crate::now_ms(), Clusters::MIRROR);
+        let recovery_point =
+            wording::standby::check::recovery_point(&protection, Clusters::MIRROR);
         let zero_recovery_point =
             protection.forwarding.as_ref().map(|forwarding| forwarding.zero_recovery_point);
         let Protection { state, cause, reason, since_ms, behind_ms, .. } = protection;
@@ -112,7 +114,7 @@ impl From<Protection> for MirrorProtection {
 
 impl From<Readiness> for MirrorCheck {
     fn from(readiness: Readiness) -> MirrorCheck {
-        let verdict = wording::check::verdict(&readiness);
+        let verdict = wording::standby::check::verdict(&readiness);
         let findings = readiness.findings.into_iter().map(|finding| CheckFinding {
             code: finding.problem.code().to_owned(),
             subject: finding.subject,

@@ -9,8 +9,8 @@ use axum::extract::rejection::JsonRejection;
 use chaos_api::{Error, ErrorKind};
 use mirror::problem::Clusters;
 use operations::admin::MirrorAdmin;
-use operations::check::{self, Verdict};
 use operations::notice::Notice;
+use operations::standby::check::{self, Verdict};
 use operations::stop::{self, Stopped};
 use operations::wait::WaitOptions;
 use serde::{Deserialize, Serialize};
@@ -154,7 +154,7 @@ impl Takeover {
         match action {
             StandbyAction::CancelSwitchover => unreachable!("the handler cancels by itself"),
             StandbyAction::FailoverDryRun | StandbyAction::SwitchoverDryRun if has_stopped => {
-                Ok(StandbyOutcome::success(wording::failover::REQUESTED_EARLIER))
+                Ok(StandbyOutcome::success(standby::wording::failover::REQUESTED_EARLIER))
             }
             _ if has_stopped => self.stop().await,
             StandbyAction::FailoverDryRun => Ok(self.forecast(&self.assess().await)),
@@ -175,7 +175,7 @@ impl Takeover {
     fn forecast(&self, assessment: &Assessment) -> StandbyOutcome {
         let is_allowed = assessment.allows_failover(self.is_forced);
         let headline = if is_allowed {
-            wording::failover::headline(assessment, Clusters::MIRROR)
+            standby::wording::failover::headline(assessment, Clusters::MIRROR)
         } else {
             Notice::KafkaStillWorks.text(Clusters::MIRROR)
         };
@@ -183,12 +183,12 @@ impl Takeover {
             ok: is_allowed,
             needs_force: !is_allowed,
             headline,
-            lines: paragraphs(wording::failover::forecast(
+            lines: paragraphs(standby::wording::failover::forecast(
                 &self.standby,
                 assessment,
                 Clusters::MIRROR,
             )),
-            question: Some(wording::failover::question(
+            question: Some(standby::wording::failover::question(
                 &self.standby,
                 &self.servers,
                 Clusters::MIRROR,
@@ -224,15 +224,19 @@ impl Takeover {
             Verdict::KafkaUnavailable | Verdict::KafkaLostData => {
                 "A switchover needs a healthy source. Repair it first, or fail over instead."
             }
-            Verdict::FailedOver | Verdict::FailingBack => wording::switchover::FINISH_FAILBACK,
+            Verdict::FailedOver | Verdict::FailingBack => {
+                standby::wording::switchover::FINISH_FAILBACK
+            }
         };
         let is_allowed = allows_switchover(readiness.verdict, self.is_forced);
         Ok(StandbyOutcome {
             ok: is_allowed,
             needs_force: !is_allowed && allows_switchover(readiness.verdict, true),
             headline: headline.to_owned(),
-            lines: vec![wording::switchover::plan(switchover::TIMEOUT, Clusters::MIRROR).into()],
-            question: Some(wording::failover::question(
+            lines: vec![
+                standby::wording::switchover::plan(switchover::TIMEOUT, Clusters::MIRROR).into(),
+            ],
+            question: Some(standby::wording::failover::question(
                 &self.standby,
                 &self.servers,
                 Clusters::MIRROR,
@@ -263,12 +267,12 @@ impl Takeover {
         ));
         let outcome = match &stopped.report {
             Some(report) if failures.is_empty() => StandbyOutcome {
-                lines: paragraphs(wording::failover::precautions(
+                lines: paragraphs(standby::wording::failover::precautions(
                     standby,
                     report,
                     Clusters::MIRROR,
                 )),
-                ..StandbyOutcome::success(&wording::failover::next_step(
+                ..StandbyOutcome::success(&standby::wording::failover::next_step(
                     standby,
                     report,
                     servers,
@@ -276,7 +280,7 @@ impl Takeover {
                 ))
             },
             None if stopped.is_drain_abandoned() => StandbyOutcome::failure(
-                &Clusters::MIRROR.fill(wording::switchover::ABANDONED),
+                &Clusters::MIRROR.fill(standby::wording::switchover::ABANDONED),
                 failures,
             ),
             Some(_) | None => StandbyOutcome::failure(

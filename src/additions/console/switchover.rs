@@ -99,12 +99,14 @@ impl SwitchoverProgress {
         match drain {
             DrainProgress::Began => {}
             DrainProgress::Forwards => {
-                let exception = Clusters::MIRROR.fill(wording::switchover::FORWARDING);
+                let exception = Clusters::MIRROR.fill(standby::wording::switchover::FORWARDING);
                 self.headline = format!("{} {exception}", instruction());
             }
             DrainProgress::WaitingFor(active) => {
-                self.lines =
-                    paragraphs(wording::switchover::waiting_for(&active, Clusters::MIRROR));
+                self.lines = paragraphs(standby::wording::switchover::waiting_for(
+                    &active,
+                    Clusters::MIRROR,
+                ));
             }
         }
     }
@@ -112,7 +114,7 @@ impl SwitchoverProgress {
 
 /// What the operator must do once a switchover has begun.
 pub fn instruction() -> String {
-    format!("{}.", Clusters::MIRROR.fill(wording::switchover::STOP_APPLICATIONS))
+    format!("{}.", Clusters::MIRROR.fill(standby::wording::switchover::STOP_APPLICATIONS))
 }
 
 async fn run(

@@ -48,7 +48,6 @@ use client::admin::group::GroupHandles;
 use client::admin::transactions::OpenTransaction;
 use operations::admin::MirrorAdmin;
 use operations::source::check_cluster;
-use operations::staging::Staging;
 use protocol::api::ApiKey;
 use protocol::ids::TimestampMs;
 
@@ -83,6 +82,7 @@ use self::topics::partition::Partition;
 pub use self::topics::partition::Totals;
 use crate::codes::FailbackNote;
 pub use crate::codes::{Blocker, FailbackPermission as Permission};
+use crate::requests::staging::Staging;
 
 /// A run gives up if the source loses records in more passes than this in a row.
 const LOSSES_MAX: usize = 3;

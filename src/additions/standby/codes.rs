@@ -221,3 +221,6 @@ impl FailbackFailure {
         Some(cause)
     }
 }
+
+#[cfg(test)]
+mod tests;

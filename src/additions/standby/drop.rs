@@ -16,6 +16,8 @@ use operations::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
 use operations::rows::PartitionRow;
 use operations::selection::unmatched;
 
+use crate::requests::binding;
+
 /// How long the source gets for a check, which brings the recorded losses up to date.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -95,7 +97,7 @@ impl DropPlan {
     /// Deletes the copies, and lets the other topics discard what the source lacks.
     pub async fn apply(&self, admin: &MirrorAdmin, mirror: &str) -> Result<Outcome> {
         if !self.frozen.is_empty() {
-            admin.unfreeze(mirror, &Vec::from_iter(self.frozen.iter().cloned())).await?;
+            binding::unfreeze(admin, mirror, &Vec::from_iter(self.frozen.iter().cloned())).await?;
         }
         if !self.copies.is_empty() {
             let names = Vec::from_iter(self.copies.keys().cloned());

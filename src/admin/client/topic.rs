@@ -4,9 +4,9 @@
 mod deletion;
 mod leaders;
 pub(crate) mod markers;
-mod pipeline;
 mod reader;
 mod slots;
+pub mod standby;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -38,7 +38,6 @@ use crate::admin::{Admin, ResponseBody, TIMEOUT};
 use crate::wait::Wait;
 use crate::{Error, Result, check, only};
 
-pub use self::pipeline::Pipeline;
 pub use self::reader::{LogMark, PartitionReader, UnstableTail};
 pub use self::slots::ReadSlot;
 pub use crate::admin::fetch::Isolation;

@@ -485,7 +485,7 @@ impl MirrorAdmin {
     }
 
     /// Sends a request that is safe to repeat, even if its response is lost.
-    pub(super) async fn send_patiently<R: ResponseBody>(&self, request: Request) -> Result<R> {
+    pub async fn send_patiently<R: ResponseBody>(&self, request: Request) -> Result<R> {
         self.patient().retry(|| self.send(request.clone())).await
     }
 

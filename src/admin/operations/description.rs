@@ -12,9 +12,9 @@ use mirror::problem::Problem;
 use protocol::messages::describe_mirror_details_response::DescribedMirror;
 use serde::{Serialize, Serializer};
 
-use super::check::Protection;
 use super::rows::PartitionRow;
 use super::syncs::SyncRow;
+use crate::standby::check::Protection;
 
 /// Problems of whole mirrors, by mirror name.
 pub type MirrorProblems = BTreeMap<String, Vec<Problem>>;

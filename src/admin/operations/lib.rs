@@ -2,13 +2,9 @@
 //! combine them into operations, whose result is an [`Outcome`].
 
 pub mod admin;
-pub mod binding;
 pub mod bootstrap;
 pub mod catch_up;
-pub mod check;
-pub mod checkpoints;
 pub mod export;
-pub mod staging;
 pub mod start;
 pub mod stop;
 pub mod verify;
@@ -28,6 +24,7 @@ pub mod rows;
 pub mod selection;
 pub mod source;
 mod source_status;
+pub mod standby;
 pub mod syncs;
 pub mod unmatched;
 

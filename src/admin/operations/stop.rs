@@ -24,7 +24,6 @@ use self::removals::Removals;
 use self::report::Report;
 use super::admin::{MirrorAdmin, TopicOutcome, stop_request};
 use super::bootstrap::stop_notes;
-use super::check::{self, Readiness};
 use super::description::Description;
 use super::gaps;
 use super::note::Note;
@@ -32,6 +31,7 @@ use super::outcome::{OperationError, Outcome, succeeded};
 use super::request::TopicRequest;
 use super::rows::PartitionRow;
 use super::wait::{self, WaitError, WaitOptions, WaitStatus};
+use crate::standby::check::{self, Readiness};
 
 /// The shortest time that a drain waits for more activity, unless the caller chooses one.
 pub const QUIET_PERIOD_MIN: Duration = Duration::from_secs(1);

@@ -2,7 +2,7 @@
 //! own tool, and with mirrors as one more type of resource (KIP-1279).
 
 mod admin;
-pub(crate) mod binding;
+pub mod binding;
 mod plan;
 
 use std::collections::BTreeSet;

@@ -127,7 +127,7 @@ pub fn read_settings(command_config: Option<&Path>, tool: &str) -> Result<Client
 }
 
 /// Like [`read_settings`], for settings from anywhere.
-pub(crate) fn parse_settings(
+pub fn parse_settings(
     mut settings: BTreeMap<String, String>,
     tool: &str,
 ) -> Result<ClientSettings> {

@@ -6,7 +6,7 @@ mod credentials;
 mod entities;
 mod entity_names;
 mod plan;
-pub(crate) mod quotas;
+pub mod quotas;
 
 use std::path::PathBuf;
 use std::process::ExitCode;

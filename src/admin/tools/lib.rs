@@ -1,6 +1,5 @@
-//! The `kafka-*` tools, `rebalance`, `repair-partition` and `standby`: their options, their output
-//! and their exit codes. They reach a cluster only through `client`, and most work against Apache
-//! Kafka too.
+//! The `kafka-*` tools, `rebalance` and `repair-partition`: their options, their output and their
+//! exit codes. They reach a cluster only through `client`, and most work against Apache Kafka too.
 
 pub mod acls;
 pub mod api_versions;
@@ -18,18 +17,17 @@ pub mod metadata_quorum;
 pub mod mirrors;
 pub mod rebalance;
 pub mod repair_partition;
-pub mod standby;
 pub mod topics;
 
 pub mod cluster;
 pub mod comparison;
+pub mod export;
 pub mod interrupt;
 pub mod layout;
 pub mod progress;
 pub mod properties;
 pub mod waiting;
 
-mod export;
 mod schema_registry;
 
 use std::io::Write;

@@ -53,7 +53,7 @@ pub(crate) async fn interrupted() {
 }
 
 /// Resolves at the first signal. If signals cannot be handled, it warns and never resolves.
-pub(crate) async fn until_received(interrupt: Result<Interrupt>) {
+pub async fn until_received(interrupt: Result<Interrupt>) {
     match interrupt {
         Ok(interrupt) => interrupt.received().await,
         Err(error) => {

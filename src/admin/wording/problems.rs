@@ -204,7 +204,7 @@ pub fn of_topics(rows: &[PartitionRow]) -> Vec<Notice> {
 }
 
 /// Like [`of_topics`], for only some problems.
-pub(crate) fn selected_of_topics(
+pub fn selected_of_topics(
     rows: &[PartitionRow],
     is_selected: fn(&Problem) -> bool,
 ) -> Vec<Notice> {

@@ -6,7 +6,8 @@ use operations::stop::Stopped;
 
 use crate::line::printed;
 use crate::notes::{self, Mode};
-use crate::{check, report};
+use crate::report;
+use crate::standby::check;
 
 /// The report's table, and the details to show below it.
 pub fn summary(stopped: &Stopped, clusters: Clusters) -> (Vec<[String; 5]>, String) {

@@ -36,7 +36,7 @@ pub fn places_of(rows: &[&PartitionRow]) -> String {
 }
 
 /// Like [`places_of`], for the names of partitions.
-pub(crate) fn partition_list(partitions: &[TopicPartition]) -> String {
+pub fn partition_list(partitions: &[TopicPartition]) -> String {
     Partitions::from_iter(partitions).to_string()
 }
 

@@ -8,7 +8,6 @@ use std::time::Duration;
 use chaos_api::Command;
 use client::admin::acls::{ANY, Acl};
 use operations::request::{TopicRequest, TopicSelector};
-use operations::staging::is_fenced;
 use protocol::api::ApiKey;
 use protocol::batch::BatchBuilder;
 use protocol::control::TransactionEnd;
@@ -17,6 +16,8 @@ use protocol::messages::delete_acls_request::DeleteAclsFilter;
 use protocol::messages::{DeleteAclsRequest, DeleteAclsResponse};
 use serde_json::Value;
 use standby::drop::DropPlan;
+use standby::requests::binding;
+use standby::requests::staging::is_fenced;
 use tokio::time::{sleep, timeout};
 
 use crate::harness::clients::transactional_producer::Output;
@@ -391,7 +392,9 @@ fn loss_is_recorded_even_if_a_restore_has_frozen_the_topics_first() {
     run("", async |story| {
         story.pair.standby.cluster.to_source.cut();
         story.empty_kafka(true).await;
-        story.tool.standby().freeze(MIRROR, &[TOPIC, OTHER].map(str::to_owned)).await.unwrap();
+        binding::freeze(&story.tool.standby(), MIRROR, &[TOPIC, OTHER].map(str::to_owned))
+            .await
+            .unwrap();
         story.pair.standby.cluster.to_source.heal();
         sleep(4 * QUIET).await;
         assert_eq!(story.acls_and_quotas().await, (1, 1));
@@ -406,7 +409,7 @@ fn restore_of_a_deleted_topic_cannot_begin_after_a_failover() {
     run("--forward", async |story| {
         story.delete_other().await;
         story.succeed("failover --force").await;
-        let frozen = story.tool.standby().freeze(MIRROR, &[OTHER.to_owned()]).await;
+        let frozen = binding::freeze(&story.tool.standby(), MIRROR, &[OTHER.to_owned()]).await;
         assert!(!story.pair.standby.brokers()[0].host.image().is_mirror_running(MIRROR));
         assert!(is_fenced(&frozen.unwrap_err()));
     });

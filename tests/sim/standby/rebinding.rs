@@ -7,11 +7,12 @@ use client::admin::{Admin, TIMEOUT};
 use mirror::problem::Problem;
 use mirror::standby::backfill::BackfillPhase;
 use operations::admin::MirrorAdmin;
-use operations::binding::SourceContact;
-use operations::staging::is_fenced;
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicPartition;
 use protocol::messages::update_backfill_request::BackfillUpdate;
+use standby::requests::binding::{self, SourceContact};
+use standby::requests::checkpoints;
+use standby::requests::staging::is_fenced;
 use tokio::time::sleep;
 
 use super::staging_copy::{stage_from, swap};
@@ -52,7 +53,7 @@ fn restored_topic_fetches_forwards_and_copies_offsets_under_its_new_source_id() 
                 let row = pair.row("FAILED", |row| row.state == "FAILED").await;
                 let reason = row.reason.map(Problem::decode);
                 assert!(!matches!(reason, Some(Problem::Diverged { .. })), "{reason:?}");
-                admin.freeze(MIRROR, &[TOPIC.to_owned()]).await.unwrap();
+                binding::freeze(&admin, MIRROR, &[TOPIC.to_owned()]).await.unwrap();
                 pair.standby_holds(&copy).unwrap();
                 stage_and_swap(pair).await;
 
@@ -84,13 +85,13 @@ fn rebinding_keeps_the_copy_until_the_swap_even_if_the_mirror_follows_truncation
         pair.source.create_topic(TOPIC, 1).await;
         pair.write(2).await;
 
-        let contact = admin.contact_source(MIRROR, None).await.unwrap();
+        let contact = binding::contact_source(&admin, MIRROR, None).await.unwrap();
         let SourceContact::Reached { cluster_id } = contact else { panic!("{contact:?}") };
-        let refusal = admin.rebind(MIRROR, "mistyped", None).await.unwrap_err();
+        let refusal = binding::rebind(&admin, MIRROR, "mistyped", None).await.unwrap_err();
         assert_eq!(refusal.code(), Some(ErrorCode::InconsistentClusterId));
         assert_eq!(admin.list().await.unwrap()[0].source_cluster_id, former_id);
 
-        admin.rebind(MIRROR, &cluster_id, None).await.unwrap();
+        binding::rebind(&admin, MIRROR, &cluster_id, None).await.unwrap();
         pair::restart(&mut pair.standby, Crash::Kill).await;
         sleep(QUIET).await;
         assert!(admin.describe(Some(MIRROR)).await.unwrap()[0].is_frozen());
@@ -106,9 +107,9 @@ fn mirror_is_not_bound_to_a_source_that_the_brokers_cannot_reach() {
     pair::run(1, async |pair| {
         let admin = MirrorAdmin::new(pair.standby.client.clone());
         pair.standby.cluster.to_source.cut();
-        let contact = admin.contact_source(MIRROR, None).await.unwrap();
+        let contact = binding::contact_source(&admin, MIRROR, None).await.unwrap();
         assert!(matches!(contact, SourceContact::Unreachable(_)), "{contact:?}");
-        admin.rebind(MIRROR, "other", None).await.unwrap_err();
+        binding::rebind(&admin, MIRROR, "other", None).await.unwrap_err();
         pair.standby.cluster.to_source.heal();
         pair.write(2).await;
         pair.converge().await;
@@ -122,14 +123,14 @@ fn frozen_topic_ignores_its_retention_and_its_source_until_it_is_unfrozen() {
         pair.write(5).await;
         let copy = pair.converge().await;
         let (admin, topics) = (MirrorAdmin::new(pair.standby.client.clone()), [TOPIC.to_owned()]);
-        admin.freeze(MIRROR, &topics).await.unwrap();
+        binding::freeze(&admin, MIRROR, &topics).await.unwrap();
         let image = pair.standby.brokers()[0].host.image();
         assert!(image.suspends_retention(pair.standby.topic_id().unwrap()));
         pair.write(2).await;
         pair.source.delete_records(0, 3).await;
         sleep(QUIET).await;
         pair.standby_holds(&copy).unwrap();
-        admin.unfreeze(MIRROR, &topics).await.unwrap();
+        binding::unfreeze(&admin, MIRROR, &topics).await.unwrap();
         pair.converge().await;
     });
 }
@@ -139,13 +140,17 @@ fn failover_fences_a_restore_that_has_no_checkpoint_yet() {
     pair::run(1, async |pair| {
         pair.converge().await;
         let admin = MirrorAdmin::new(pair.standby.client.clone());
-        admin.freeze(MIRROR, &[TOPIC.to_owned()]).await.unwrap();
+        binding::freeze(&admin, MIRROR, &[TOPIC.to_owned()]).await.unwrap();
         pair.standby.stop().await;
         pair.row("STOPPED", |row| row.state == "STOPPED").await;
         let phase = BackfillPhase::ReadOnly.code();
         let first = BackfillUpdate { version: 1, phase, is_restore: true, ..Default::default() };
-        let stored =
-            admin.update_backfill(MIRROR, &[(TopicPartition::new(TOPIC, 0), first)]).await;
+        let stored = checkpoints::update_backfill(
+            &admin,
+            MIRROR,
+            &[(TopicPartition::new(TOPIC, 0), first)],
+        )
+        .await;
         assert!(is_fenced(&stored.unwrap_err()));
         Producer::default().write(&pair.standby, 0, &[1_000]).await;
     });

@@ -7,7 +7,6 @@ use mirror::problem::Problem;
 use mirror::standby::backfill::BackfillPhase;
 use mirror::standby::positions::Translation;
 use operations::admin::MirrorAdmin;
-use operations::staging::Staging;
 use protocol::batch::BatchBuilder;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{PartitionIndex, TimestampMs, TopicId, TopicIdPartition, TopicPartition};
@@ -22,6 +21,7 @@ use protocol::messages::{
     ProduceResponse, UpdateBackfillRequest, UpdateBackfillResponse,
 };
 use protocol::queries::LATEST;
+use standby::requests::staging::Staging;
 use tokio::time::{sleep, timeout};
 
 use crate::harness::mirroring::clients::Producer;

@@ -6,10 +6,10 @@ use mirror::standby::positions::Translation;
 use mirror::standby::staging::{RecordDigest, SEAL_LEASE, STAGING_LEASE, SwapObstacle};
 use operations::admin::MirrorAdmin;
 use operations::request::{TopicRequest, TopicSelector};
-use operations::staging::{Staging, is_fenced};
 use protocol::ids::{Offset, PartitionIndex, TopicPartition};
 use protocol::messages::swap_mirror_topics_request::{PartitionToSwap, TopicToSwap, Verification};
 use protocol::messages::{SwapMirrorTopicsRequest, SwapMirrorTopicsResponse};
+use standby::requests::staging::{Staging, is_fenced};
 use tokio::time::sleep;
 
 use super::staging_copy::{RUN_ID, await_staged, fail_over, stage};

@@ -14,7 +14,7 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::header::{self, HeaderName};
 use hyper::{Request, Uri};
 use tokio::time::{sleep, timeout};
-use wording::remedy::shell_word;
+use wording::shell::shell_word;
 
 use crate::dependencies::http;
 use crate::history::event::{Event, InputKind};

@@ -7,7 +7,7 @@ use anyhow::{Result, anyhow};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
 use embedded::file::{Entry, Node, Place};
-use wording::remedy::shell_word;
+use wording::shell::shell_word;
 
 use super::TestOptions;
 use crate::secrets::without_passwords;

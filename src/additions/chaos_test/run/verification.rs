@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use client::wait::Wait;
-use wording::remedy::shell_word;
+use wording::shell::shell_word;
 
 use crate::history::event::Event;
 use crate::process::Process;

@@ -12,7 +12,8 @@ use std::ops::Range;
 
 use client::admin::TIMEOUT;
 use client::admin::group::GroupListing;
-use client::topic::{Isolation, Pipeline, ReadSlot};
+use client::topic::standby::Pipeline;
+use client::topic::{Isolation, ReadSlot};
 use client::wait::Wait;
 use protocol::batch::{BatchBuilder, BatchHeader, RecordBatch};
 use protocol::compression::Compression;

@@ -12,7 +12,6 @@ use std::time::Duration;
 use client::admin::offsets::OffsetSpec;
 use mirror::problem::Problem;
 use mirror::truncation::{self, CommonPrefix};
-use operations::staging::{StagedLogs, is_fenced};
 use protocol::ids::Offset;
 use protocol::messages::describe_staged_topics_response::StagingSpace;
 use protocol::messages::stage_mirror_topics_request::{PartitionToStage, TopicToStage};
@@ -26,6 +25,7 @@ use super::topics::partition::Partition;
 use super::{Backfill, Blocker, topics};
 use crate::backfill::offsets::{SourceOffset, SourceOffsets, StandbyOffset};
 use crate::codes::FailbackFailure;
+use crate::requests::staging::{StagedLogs, is_fenced};
 
 /// Limits of the pause between two descriptions of the staging logs.
 pub const POLL_PAUSE_MIN: Duration = Duration::from_millis(50);

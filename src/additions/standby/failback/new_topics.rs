@@ -16,6 +16,7 @@ use operations::rows::PartitionRow;
 use operations::stop::INCLUDE;
 
 use crate::backfill::staying_topics::changed_since;
+use crate::requests::checkpoints;
 use crate::settings::{EXCLUDE, StoredSettings};
 
 /// Polling interval until the brokers describe the attached topics.
@@ -99,7 +100,7 @@ impl NewTopics {
     /// Makes the returning topics stopped topics of the mirror.
     pub(super) async fn attach(&self, admin: &MirrorAdmin, mirror: &str) -> Result<()> {
         for (name, _) in self.returning.iter().filter(|(_, is_attached)| !**is_attached) {
-            admin.attach(mirror, name).await?;
+            checkpoints::attach(admin, mirror, name).await?;
         }
         let mut awaited = self.names();
         let wait = Wait::new(TIMEOUT, PAUSE);

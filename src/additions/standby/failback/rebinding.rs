@@ -3,13 +3,13 @@
 
 use client::admin::Admin;
 use operations::admin::MirrorAdmin;
-use operations::binding::SourceContact;
 use operations::rows::ListRow;
 use protocol::error_code::ErrorCode;
 
 use super::blocker::Blocker;
 use super::error::Error;
 use super::options::Options;
+use crate::requests::binding::{self, SourceContact};
 
 /// A change of the mirror's source. It never includes a login.
 #[derive(Debug)]
@@ -43,7 +43,7 @@ impl Rebinding {
         if !is_new && !has_lost_topics && other_address.is_none() {
             return Ok(None);
         }
-        let mut contact = match admin.contact_source(mirror, None).await {
+        let mut contact = match binding::contact_source(admin, mirror, None).await {
             // An operator who may not rebind the mirror can still fail back to the same source.
             Err(error) if !is_new && is_denied(&error) => return Ok(None),
             contact => contact?,
@@ -53,7 +53,7 @@ impl Rebinding {
         // The operator may use a tunnel or another listener, so an address that works is kept.
         let address = other_address.filter(|_| contact != reached(&found));
         if address.is_some() {
-            contact = admin.contact_source(mirror, address.as_deref()).await?;
+            contact = binding::contact_source(admin, mirror, address.as_deref()).await?;
         }
         let message = match contact {
             SourceContact::Reached { cluster_id } if cluster_id == found => {

@@ -7,7 +7,8 @@ use std::cell::Cell;
 use std::convert::Infallible;
 
 use operations::admin::MirrorAdmin;
-use operations::staging::{RENEWAL_INTERVAL, Staging, is_fenced};
+
+use crate::requests::staging::{RENEWAL_INTERVAL, Staging, is_fenced};
 
 /// The id in the requests of a run that has no staging topics yet.
 const ANY_RUN: i64 = -1;

@@ -2,7 +2,6 @@
 
 use operations::admin::{MirrorAdmin, TopicOutcome, TopicPreview};
 use operations::request::TopicRequest;
-use operations::staging::is_fenced;
 
 use super::blocker::Blocker;
 use super::error::{Error, Failure, refuse_if_any};
@@ -10,6 +9,7 @@ use super::operator::{Event, Operator};
 use super::options::Goal;
 use super::run::{Run, RunResult};
 use crate::backfill;
+use crate::requests::staging::is_fenced;
 
 /// Fails if the start would fail or lose records, so that no application is stopped in vain.
 pub(super) async fn check<O: Operator>(

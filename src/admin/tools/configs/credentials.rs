@@ -16,7 +16,7 @@ use protocol::messages::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
     DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
 };
-use wording::remedy::PASSWORD_PLACEHOLDER;
+use wording::shell::PASSWORD_PLACEHOLDER;
 use wording::text::printable;
 
 use crate::cluster::call;

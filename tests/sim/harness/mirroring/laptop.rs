@@ -11,10 +11,10 @@ use client::settings::ClientSettings;
 use net::Client;
 use protocol::ids::TimestampMs;
 use serde_json::Value;
+use standby_cli::machine::Machine;
+use standby_cli::{create, drop, failback, failover, remove, restore, status, switchover};
 use tempfile::TempDir;
 use tools::interrupt::Interrupt;
-use tools::standby::machine::Machine;
-use tools::standby::{create, drop, failback, failover, remove, restore, status, switchover};
 
 use super::pair::Pair;
 use super::tool::Tool;

@@ -8,6 +8,7 @@ use protocol::ids::{ProducerEpoch, ProducerId, Sequence, TopicPartition};
 use protocol::messages::update_backfill_request::BackfillUpdate;
 use standby::backfill::{Error, Shift};
 use standby::failback::phases::Phase;
+use standby::requests::checkpoints;
 use tokio::join;
 use tokio::time::sleep;
 
@@ -81,7 +82,7 @@ fn batch_that_overtook_a_refused_one_fails_the_backfill() {
 
         let partition = TopicPartition::new(TOPIC, 0);
         let query = [(partition.clone(), BackfillUpdate::default())];
-        let stored = tool.standby().update_backfill(MIRROR, &query).await.unwrap();
+        let stored = checkpoints::update_backfill(&tool.standby(), MIRROR, &query).await.unwrap();
         let checkpoint: serde_json::Value = stored[&partition].checkpoint.parse().unwrap();
         let id = ProducerId(checkpoint["producer_ids"]["records"].as_i64().unwrap());
         let batch = BatchBuilder::new().producer(id, ProducerEpoch(0), Sequence(1));

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chaos_api::Command as Chaos;
-use client::topic::{Pipeline, Topic};
+use client::topic::Topic;
+use client::topic::standby::Pipeline;
 use operations::request::TopicSelector;
 use operations::verify::Verifier;
 use protocol::api::ApiKey;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::Properties;
-use operations::check::Verdict;
+use operations::standby::check::Verdict;
 use serde_json::Value;
 use tokio::time::timeout;
 

@@ -8,8 +8,8 @@ use mirror::standby::staging::StagingAction;
 use protocol::api::{ApiKey, Request};
 use protocol::control::TransactionEnd;
 use protocol::ids::{NodeId, TopicPartition};
+use standby_cli::machine::Machine;
 use tokio::time::{Instant, sleep};
-use tools::standby::machine::Machine;
 
 use super::incidents::STOP_APPLICATIONS;
 use super::plan::{Incident, Setup, Trigger};

@@ -32,7 +32,8 @@ fn sentences() -> BTreeMap<String, String> {
 
 /// A sample of each code, once with all of its flags set and once with none.
 fn samples() -> Vec<Value> {
-    let released = read("src/admin/wording/released_codes.txt");
+    let released = read("src/admin/wording/released_codes.txt")
+        + &read("src/additions/standby/codes/released_codes.txt");
     let both = released.replace("true", "false") + &released.replace("false", "true");
     let sample = |line: &str| {
         let (code, fields) = line.split_once(' ').unwrap();
@@ -61,7 +62,7 @@ fn every_code_with_a_command_has_a_test_that_runs_it() {
     let unsampled = Vec::from_iter(sentences.keys().filter(|it| !sampled.contains(it.as_str())));
     assert!(
         unsampled.is_empty(),
-        "add these to src/admin/wording/released_codes.txt: {unsampled:?}"
+        "add these to the released_codes.txt of their crate: {unsampled:?}"
     );
 
     let command = Regex::new(COMMAND).unwrap();

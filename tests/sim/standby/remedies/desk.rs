@@ -14,7 +14,7 @@ use operations::rows::PartitionRow;
 use protocol::batch::BatchBuilder;
 use protocol::ids::TopicPartition;
 use serde_json::Value;
-use tools::standby::machine::Machine;
+use standby_cli::machine::Machine;
 use tools::{acls, configs, features, leader_election, mirrors};
 
 use crate::harness::faults::proxy::Proxy;

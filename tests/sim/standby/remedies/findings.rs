@@ -8,6 +8,7 @@ use protocol::ids::NodeId;
 use protocol::messages::create_topics_request::CreatableReplicaAssignment;
 use protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use protocol::messages::{JoinGroupRequest, JoinGroupResponse};
+use standby::requests::binding;
 use tokio::time::sleep;
 
 use super::desk::{self, Desk, MIRROR, OTHER_TOPIC, Setup, commands_in, write};
@@ -141,7 +142,7 @@ pub async fn lose_tail(desk: &mut Desk) {
 pub async fn interrupt_restore(desk: &mut Desk) {
     delete_one_topic(desk).await;
     desk.row(TOPIC, |row| row.loss.is_some()).await;
-    desk.tool.standby().freeze(MIRROR, &[TOPIC.to_owned()]).await.unwrap();
+    binding::freeze(&desk.tool.standby(), MIRROR, &[TOPIC.to_owned()]).await.unwrap();
 }
 
 pub async fn write_to_kafka_directly(desk: &mut Desk) {

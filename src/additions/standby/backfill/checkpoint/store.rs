@@ -8,8 +8,6 @@ use client::wait::Wait;
 use mirror::standby::backfill::BackfillPhase;
 use net::Batcher;
 use operations::admin::MirrorAdmin;
-use operations::checkpoints::PARTITIONS_MAX;
-use operations::staging::is_fenced;
 use protocol::ids::TopicPartition;
 use protocol::messages::update_backfill_request::BackfillUpdate;
 use protocol::messages::update_backfill_response::StoredBackfill;
@@ -21,6 +19,8 @@ use crate::backfill::error::{Error, Result};
 use crate::backfill::options::Options;
 use crate::backfill::topics::partition::Partition;
 use crate::codes::FailbackFailure;
+use crate::requests::checkpoints::{self, PARTITIONS_MAX};
+use crate::requests::staging::is_fenced;
 
 /// The write lease: a run may write to a partition of the source only for this long after it has
 /// stored the checkpoint. The lease keeps a fenced run's fillers from shifting the offsets,
@@ -60,7 +60,7 @@ impl<'a> Store<'a> {
         // An update with version 0 is never stored, so it only reads.
         let read = |partition: &Partition| (partition.id.clone(), BackfillUpdate::default());
         let reads = Vec::from_iter(partitions.iter().map(read));
-        let stored = self.admin.update_backfill(&self.mirror, &reads).await?;
+        let stored = checkpoints::update_backfill(self.admin, &self.mirror, &reads).await?;
         partitions.iter_mut().try_for_each(|partition| adopt(stored.get(&partition.id), partition))
     }
 
@@ -122,7 +122,7 @@ impl<'a> Store<'a> {
     ) -> Result<BTreeMap<TopicPartition, StoredBackfill>> {
         let mut updates = updates.to_vec();
         updates.iter_mut().for_each(|(_, update)| update.is_restore = self.are_frozen);
-        match Box::pin(self.admin.update_backfill(&self.mirror, &updates)).await {
+        match Box::pin(checkpoints::update_backfill(self.admin, &self.mirror, &updates)).await {
             Err(error) if is_fenced(&error) => Err(Error::Fenced),
             stored => Ok(stored?),
         }

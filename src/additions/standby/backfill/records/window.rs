@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
-use client::topic::Pipeline;
+use client::topic::standby::Pipeline;
 
 use super::BatchSize;
 use super::meter::Meter;

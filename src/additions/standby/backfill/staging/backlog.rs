@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use operations::staging::StagedLogs;
 use protocol::ids::TopicPartition;
 use protocol::messages::describe_staged_topics_response::DescribedLog;
 use tokio::time::Instant;
 
 use crate::backfill::offsets::{SourceOffset, SourceOffsets};
+use crate::requests::staging::StagedLogs;
 
 /// A wait fails if none of the logs that it needs changes for this long.
 pub const STALL_TIMEOUT: Duration = Duration::from_secs(90);

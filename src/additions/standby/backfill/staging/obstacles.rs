@@ -1,13 +1,13 @@
 //! Explains why staging logs that have been copied cannot be swapped in.
 
 use mirror::standby::staging::SwapObstacle;
-use operations::staging::StagedLogs;
 use protocol::ids::TopicPartition;
 use tokio::time::Instant;
 
 use crate::backfill::comparison::transactions::TRANSACTION_TIMEOUT_MAX;
 use crate::backfill::offsets::SourceOffsets;
 use crate::codes::FailbackFailure;
+use crate::requests::staging::StagedLogs;
 
 /// An open transaction that keeps a complete staging log from being stable, and the time when it
 /// was first seen. It is not an error until it has lasted longer than the source allows, whether

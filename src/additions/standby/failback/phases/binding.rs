@@ -21,6 +21,7 @@ use crate::failback::rebinding::Rebinding;
 use crate::failback::run::{Run, RunResult};
 use crate::failback::scope::Scope;
 use crate::failback::{access, start};
+use crate::requests::binding;
 
 const POLL_PAUSE: Duration = Duration::from_secs(1);
 /// How long a check may fail until the brokers have applied a new binding, topic or ACL.
@@ -45,10 +46,11 @@ impl Binding {
         // The copies are frozen next, so that none of them follows a source that has fewer
         // records.
         if !topics_to_freeze.is_empty() {
-            Box::pin(admin.freeze(&options.mirror, topics_to_freeze)).await?;
+            Box::pin(binding::freeze(admin, &options.mirror, topics_to_freeze)).await?;
         }
         if let Some(Rebinding { cluster_id, address, .. }) = rebinding {
-            Box::pin(admin.rebind(&options.mirror, cluster_id, address.as_deref())).await?;
+            Box::pin(binding::rebind(admin, &options.mirror, cluster_id, address.as_deref()))
+                .await?;
             if let Some(address) = address {
                 run.show(Event::AddressChanged(address));
             }

@@ -19,6 +19,7 @@ use crate::failback::error::Failure;
 use crate::failback::operator::{Event, Operator};
 use crate::failback::run::{Run, RunResult};
 use crate::failback::start;
+use crate::requests::checkpoints;
 use crate::usage::{self, Usage};
 
 const POLL_PAUSE: Duration = Duration::from_millis(50);
@@ -62,7 +63,7 @@ async fn store_phase(
 ) -> Result<(), backfill::Error> {
     // An update with version 0 is never stored, so it only reads.
     let mut updates = Vec::from_iter(ids.iter().map(|id| (id.clone(), BackfillUpdate::default())));
-    let before = admin.update_backfill(mirror, &updates).await?;
+    let before = checkpoints::update_backfill(admin, mirror, &updates).await?;
     if before.values().any(|stored| !stored.checkpoint.is_empty()) {
         return Err(backfill::Error::Fenced);
     }
@@ -70,7 +71,7 @@ async fn store_phase(
         update.version = before.get(id).map_or(0, |stored| stored.version).saturating_add(1);
         (update.phase, update.leader_epoch, update.source_epoch) = (phase.code(), -1, -1);
     }
-    let after = admin.update_backfill(mirror, &updates).await?;
+    let after = checkpoints::update_backfill(admin, mirror, &updates).await?;
     let is_stored = after.values().all(|it| it.phase == phase.code() && it.checkpoint.is_empty());
     if is_stored { Ok(()) } else { Err(backfill::Error::Fenced) }
 }

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use client::wait::Wait;
 use mirror::standby::staging::SwapObstacle;
-use operations::staging::{Seal, is_fenced};
 use protocol::ids::TopicPartition;
 use protocol::messages::swap_mirror_topics_request::PartitionToSwap;
 use tokio::time::Instant;
@@ -33,6 +32,7 @@ use crate::failback::operator::{Event, Operator, Question};
 use crate::failback::plan::Plan;
 use crate::failback::run::{Run, RunResult};
 use crate::failback::scope::Route;
+use crate::requests::staging::{Seal, is_fenced};
 
 /// How often the drain is repeated because a log or a position has changed before the swap.
 const SWAP_RETRIES: usize = 5;

@@ -1,6 +1,6 @@
 //! Plans a failback: the topics have failed over, and their applications must move to the source.
 
-use operations::check::Cause;
+use operations::standby::check::Cause;
 use operations::start::needs_consent;
 
 use super::AfterPlanning;

@@ -1,0 +1,136 @@
+//! `standby drop`: gives up topics or records that Kafka has lost.
+
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use clap::builder::NonEmptyStringValueParser;
+use client::text::plural;
+use operations::count::Count;
+use operations::notice::Notice;
+use operations::request::TopicSelector;
+use tools::progress::with_spinner;
+
+use super::connection::{self, Connection};
+use super::dialog::{self, Dialog, DialogResult, Halt};
+use super::machine::Machine;
+use standby::drop::DropPlan;
+
+const HELP: &str = "\
+Examples:
+  heliograph standby drop --topics old-orders
+  heliograph standby drop --topics 'test-.*' --dry-run
+
+If a topic was deleted on Kafka, this deletes the standby's copy. A new topic
+of that name is then copied like any other.
+
+If Kafka has lost the newest records of a topic, this deletes those records on
+the standby too, and the standby copies the topic again.
+
+The command changes nothing on Kafka, and never touches a topic of which Kafka
+has lost nothing. To put the data back on Kafka instead, see
+`heliograph guide deleted-topic`.
+
+Exit codes:
+  0  it is done; also a dry run
+  1  it failed; it is safe to run the command again
+  3  it was refused or not confirmed, and nothing was changed";
+
+/// Delete the standby's copy of what Kafka has deleted or lost
+#[derive(clap::Args)]
+#[command(after_help = HELP)]
+pub struct Arguments {
+    /// Names or regular expressions, separated by commas
+    #[arg(long, value_name = "LIST", value_parser = NonEmptyStringValueParser::new())]
+    topics: String,
+    #[command(flatten)]
+    connection: connection::Options,
+    #[command(flatten)]
+    dialog: dialog::Options,
+}
+
+/// Runs the command.
+pub async fn run(machine: Arc<dyn Machine>, arguments: &Arguments) -> ExitCode {
+    Dialog::run(machine, arguments.dialog, async |dialog| drop_lost(dialog, arguments).await).await
+}
+
+async fn drop_lost(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
+    let connection = arguments.connection.connect(dialog.machine()).await?;
+    let Connection { admin, mirror, servers, .. } = &connection;
+    let topics = TopicSelector::parse(&arguments.topics);
+    let plan = with_spinner("Checking", Box::pin(DropPlan::read(admin, mirror, &topics))).await?;
+    let see_status = format!("To see the status, run:\n{}", connection.command("status"));
+    let refuse = |reason: Notice| {
+        Halt::Refused(format!("{} {see_status}", dialog.record_errors(&[reason])))
+    };
+    if let Some(reason) = refusal(&plan) {
+        return Err(refuse(reason));
+    }
+    show(dialog, &plan);
+    dialog.confirm(&format!("Delete this data for good from the standby at {servers}?")).await?;
+    if dialog.is_interactive()
+        && !with_spinner("Checking", Box::pin(plan.is_current(admin, mirror, &topics))).await?
+    {
+        return Err(refuse(Notice::DropOutdated));
+    }
+    let outcome = Box::pin(plan.apply(admin, mirror)).await?;
+    let mut failures = wording::outcome::failures(&outcome.failures, mirror);
+    if failures.is_empty() && !with_spinner("Dropping", Box::pin(plan.wait(admin, mirror))).await?
+    {
+        failures.push(Notice::DropPending);
+    }
+    if !failures.is_empty() {
+        return Err(Halt::failed(&[dialog.record_errors(&failures), see_status]));
+    }
+    dialog.say("The standby has dropped the data.");
+    if plan.has_recreated_topics {
+        dialog.say(
+            "It will begin to copy Kafka's new topics of the same names, by default within 30 \
+             seconds. Until then, the status is NOT READY.",
+        );
+    }
+    dialog.say(&see_status);
+    Ok(())
+}
+
+fn refusal(plan: &DropPlan) -> Option<Notice> {
+    if !plan.unmatched.is_empty() {
+        return Some(Notice::NothingToDrop { topics: plan.unmatched.clone() });
+    }
+    let topics = plan.writable.clone();
+    (!topics.is_empty()).then_some(Notice::DropOfWritableTopics { topics })
+}
+
+fn show(dialog: &Dialog, plan: &DropPlan) {
+    dialog.set("deletedTopics", Vec::from_iter(plan.copies.keys().cloned()));
+    dialog.set("truncatedTopics", Vec::from_iter(plan.tails.keys().cloned()));
+    dialog.say("Kafka no longer has this data, so the standby may have the last copy:");
+    for (topic, offsets) in &plan.copies {
+        dialog.say(&match offsets {
+            Count::Exact(0) => format!("  {topic}: the whole topic, which is empty"),
+            Count::Exact(count) => {
+                format!("  {topic}: the whole topic, with up to {}", plural(count, "record"))
+            }
+            Count::AtLeast(_) | Count::Unknown => format!("  {topic}: the whole topic"),
+        });
+    }
+    for (topic, records) in &plan.tails {
+        dialog.say(&match records.minimum() {
+            0 => format!("  {topic}: the records that Kafka has lost"),
+            _ => format!("  {topic}: {} that Kafka has lost", plural(*records, "record")),
+        });
+    }
+    dialog.say("This changes nothing on Kafka.");
+    if !plan.frozen.is_empty() {
+        dialog.say(
+            "This cancels an unfinished restore. What it has written stays on Kafka. If it was \
+             filling a whole topic, it has also turned off that topic's retention, compaction \
+             and limits. Delete the topic on Kafka, or set them again.",
+        );
+    }
+    if plan.resumes_sync {
+        dialog.say(
+            "Afterwards the standby follows Kafka's ACLs, quotas, settings and offsets again. If \
+             Kafka has lost any of those, the standby loses them too.",
+        );
+    }
+}

@@ -1,0 +1,271 @@
+//! `standby failover`: makes the standby writable while Kafka is down.
+
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+
+use client::wait::Wait;
+use mirror::problem::Clusters;
+use operations::admin::MirrorAdmin;
+use operations::notice::Notice;
+use operations::standby::check::{Finding, Subject, Verdict};
+use operations::stop::{self, Stopped};
+use tokio::time::{sleep, timeout};
+use tools::progress::with_spinner;
+use tools::waiting::with_progress;
+
+use super::connection::{self, Connection};
+use super::dialog::{self, Dialog, DialogResult, Halt};
+use super::machine::Machine;
+use super::paste::Paste;
+use super::report;
+use super::status::Status;
+use standby::failover::{Assessment, Standby};
+use standby::wording::failover::{REQUESTED_EARLIER, question};
+use standby::wording::remedy::{Command, Side};
+
+/// Time limit for the stored result of the last check, which is only advice.
+const ADVICE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long a stop waits for a missing transaction coordinator, which may be restarting.
+const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(10);
+const COORDINATOR_POLL_PAUSE: Duration = Duration::from_secs(2);
+
+const QUORUM_POLL_PAUSE: Duration = Duration::from_secs(5);
+
+const HELP: &str = "\
+Examples:
+  heliograph standby failover
+  heliograph standby failover --on standby.properties --dry-run
+
+The command shows what the standby is missing, and asks for confirmation. It
+works without Kafka, and even if the status is NOT READY. It refuses to run
+while Kafka is healthy and can take writes. In that case, use
+`heliograph standby switchover`, which loses nothing.
+
+Applications that already use a forwarding standby stay where they are. Restart
+the others with the standby's address. Do not let any of them use Kafka again
+until `heliograph standby failback` tells you to.
+
+For all the steps, see `heliograph guide kafka-is-down`.
+
+Exit codes:
+  0  the topics are writable on the standby; also a dry run
+  1  it failed; it is safe to run the command again
+  3  it was refused or not confirmed, and nothing was changed";
+
+/// Kafka is down: make the standby writable now
+#[derive(clap::Args)]
+#[command(after_help = HELP)]
+pub struct Arguments {
+    /// Fail over even though Kafka still works
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    connection: connection::Options,
+    #[command(flatten)]
+    dialog: dialog::Options,
+}
+
+/// Runs the command.
+pub async fn run(machine: Arc<dyn Machine>, arguments: &Arguments) -> ExitCode {
+    Dialog::run(machine, arguments.dialog, async |dialog| fail_over(dialog, arguments).await).await
+}
+
+async fn fail_over(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
+    let connection = &arguments.connection.connect(dialog.machine()).await?;
+    let standby = describe(dialog, connection).await?;
+    if standby.has_stopped() {
+        let stopped = Box::pin(continue_stop(dialog, connection, &standby)).await?;
+        return Box::pin(conclude(dialog, connection, &standby, &stopped)).await;
+    }
+    let assessing = standby.assess(&connection.admin, arguments.force);
+    let assessing = async { tokio::join!(assessing, Box::pin(lacks_coordinator(connection))) };
+    let (assessment, is_blocked) =
+        with_spinner("Trying to reach Kafka", Box::pin(assessing)).await;
+    if !assessment.allows_failover(arguments.force) {
+        return Err(Halt::Refused(refusal(dialog, connection, &standby)));
+    }
+    show_assessment(dialog, &standby, &assessment);
+    if is_blocked {
+        show_problems(dialog, connection, Finding::is_missing_coordinator).await;
+    }
+    dialog.confirm(&question(&standby, &connection.servers, Clusters::STANDBY)).await?;
+    let stopped = Box::pin(stop_all(dialog, connection, &standby)).await?;
+    Box::pin(conclude(dialog, connection, &standby, &stopped)).await
+}
+
+/// Describes a standby that has topics, and a quorum to stop them.
+pub(super) async fn describe(dialog: &Dialog, connection: &Connection) -> DialogResult<Standby> {
+    let standby = Standby::describe(&connection.admin, &connection.mirror).await?;
+    if standby.rows.is_empty() {
+        let create = connection.command("create");
+        let error = dialog.record_errors(&[Notice::StandbyEmpty]);
+        return Err(Halt::failed(&[format!("{error} Run:"), create]));
+    }
+    match standby.lost_quorum() {
+        Some(error) if standby.changed_by_stop().next().is_some() => {
+            Err(Halt::failed(&[dialog.record_errors(&[error])]))
+        }
+        Some(_) | None => Ok(standby),
+    }
+}
+
+fn refusal(dialog: &Dialog, connection: &Connection, standby: &Standby) -> String {
+    let is_failing_back = standby.rows.iter().any(|row| row.is_failing_back());
+    let (advice, command) = match is_failing_back {
+        true => ("A failback has begun. To finish it, run:", "failback"),
+        false => ("For a planned move, which loses nothing, run:", "switchover"),
+    };
+    let refusal = dialog.record_errors(&[Notice::KafkaStillWorks]);
+    format!(
+        "{refusal} Nothing was changed.\n{advice}\n{}\nTo fail over all the same, add --force.",
+        connection.command(command)
+    )
+}
+
+fn show_assessment(dialog: &Dialog, standby: &Standby, assessment: &Assessment) {
+    dialog.set("workingPartitions", assessment.working.len());
+    if let Some(report) = assessment.report() {
+        dialog.set("report", report.json());
+    }
+    dialog.say(&standby::wording::failover::headline(assessment, Clusters::STANDBY));
+    dialog.say_all(standby::wording::failover::forecast(standby, assessment, Clusters::STANDBY));
+}
+
+/// Finishes a stop that an earlier run has requested.
+pub(super) async fn continue_stop(
+    dialog: &Dialog,
+    connection: &Connection,
+    standby: &Standby,
+) -> DialogResult<Stopped> {
+    dialog.say(REQUESTED_EARLIER);
+    let is_stopped = standby.changed_by_stop().next().is_none();
+    if is_stopped && !standby.port_leads_to_source() {
+        let report = stop::review(&connection.admin, &connection.mirror).await?;
+        return Ok(Stopped { report: Some(report), ..Stopped::default() });
+    }
+    let question = match is_stopped {
+        true => {
+            "Clients that connect to the standby's bootstrap port are still sent to Kafka. Send \
+             them to the standby instead?"
+        }
+        false => "Wait for the failover to finish?",
+    };
+    dialog.confirm(question).await?;
+    Box::pin(stop_all(dialog, connection, standby)).await
+}
+
+async fn stop_all(
+    dialog: &Dialog,
+    connection: &Connection,
+    standby: &Standby,
+) -> DialogResult<Stopped> {
+    let options = dialog.cancellable(with_progress("Stopping", Duration::MAX));
+    let request = standby.stop_request();
+    unless_blocked(dialog, connection, stop::run(&connection.admin, &request, options)).await
+}
+
+/// Waits for a stop, but fails with the remedy if a transaction coordinator or the quorum stays
+/// away.
+pub(super) async fn unless_blocked(
+    dialog: &Dialog,
+    connection: &Connection,
+    stop: impl Future<Output = client::Result<Stopped>>,
+) -> DialogResult<Stopped> {
+    let blocked = async {
+        let mut wait = Wait::new(COORDINATOR_TIMEOUT, COORDINATOR_POLL_PAUSE);
+        while wait.pause().await {
+            if !lacks_coordinator(connection).await {
+                wait = Wait::new(COORDINATOR_TIMEOUT, COORDINATOR_POLL_PAUSE);
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        stopped = Box::pin(stop) => return Ok(stopped?),
+        error = Box::pin(wait_for_lost_quorum(connection)) => {
+            return Err(Halt::failed(&[dialog.record_errors(&[error])]));
+        }
+        () = Box::pin(blocked) => {}
+    }
+    show_problems(dialog, connection, Finding::is_missing_coordinator).await;
+    Err(Halt::failed(&[dialog.record_errors(&[Notice::FailoverAwaitsCoordinator])]))
+}
+
+/// Returns once two descriptions in a row have found no quorum. Nodes may only be restarting.
+async fn wait_for_lost_quorum(connection: &Connection) -> Notice {
+    // On the stop's connection, a request would wait behind the stop.
+    let admin = MirrorAdmin::new(connection.admin.client().with_own_connections());
+    let mut was_lost = false;
+    loop {
+        sleep(QUORUM_POLL_PAUSE).await;
+        let standby = Standby::describe(&admin, &connection.mirror).await;
+        match standby.ok().and_then(|standby| standby.lost_quorum()) {
+            Some(error) if was_lost => return error,
+            error => was_lost = error.is_some(),
+        }
+    }
+}
+
+async fn lacks_coordinator(connection: &Connection) -> bool {
+    let checking = connection.admin.check(&connection.mirror, Duration::ZERO);
+    let Ok(Ok(readiness)) = timeout(ADVICE_TIMEOUT, checking).await else { return false };
+    readiness.findings.iter().any(Finding::is_missing_coordinator)
+}
+
+/// Shows some problems of the last check, with their commands.
+async fn show_problems(dialog: &Dialog, connection: &Connection, is_shown: fn(&Finding) -> bool) {
+    let checking = Status::check(connection, Duration::ZERO);
+    if let Ok(Ok(status)) = timeout(ADVICE_TIMEOUT, Box::pin(checking)).await {
+        status.show_problems(dialog, status.problems().filter(|problem| is_shown(problem)));
+    }
+}
+
+/// Saves the report of a stop, and says what to do next.
+pub(super) async fn conclude(
+    dialog: &Dialog,
+    connection: &Connection,
+    standby: &Standby,
+    stopped: &Stopped,
+) -> DialogResult {
+    let failures = wording::outcome::failures(&stopped.outcome.failures, &connection.mirror);
+    let errors = dialog.record_errors(&failures);
+    let Some(report) = &stopped.report else { return Err(Halt::failed(&[errors])) };
+    report::save(dialog, connection, stopped);
+    if !failures.is_empty() {
+        let advice =
+            format!("To see where the standby stands, run:\n{}", connection.command("status"));
+        return Err(Halt::failed(&[errors, advice]));
+    }
+    dialog.set("verdict", Verdict::FailedOver.name());
+    let next_step = standby::wording::failover::next_step(
+        standby,
+        report,
+        &connection.servers,
+        Clusters::STANDBY,
+    );
+    dialog.say(&format!("\nFAILED OVER. {next_step}"));
+    dialog.say_all(standby::wording::failover::precautions(standby, report, Clusters::STANDBY));
+    show_deleted_topics(dialog, connection, standby);
+    // The other problems would be fixed on Kafka, or by copying more.
+    let is_local = |problem: &Finding| matches!(problem.subject, Subject::Logins | Subject::Disks);
+    show_problems(dialog, connection, is_local).await;
+    dialog.say(&format!(
+        "\nTo see the report, run:\n{}\nTo return to Kafka once it works, run:\n{}",
+        connection.command("status --report"),
+        connection.command("failback")
+    ));
+    Ok(())
+}
+
+fn show_deleted_topics(dialog: &Dialog, connection: &Connection, standby: &Standby) {
+    let Some(first) = standby.deleted_topics.first() else { return };
+    dialog.set("readOnlyTopics", Vec::from_iter(standby.deleted_topics.iter().cloned()));
+    dialog.say_all(standby::wording::failover::deleted_topics(standby, Clusters::STANDBY));
+    let stop = Command::new(Side::Standby, "kafka-mirrors --stop")
+        .with("--mirror", &connection.mirror)
+        .with("--topics", first);
+    dialog.say("If applications must write to such a topic, name it in this command:");
+    dialog.say(&Paste { connection, is_kafka_secured: false }.line(&stop));
+}

@@ -1,0 +1,101 @@
+//! Writes commands that the operator can paste, with the options that lead to the right cluster.
+
+use standby::wording::remedy::{Command, Side};
+use wording::shell::shell_word;
+
+use super::connection::Connection;
+
+/// Commands are broken into lines of at most this many columns, where their words allow it.
+const WIDTH: usize = 80;
+
+/// Stands for the file of Kafka's administrator, which the standby commands never see.
+const ADMINISTRATOR_FILE: &str = "KAFKA-ADMIN.properties";
+
+/// Writes the commands for one standby.
+pub struct Paste<'a> {
+    pub connection: &'a Connection,
+    /// Whether a client of Kafka needs a properties file.
+    pub is_kafka_secured: bool,
+}
+
+impl Paste<'_> {
+    /// The commands, with a heading wherever the cluster changes.
+    pub fn lines(&self, commands: &[Command]) -> Vec<String> {
+        self.lines_at(self.connection.kafka_servers(), commands)
+    }
+
+    /// Like [`Paste::lines`], for a Kafka whose addresses the mirror does not have yet.
+    pub fn lines_at(&self, kafka_servers: &str, commands: &[Command]) -> Vec<String> {
+        let mut lines = Vec::new();
+        for same_cluster in commands.chunk_by(|a, b| a.cluster == b.cluster) {
+            lines.push(match same_cluster[0].cluster {
+                Side::Source if self.is_kafka_secured => {
+                    "  On Kafka, with the properties file of its administrator, run:".to_owned()
+                }
+                Side::Source => "  On Kafka, run:".to_owned(),
+                Side::Standby => "  On the standby, run:".to_owned(),
+            });
+            lines.extend(
+                same_cluster.iter().map(|command| wrap(&self.words(kafka_servers, command))),
+            );
+        }
+        lines
+    }
+
+    /// One command, without a heading.
+    pub fn line(&self, command: &Command) -> String {
+        wrap(&self.words(self.connection.kafka_servers(), command))
+    }
+
+    fn words(&self, kafka_servers: &str, command: &Command) -> Vec<String> {
+        let mut words = vec!["heliograph".to_owned()];
+        words.extend(command.words.iter().cloned());
+        if command.words[0] == "standby" {
+            words.extend(self.connection.given_options.iter().cloned());
+            return words;
+        }
+        let (servers, file) = match command.cluster {
+            Side::Source => {
+                (kafka_servers, self.is_kafka_secured.then(|| ADMINISTRATOR_FILE.to_owned()))
+            }
+            Side::Standby => (
+                self.connection.servers.as_str(),
+                self.connection.command_config().map(|path| path.display().to_string()),
+            ),
+        };
+        words.extend(["--bootstrap-server".to_owned(), servers.to_owned()]);
+        words.extend(file.into_iter().flat_map(|file| ["--command-config".to_owned(), file]));
+        words
+    }
+}
+
+/// Quotes the words, and continues long lines with a backslash. An option stays with its value.
+fn wrap(words: &[String]) -> String {
+    let mut lines = vec!["   ".to_owned()];
+    for option in words.chunk_by(|_, next| !next.starts_with("--")) {
+        let option = Vec::from_iter(option.iter().map(|word| shell_word(word))).join(" ");
+        let line = lines.last_mut().expect("there is a first line");
+        if line.len() + " ".len() + option.len() + " \\".len() > WIDTH {
+            lines.push(format!("      {option}"));
+        } else {
+            *line += &format!(" {option}");
+        }
+    }
+    lines.join(" \\\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_command_is_broken_between_options() {
+        let text = format!("heliograph kafka-acls --add --topic {} --group *", "t".repeat(50));
+        let words = Vec::from_iter(text.split(' ').map(str::to_owned));
+        let topic = "t".repeat(50);
+        assert_eq!(
+            wrap(&words),
+            format!("    heliograph kafka-acls --add \\\n      --topic {topic} --group '*'")
+        );
+    }
+}

@@ -1,0 +1,147 @@
+//! `standby switchover`: moves the applications to the standby on purpose, and loses nothing.
+
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+
+use mirror::problem::Clusters;
+use operations::notice::Notice;
+use operations::outcome::OperationError;
+use operations::stop;
+use operations::stop::drain::DrainProgress;
+use tools::layout::paragraph;
+use tools::terminal_width;
+use tools::waiting::{interruptible, with_progress};
+
+use super::connection::{self, Connection};
+use super::dialog::{self, Dialog, DialogResult, Halt};
+use super::failover;
+use super::machine::Machine;
+use super::paste::Paste;
+use super::status::{CHECK_TIMEOUT, Status};
+use standby::failover::allows_switchover;
+use standby::settings::StoredSettings;
+use standby::wording::direct_clients::{CANCEL_TO_EXCLUDE, EXCLUDE_TOOLS, exclusions};
+use standby::wording::switchover::{ABANDONED, FORWARDING, STOP_APPLICATIONS};
+
+const HELP: &str = "\
+Examples:
+  heliograph standby switchover
+  heliograph standby switchover --timeout 30m
+
+The command waits until your applications have stopped using Kafka, and the
+standby has every record and every group's offsets. Only then does it make the
+topics writable on the standby.
+
+Stop all your applications yourself. The command cannot detect an idle producer,
+or a consumer that does not join a group, such as a Flink job.
+
+Exit codes:
+  0  the topics are writable on the standby; also a dry run
+  1  it failed, timed out or was interrupted; it is safe to run it again
+  3  it was refused or not confirmed, and nothing was changed";
+
+/// Kafka is up: move to the standby on purpose, and lose nothing
+#[derive(clap::Args)]
+#[command(after_help = HELP)]
+pub struct Arguments {
+    /// Give up after this long, and leave Kafka in charge
+    #[arg(long, value_name = "DURATION", default_value = "10m")]
+    #[arg(value_parser = humantime::parse_duration)]
+    timeout: Duration,
+    /// Move even though the standby is NOT READY
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    connection: connection::Options,
+    #[command(flatten)]
+    dialog: dialog::Options,
+}
+
+/// Runs the command.
+pub async fn run(machine: Arc<dyn Machine>, arguments: &Arguments) -> ExitCode {
+    Dialog::run(machine, arguments.dialog, async |dialog| switch_over(dialog, arguments).await)
+        .await
+}
+
+async fn switch_over(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
+    let connection = &arguments.connection.connect(dialog.machine()).await?;
+    let standby = failover::describe(dialog, connection).await?;
+    if standby.has_stopped() {
+        let stopped = Box::pin(failover::continue_stop(dialog, connection, &standby)).await?;
+        let verifying = standby::switchover::verify(&connection.admin, &standby, stopped);
+        let stopped = Box::pin(verifying).await?;
+        return Box::pin(failover::conclude(dialog, connection, &standby, &stopped)).await;
+    }
+    Box::pin(refuse_unless_ready(dialog, connection, arguments.force)).await?;
+    dialog.say(&standby::wording::switchover::plan(arguments.timeout, Clusters::STANDBY));
+    dialog
+        .confirm(&standby::wording::failover::question(
+            &standby,
+            &connection.servers,
+            Clusters::STANDBY,
+        ))
+        .await?;
+    let draining = dialog.cancellable(interruptible(arguments.timeout, show_drain));
+    let stopping = dialog.cancellable(with_progress("Stopping", Duration::MAX));
+    let request = standby.stop_request();
+    let stop = stop::after_drain(&connection.admin, &request, None, draining, stopping);
+    let stopped = Box::pin(failover::unless_blocked(dialog, connection, stop)).await?;
+    if stopped.is_drain_abandoned() {
+        let failures = wording::outcome::failures(&stopped.outcome.failures, &connection.mirror);
+        let mut lines = vec![dialog.record_errors(&failures)];
+        lines.extend(exclusion_lines(connection, &stopped.outcome.failures).await);
+        lines.push(format!(
+            "{} To move without waiting, and lose what was not copied, run:\n{}",
+            Clusters::STANDBY.fill(ABANDONED),
+            connection.command("failover --force")
+        ));
+        return Err(Halt::failed(&lines));
+    }
+    Box::pin(failover::conclude(dialog, connection, &standby, &stopped)).await
+}
+
+/// Says how to exclude the topics and groups whose clients have not left Kafka.
+async fn exclusion_lines(connection: &Connection, failures: &[OperationError]) -> Vec<String> {
+    let Connection { admin, mirror, .. } = connection;
+    let [OperationError::DrainAbandoned { waiting_for, .. }] = failures else { return Vec::new() };
+    let reading = tokio::time::timeout(CHECK_TIMEOUT, StoredSettings::of(admin, mirror));
+    let Ok(Ok(settings)) = reading.await else { return Vec::new() };
+    let commands = exclusions(mirror, &settings, waiting_for);
+    let heading = (!commands.is_empty()).then(|| EXCLUDE_TOOLS.to_owned());
+    let paste = Paste { connection, is_kafka_secured: false };
+    heading.into_iter().chain(paste.lines(&commands)).collect()
+}
+
+async fn refuse_unless_ready(
+    dialog: &Dialog,
+    connection: &Connection,
+    is_forced: bool,
+) -> DialogResult {
+    let status = Status::check(connection, CHECK_TIMEOUT).await?;
+    if allows_switchover(status.verdict(), is_forced) {
+        return Ok(());
+    }
+    status.show(dialog, false)?;
+    let refusal = match status.verdict().is_source_failure() {
+        true => Notice::SwitchoverNeedsKafka,
+        false => Notice::StandbyNotReady { failback: status.verdict().is_stopped() },
+    };
+    Err(Halt::Refused(format!("\n{}", dialog.record_errors(&[refusal]))))
+}
+
+fn show_drain(progress: DrainProgress) {
+    let lines = match progress {
+        DrainProgress::Began => vec![
+            format!("{}, or cancel with Ctrl-C.", Clusters::STANDBY.fill(STOP_APPLICATIONS)),
+            CANCEL_TO_EXCLUDE.to_owned(),
+        ],
+        DrainProgress::Forwards => vec![Clusters::STANDBY.fill(FORWARDING)],
+        DrainProgress::WaitingFor(active) => wording::line::texts(
+            &standby::wording::switchover::waiting_for(&active, Clusters::STANDBY),
+        ),
+    };
+    for line in lines {
+        eprint!("{}", paragraph(&line, terminal_width()));
+    }
+}
