@@ -69,7 +69,6 @@ const DIRECTION: [(&str, &[&str]); 23] = [
             "net",
             "client",
             "operations",
-            "standby",
             "wording",
         ],
     ),

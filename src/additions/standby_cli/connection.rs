@@ -225,6 +225,12 @@ impl Connection {
         Ok(remembered.map(|remembered| remembered.from))
     }
 
+    /// Like [`Connection::given_or_remembered_kafka`], or else the mirror's own addresses.
+    pub(super) fn kafka_endpoint(&self, from: Option<Endpoint>) -> Result<Endpoint> {
+        let endpoint = self.given_or_remembered_kafka(from)?;
+        Ok(endpoint.unwrap_or_else(|| Endpoint::Servers(self.kafka_servers().to_owned())))
+    }
+
     /// Whether an endpoint is known to name this standby cluster.
     pub(super) fn is_at(&self, endpoint: &Endpoint) -> bool {
         endpoint.client_settings().is_ok_and(|(servers, _)| servers == self.servers)

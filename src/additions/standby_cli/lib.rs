@@ -8,6 +8,7 @@ mod arming;
 pub mod create;
 mod drill;
 pub mod drop;
+mod export;
 pub mod failback;
 pub mod failover;
 pub mod remove;
@@ -78,6 +79,7 @@ enum Command {
     Failback(failback::Arguments),
     Restore(restore::Arguments),
     Drop(drop::Arguments),
+    Export(export::Arguments),
     /// Suspend automatic failover while you do maintenance on Kafka
     Disarm(arming::Arguments),
     /// Allow automatic failover again
@@ -104,6 +106,7 @@ pub fn run(arguments: &Arguments, silence_logs: fn()) -> Result<ExitCode> {
         Command::Failback(arguments) => finish(failback::run(machine, arguments)),
         Command::Restore(arguments) => finish(restore::run(machine, arguments)),
         Command::Drop(arguments) => finish(drop::run(machine, arguments)),
+        Command::Export(arguments) => finish(export::run(machine, arguments)),
         Command::Disarm(arguments) => finish(arming::disarm(machine, arguments)),
         Command::Arm(arguments) => finish(arming::arm(machine, arguments)),
         Command::Remove(arguments) => finish(remove::run(machine, arguments)),

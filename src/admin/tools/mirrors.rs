@@ -138,9 +138,6 @@ async fn perform(admin: &MirrorAdmin, arguments: &Arguments, plan: &Plan) -> Res
         }
         Action::Delete { mirror } => delete(admin, mirror).await,
         Action::List => list::run(admin).await,
-        Action::Export { mirror, config, topics, file } => {
-            Box::pin(export::from_source(admin, mirror, config, topics.clone(), file)).await
-        }
         Action::Describe { mirror, topics } => {
             let filter = Filter {
                 mirror: mirror.as_deref(),

@@ -1,4 +1,4 @@
-"""`standby failback` and `kafka-mirrors --export`, with a real Kafka that has returned.
+"""`standby failback` and `standby export`, with a real Kafka that has returned.
 
 Unless a test says otherwise, the history has the offsets 0 to 9, and the stop's control record 10.
 """
@@ -125,7 +125,7 @@ def test_records_that_only_kafka_has_are_saved_first_and_skipped_by_groups(trip,
     trip.place_groups([10, 12, 16, 23])
 
     alone = tmp_path / "alone.jsonl"
-    assert "Saved 50 records" in trip.must("--export", alone, "--mirror-config", trip.config)
+    assert "Saved 50 records" in trip.export(alone)
     assert exported(alone, trip.topic) == own
     assert total(trip.push("--dry-run"), "recordsOnlyAtSource") == 50
     unsaved = trip.push("--export", tmp_path / "missing" / "saved.jsonl", code=1)
@@ -572,7 +572,7 @@ def test_export_leaves_out_aborted_and_backfilled_records_and_overwrites_no_file
     trip.begin(trip.kafka).abort_transaction(30)
     trip.begin(trip.kafka).commit_transaction(30)
     trip.wait_stable(trip.kafka)
-    saved = trip.must("--export", trip.file, "--mirror-config", trip.config, "--json")
+    saved = trip.export(trip.file, "--json")
     assert json.loads(saved)["recordsExported"] == 3
     assert exported(trip.file, trip.topic) == trip.read(trip.kafka)[-3:]
     trip.file.write_text("precious")

@@ -273,9 +273,7 @@ impl<'a> Conversation<'a> {
         let connection = self.connection;
         let advice = "Run this command again when Kafka is up. If Kafka has a new address, or \
             needs TLS or another login, pass its address or a client properties file to --from.";
-        let endpoint = connection.given_or_remembered_kafka(self.arguments.from.clone())?;
-        let endpoint =
-            endpoint.unwrap_or_else(|| Endpoint::Servers(connection.kafka_servers().to_owned()));
+        let endpoint = connection.kafka_endpoint(self.arguments.from.clone())?;
         let connected = Kafka::connect(connection, endpoint).await;
         let kafka = connected.map_err(|error| {
             let message = format!("{error:#}");

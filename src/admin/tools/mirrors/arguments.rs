@@ -167,8 +167,7 @@ pub struct Arguments {
     /// Name of the mirror; required except with --list and --describe
     #[arg(long, value_name = "NAME")]
     pub(super) mirror: Option<String>,
-    /// Properties of the connection to the source. Required with --create and --verify, and
-    /// when --export is the only action
+    /// Properties of the connection to the source. Required with --create and --verify
     #[arg(long, value_name = "FILE")]
     pub(super) mirror_config: Option<PathBuf>,
     /// Topic names or regular expressions, comma-separated; for --start, --stop, --pause,
@@ -209,8 +208,7 @@ pub struct Arguments {
     /// With --start: delete records that only the destination has. Use --dry-run to see how many
     #[arg(long, hide_short_help = true, help_heading = ADDITIONS)]
     pub(super) discard_local_records: bool,
-    /// Save the records that only the source has to this new file, if no action is given.
-    /// With --start, save the records that --discard-local-records deletes
+    /// With --start: save the records that --discard-local-records deletes to this new file
     #[arg(long, hide_short_help = true, help_heading = ADDITIONS, value_name = "FILE")]
     pub(super) export: Option<PathBuf>,
     /// Wait until all topics have caught up (with --start) or are writable (with --stop), and

@@ -32,54 +32,16 @@ pub struct Plan {
 /// read from [`Arguments`].
 #[derive(Debug, PartialEq)]
 pub enum Action {
-    Create {
-        mirror: String,
-        config: PathBuf,
-    },
-    Start {
-        mirror: String,
-        topics: TopicSelector,
-        exclude: Vec<String>,
-        mode: StartMode,
-    },
-    Stop {
-        mirror: String,
-        topics: TopicSelector,
-        mode: StopMode,
-    },
-    Pause {
-        mirror: String,
-        topics: TopicSelector,
-    },
-    Resume {
-        mirror: String,
-        topics: TopicSelector,
-    },
-    Recover {
-        mirror: String,
-        topics: Option<TopicSelector>,
-    },
-    Delete {
-        mirror: String,
-    },
-    /// Saves the records that only the source has.
-    Export {
-        mirror: String,
-        config: PathBuf,
-        topics: Option<TopicSelector>,
-        file: PathBuf,
-    },
+    Create { mirror: String, config: PathBuf },
+    Start { mirror: String, topics: TopicSelector, exclude: Vec<String>, mode: StartMode },
+    Stop { mirror: String, topics: TopicSelector, mode: StopMode },
+    Pause { mirror: String, topics: TopicSelector },
+    Resume { mirror: String, topics: TopicSelector },
+    Recover { mirror: String, topics: Option<TopicSelector> },
+    Delete { mirror: String },
     List,
-    Describe {
-        mirror: Option<String>,
-        topics: Option<TopicSelector>,
-    },
-    Verify {
-        mirror: String,
-        config: PathBuf,
-        topics: TopicSelector,
-        rate_mb: u32,
-    },
+    Describe { mirror: Option<String>, topics: Option<TopicSelector> },
+    Verify { mirror: String, config: PathBuf, topics: TopicSelector, rate_mb: u32 },
 }
 
 /// What `--start` does about records that only this cluster has.
@@ -124,6 +86,12 @@ fn refuse<T>(message: impl Into<String>) -> Result<T, UsageError> {
 /// Checks the arguments in the order of KIP-1279's tool.
 pub fn plan(arguments: &Arguments) -> Result<Plan, UsageError> {
     let chosen = chosen_actions(arguments);
+    if chosen.is_empty() && arguments.export.is_some() {
+        return refuse(
+            "--export is only valid with --start. To save the records that only the source has, \
+             run `heliograph standby export`.",
+        );
+    }
     let [name] = chosen[..] else {
         let nothing_given = chosen.is_empty() && arguments.bootstrap_server.is_none();
         let message = if nothing_given { PURPOSE.to_owned() } else { exactly_one() };
@@ -138,8 +106,7 @@ pub fn plan(arguments: &Arguments) -> Result<Plan, UsageError> {
     }
     if arguments.json && !(name.has_json() || arguments.dry_run) {
         return refuse(
-            "--json is only supported for describing mirrors, --verify, --stop, \
-             --export and --dry-run",
+            "--json is only supported for describing mirrors, --verify, --stop and --dry-run",
         );
     }
     check_unused(name, arguments)?;
@@ -151,17 +118,17 @@ pub fn plan(arguments: &Arguments) -> Result<Plan, UsageError> {
 
 /// Options that only some actions use, with these.
 const ACTIONS_BY_OPTION: [(&str, IsGiven, &[ActionName]); 13] = {
-    use ActionName::{Create, Describe, Export, Pause, Recover, Resume, Start, Stop, Verify};
+    use ActionName::{Create, Describe, Pause, Recover, Resume, Start, Stop, Verify};
     [
         (
             "topics",
             |it| it.topics.is_some(),
-            &[Start, Stop, Pause, Resume, Recover, Describe, Verify, Export],
+            &[Start, Stop, Pause, Resume, Recover, Describe, Verify],
         ),
-        ("mirror-config", |it| it.mirror_config.is_some(), &[Create, Verify, Export]),
+        ("mirror-config", |it| it.mirror_config.is_some(), &[Create, Verify]),
         ("dry-run", |it| it.dry_run, &[Start, Stop]),
         ("discard-local-records", |it| it.discard_local_records, &[Start]),
-        ("export", |it| it.export.is_some() && !is_export(it), &[Start]),
+        ("export", |it| it.export.is_some(), &[Start]),
         ("wait", |it| it.wait, &[Start, Stop]),
         ("drain", |it| it.drain, &[Stop]),
         ("redirect-clients", |it| it.redirect_clients, &[Start, Stop]),
@@ -232,12 +199,11 @@ enum ActionName {
     List,
     Describe,
     Verify,
-    Export,
 }
 
 impl ActionName {
     fn has_json(self) -> bool {
-        matches!(self, Self::Describe | Self::Verify | Self::Stop | Self::Export)
+        matches!(self, Self::Describe | Self::Verify | Self::Stop)
     }
 
     /// Such as `--create`.
@@ -259,17 +225,9 @@ const ACTIONS: [(ActionName, IsGiven); 10] = [
     (ActionName::Verify, |arguments| arguments.verify),
 ];
 
-/// `--export` is an action of its own if no other is given.
-fn is_export(arguments: &Arguments) -> bool {
-    arguments.export.is_some() && !ACTIONS.iter().any(|(_, is_given)| is_given(arguments))
-}
-
 fn chosen_actions(arguments: &Arguments) -> Vec<ActionName> {
     let chosen = ACTIONS.iter().filter(|(_, is_given)| is_given(arguments));
-    chosen
-        .map(|(name, _)| *name)
-        .chain(is_export(arguments).then_some(ActionName::Export))
-        .collect()
+    chosen.map(|(name, _)| *name).collect()
 }
 
 fn action(name: ActionName, arguments: &Arguments) -> Result<Action, UsageError> {
@@ -303,12 +261,6 @@ fn action(name: ActionName, arguments: &Arguments) -> Result<Action, UsageError>
             Action::Recover { mirror: mirror()?, topics: optional_topics(arguments)? }
         }
         ActionName::Delete => Action::Delete { mirror: mirror()? },
-        ActionName::Export => Action::Export {
-            mirror: mirror()?,
-            config: mirror_config(arguments, "connecting to the source of")?,
-            topics: optional_topics(arguments)?,
-            file: arguments.export.clone().unwrap_or_default(),
-        },
         ActionName::List => Action::List,
         ActionName::Describe => Action::Describe {
             mirror: arguments.mirror.clone(),
@@ -386,6 +338,7 @@ mod tests {
         assert!(refusal("--bootstrap-server a:1").contains("exactly one"));
         assert_eq!(refusal("--list"), "--bootstrap-server must be specified");
         let with = |rest: &str| refusal(&format!("--bootstrap-server a:1 {rest}"));
+        assert!(with("--export f").ends_with("`heliograph standby export`."));
         assert_eq!(with("--delete"), "--mirror must be specified");
         let create = "--mirror-config must be specified when creating a mirror";
         assert_eq!(with("--create --mirror m"), create);
@@ -404,11 +357,11 @@ mod tests {
         assert_eq!(refusal("--bootstrap-server , --list"), "--bootstrap-server must be specified");
         let exclude = "--exclude is only valid with --start";
         assert_eq!(with("--stop --mirror m --topics t --exclude x"), exclude);
-        let json = "--json is only supported for describing mirrors, --verify, --stop, \
-             --export and --dry-run";
+        let json =
+            "--json is only supported for describing mirrors, --verify, --stop and --dry-run";
         assert_eq!(with("--list --json"), json);
         let topics = "--topics is only valid with --start, --stop, --pause, --resume, --recover, \
-                      --describe, --verify and --export";
+                      --describe and --verify";
         assert_eq!(with("--list --topics t"), topics);
         let stop = |rest: &str| with(&format!("--stop --mirror m --topics t {rest}"));
         assert!(stop("--timeout 5s").ends_with("only valid with --drain"));
@@ -416,7 +369,7 @@ mod tests {
         assert!(stop("--drain --dry-run").contains("cannot be combined"));
         assert_eq!(with("--create --mirror m --mirror-config f --topics t"), topics);
         assert!(with("--list --mirror m").starts_with("--mirror is not valid with --list"));
-        let config = "--mirror-config is only valid with --create, --verify and --export";
+        let config = "--mirror-config is only valid with --create and --verify";
         assert_eq!(with("--start --mirror m --topics t --mirror-config f"), config);
     }
 

@@ -5,6 +5,7 @@ import contextlib
 import itertools
 import json
 import random
+import subprocess
 import time
 from collections import namedtuple
 
@@ -208,6 +209,14 @@ class RoundTrip:
 
     def fail_back(self, *options, **expected):
         return self.cli.fail_back(self.topic, self.config, *options, **expected)
+
+    def export(self, file, *options):
+        """Runs `heliograph standby export`, and returns its output."""
+        command = self.cli.standby_command(
+            "export", self.topic, file, "--topics", self.topic, "--from", self.config, *options)
+        done = subprocess.run(command, text=True, capture_output=True, timeout=60)
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout
 
     def remember(self):
         """Reads the standby's own records and ends. A test that writes during a run calls this
