@@ -6,9 +6,9 @@ mod facts;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mirror::problem::Problem;
+use mirror::problem::{Permission, Problem};
 use mirror::standby::verdict::comparison::Comparison;
-use mirror::standby::verdict::finding::{Finding, Permission};
+use mirror::standby::verdict::finding::Finding;
 use mirror::standby::verdict::remedy::Argument;
 use mirror::standby::verdict::{self, Readiness};
 use protocol::messages::describe_mirror_details_response::DescribedMirror;

@@ -1,7 +1,8 @@
 //! Translates a partition's role in the metadata image into the inputs of its state machine.
 
 use mirror::standby::backfill::BackfilledRange;
-use mirror::{ControllerRecord, CopyOrigin, DesiredState};
+use mirror::standby::failback::{CopyOrigin, FailbackRecord};
+use mirror::{ControllerRecord, DesiredState};
 use protocol::ids::{LeaderEpoch, Offset};
 use raft::{MirrorDesired, MirrorName, MirrorRole, MirrorStop};
 use storage::ReadView;
@@ -33,8 +34,11 @@ impl Demands {
                     keeps_local_records: *keeps_local_records,
                     is_same_source: stop_after_mirroring.is_some()
                         && stop_with_same_source.is_some(),
-                    backfilled: backfill.map(|backfill| still_in_log(backfill.backfilled, log)),
-                    origin: origin_of(host, log),
+                    standby: FailbackRecord {
+                        backfilled: backfill
+                            .map(|backfill| still_in_log(backfill.backfilled, log)),
+                        origin: origin_of(host, log),
+                    },
                     ..record_of(stop_after_mirroring)
                 };
                 let desired = match desired {
@@ -102,7 +106,6 @@ fn record_of(stop: Option<&MirrorStop>) -> ControllerRecord {
         keeps_local_records: false,
         stop_leader_epoch: stop.map_or(LeaderEpoch::NONE, |stop| stop.leader_epoch),
         is_same_source: true,
-        backfilled: None,
-        origin: CopyOrigin::Start,
+        standby: FailbackRecord::default(),
     }
 }

@@ -124,9 +124,9 @@ pub mod sync_step;
 pub mod truncation;
 
 pub use machine::{
-    ControllerRecord, CopyOrigin, FetchEvent, LeadershipEvent, LogEvent, MirrorEffect,
-    MirrorEvent, PartitionMirror, SourceError, SourceEvent, SourceFacts, StopEvent, StoreEvent,
-    WriteAccess, next,
+    ControllerRecord, FetchEvent, LeadershipEvent, LogEvent, MirrorEffect, MirrorEvent,
+    PartitionMirror, SourceError, SourceEvent, SourceFacts, StopEvent, StoreEvent, WriteAccess,
+    next,
 };
 pub use states::{DesiredState, MirroringState};
 pub use stored::{NEVER_COMPARED, StoredState};

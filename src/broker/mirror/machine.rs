@@ -4,8 +4,8 @@
 //!
 //! # Transitions
 //!
-//! - UNKNOWN goes to PREPARING, or to STOPPING if the topic is to be stopped. A staged or swapped
-//!   log is already a copy, and goes straight to MIRRORING.
+//! - UNKNOWN goes to PREPARING, or to STOPPING if the topic is to be stopped. A log that a
+//!   standby's failback has copied goes straight to MIRRORING.
 //! - PREPARING goes to MIRRORING once the log agrees with the source's and no follower holds more.
 //!   If the leader epoch is too low, it goes to EPOCH_FENCING first.
 //! - EPOCH_FENCING goes to MIRRORING once the leader epoch is far enough above the source's.
@@ -50,7 +50,7 @@ use crate::stored::StoredState;
 
 pub use effects::MirrorEffect;
 pub use events::{
-    ControllerRecord, CopyOrigin, FetchEvent, LeadershipEvent, LogEvent, MirrorEvent, SourceError,
+    ControllerRecord, FetchEvent, LeadershipEvent, LogEvent, MirrorEvent, SourceError,
     SourceEvent, SourceFacts, StopEvent, StoreEvent,
 };
 pub use failed::PartitionFailure;

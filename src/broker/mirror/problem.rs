@@ -28,13 +28,24 @@ pub(crate) use self::field::Field;
 pub use self::field::{List, UnknownCode};
 pub use self::sentences::{Clusters, escape, quote};
 pub use self::subject::Subject;
-use crate::standby::verdict::finding::Permission;
 
 /// The limit for all fields of an encoded problem together. They may come from a hostile source.
 const FIELD_BYTES_MAX: usize = 8_192;
 
 /// The limit for an encoded problem, in which escapes and nested texts multiply the fields' size.
 const ENCODED_BYTES_MAX: usize = 3 * FIELD_BYTES_MAX;
+
+/// A permission that lets a caller see a name in a problem, or an item of a finding.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Permission<'a> {
+    AlterMirror,
+    DescribeTopic(&'a str),
+    DescribeTopicConfigs(&'a str),
+    DescribeGroup(&'a str),
+    DescribeTransactionalId(&'a str),
+    DescribeCluster,
+    DescribeClusterConfigs,
+}
 
 impl Problem {
     /// Wraps the error of a lower layer.

@@ -9,12 +9,13 @@
 //! - **Forwarding** sends the writes of clients to the source: [`forwarding`].
 //! - **Automatic failover** stops a mirror without an operator: [`automatic_failover`].
 //! - **A failback or a restore** returns records to a source that cannot mirror: [`backfill`],
-//!   [`staging`] and [`positions`].
+//!   [`staging`] and [`positions`]. [`failback`] has their effects on the state machine.
 
 pub mod automatic_failover;
 pub mod availability;
 pub mod backfill;
 pub mod deletion;
+pub mod failback;
 pub mod forwarding;
 pub mod loss;
 pub mod positions;
@@ -26,4 +27,4 @@ pub mod watermarks;
 mod wire;
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -90,7 +90,7 @@ pub fn limit(
             (end, record.is_same_source, record.last_mirror_epoch)
         }
         // The partition was added here after the stop, and at the source by a backfill.
-        _ if record.backfilled.is_some() => (Offset::ZERO, true, LeaderEpoch::NONE),
+        _ if record.standby.backfilled.is_some() => (Offset::ZERO, true, LeaderEpoch::NONE),
         _ if record.mirrored_before || log.is_empty() => (log.end, false, log.newest_epoch),
         // The partition was added after the source's last sync, so none of it was copied.
         _ if source.has_copied_topic && source.is_same_topic => {

@@ -7,6 +7,7 @@ use mirror::describe::LagTracker;
 use mirror::machine::Lead;
 use mirror::standby::backfill::BackfilledRange;
 use mirror::standby::deletion::DelayedStarts;
+use mirror::standby::failback::FailbackRecord;
 use mirror::truncation::{CommonPrefix, LogFacts, Stop};
 use mirror::{
     ControllerRecord, DesiredState, FetchEvent, LeadershipEvent, LogEvent, MirrorEffect,
@@ -54,7 +55,6 @@ pub fn run(mut input: Reader) -> Option<()> {
 /// The event that makes this node the leader. The bits choose the partition's history.
 fn lead(bits: i8) -> MirrorEvent {
     let record = ControllerRecord {
-        origin: mirror::CopyOrigin::Start,
         mirrored_before: bits & 1 == 0,
         nothing_mirrored: false,
         stopped: false,
@@ -63,13 +63,16 @@ fn lead(bits: i8) -> MirrorEvent {
         keeps_local_records: bits & 2 != 0,
         stop_leader_epoch: LeaderEpoch(6),
         is_same_source: bits & 4 == 0,
-        backfilled: (bits & 8 != 0).then_some(BackfilledRange {
-            start: Offset(30),
-            end: Offset(40),
-            leader_epoch: OWN_EPOCH,
-            source_end: Offset(45),
-            source_epoch: OWN_EPOCH,
-        }),
+        standby: FailbackRecord {
+            backfilled: (bits & 8 != 0).then_some(BackfilledRange {
+                start: Offset(30),
+                end: Offset(40),
+                leader_epoch: OWN_EPOCH,
+                source_end: Offset(45),
+                source_epoch: OWN_EPOCH,
+            }),
+            ..FailbackRecord::default()
+        },
     };
     MirrorEvent::Leadership(LeadershipEvent::BecameLeader(Lead {
         leader_epoch: OWN_EPOCH,

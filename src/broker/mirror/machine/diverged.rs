@@ -10,7 +10,7 @@
 //! straight from MIRRORING, and returns there with consent, so that the source is checked again.
 
 use super::leading::write;
-use super::{Context, CopyOrigin, MirrorEffect, NextStep, Outcome, PartitionMirror, failed, keep};
+use super::{Context, MirrorEffect, NextStep, Outcome, PartitionMirror, failed, keep};
 use crate::problem::Problem;
 use crate::states::{DesiredState, MirroringState};
 use crate::stored::StoredState;
@@ -60,7 +60,7 @@ pub(super) fn on_discard_allowed(mut state: PartitionMirror) -> Outcome {
 impl Context {
     /// Whether the log may lose records in order to follow a source that has diverged.
     pub(super) fn has_consent(&self) -> bool {
-        self.may_discard || self.lead.record.origin == CopyOrigin::Staging
+        self.may_discard || self.lead.record.standby.is_expendable()
     }
 
     /// Whether PREPARING fails rather than lose records. What a start allowed does not extend to

@@ -5,7 +5,7 @@ use protocol::ids::{LeaderEpoch, Offset, TimestampMs, TopicId};
 use super::Lead;
 use crate::problem::Problem;
 use crate::removal::StartRemoval;
-use crate::standby::backfill::BackfilledRange;
+use crate::standby::failback::FailbackRecord;
 use crate::states::DesiredState;
 use crate::stored::StoredState;
 use crate::truncation::{CommonPrefix, LogFacts, Stop};
@@ -53,22 +53,8 @@ pub struct ControllerRecord {
     pub stop_leader_epoch: LeaderEpoch,
     /// Whether that stop ended a copy from the cluster that is the source now.
     pub is_same_source: bool,
-    /// What was backfilled to the present source after the latest stop.
-    pub backfilled: Option<BackfilledRange>,
-    /// How the partition came to be mirrored.
-    pub origin: CopyOrigin,
-}
-
-/// How a partition came to be mirrored.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CopyOrigin {
-    /// Its topic was started. The log may have records of its own, so PREPARING comes first.
-    Start,
-    /// It belongs to a staging topic. The live topic still has every record, so this log follows
-    /// the source's truncations without consent.
-    Staging,
-    /// A swap gave it the log of a staging topic, which has only records of the source.
-    Swap,
+    /// What a failback has done to the partition. It is the default for any other mirror.
+    pub standby: FailbackRecord,
 }
 
 impl ControllerRecord {

@@ -6,9 +6,9 @@ use std::cmp::Ordering;
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
 
 use super::{
-    Context, CopyOrigin, Error, Lead, LeadershipEvent, MirrorEffect, NextStep, Outcome,
-    PartitionFailure, PartitionMirror, StoppingStep, StoreEvent, Writing, diverged, failed,
-    fencing, keep, mirroring, pausing, preparing, stopping,
+    Context, Error, Lead, LeadershipEvent, MirrorEffect, NextStep, Outcome, PartitionFailure,
+    PartitionMirror, StoppingStep, StoreEvent, Writing, diverged, failed, fencing, keep,
+    mirroring, pausing, preparing, stopping,
 };
 use crate::retry::LOCAL_BACKOFF;
 use crate::states::{DesiredState, MirroringState};
@@ -217,13 +217,12 @@ fn claim(context: Box<Context>, now: TimestampMs) -> Outcome {
 
 /// Writes the first row of a partition that has none.
 fn begin(context: Box<Context>) -> Outcome {
+    let is_known_copy = context.lead.record.standby.is_known_copy();
     match context.lead.desired {
         DesiredState::Stopped => stop(context),
-        DesiredState::Active | DesiredState::Paused => match context.lead.record.origin {
-            CopyOrigin::Start => prepare(context),
-            // This needs no source. The fetcher compares the logs before it appends anything.
-            CopyOrigin::Staging | CopyOrigin::Swap => mirror(context),
-        },
+        // This needs no source. The fetcher compares the logs before it appends anything.
+        DesiredState::Active | DesiredState::Paused if is_known_copy => mirror(context),
+        DesiredState::Active | DesiredState::Paused => prepare(context),
     }
 }
 

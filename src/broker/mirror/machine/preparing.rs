@@ -220,7 +220,7 @@ fn on_facts(context: Box<Context>, log: LogFacts, facts: SourceFacts) -> Outcome
         // Records that stay need the source's log start, even without an epoch to compare, and
         // those that were backfilled need its end.
         Some((limit, LeaderEpoch::NONE))
-            if context.lead.record.backfilled.is_none()
+            if context.lead.record.standby.backfilled.is_none()
                 && truncation::point(limit, limit) <= log.start =>
         {
             truncate_to(context, &log, source_epoch, (limit, limit))
@@ -245,11 +245,10 @@ fn truncate_to(
     let discards = has_open_transaction || (to < log.end && !log.is_empty());
     let may_lose_records = discards || (source_start > log.start && !log.is_empty());
     let follows_deletions = context.row.has_diverged;
-    let backfilled = context.lead.record.backfilled.filter(|_| was_writable);
-    let local_from = backfilled.map_or(to, |range| range.first_unsaved(to, compared.source_end));
-    let source_start =
-        backfilled.map_or(source_start, |range| range.translate_start(source_start));
-    let plan = StartPlan { to, local_from, source_start, discards, follows_deletions };
+    let mut plan = StartPlan { to, local_from: to, source_start, discards, follows_deletions };
+    if was_writable {
+        context.lead.record.standby.correct_plan(&mut plan, compared.source_end);
+    }
     let log_end = log.end;
     let step = if context.keeps_records() && may_lose_records {
         PreparingStep::CountingRemoval { plan, log_end, source_epoch, has_open_transaction }

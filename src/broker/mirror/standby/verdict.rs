@@ -23,11 +23,11 @@ use serde::{Deserialize, Serialize};
 
 use self::copy::{CopyState, Phase};
 use self::facts::Facts;
-use self::finding::{Finding, Permission};
+use self::finding::Finding;
 pub use self::rating::Severity;
 pub use self::rules::direct_writers;
 use super::protection::{Cause, Protection, Verdict};
-use crate::problem::{Problem, Subject};
+use crate::problem::{Permission, Problem, Subject};
 
 /// The verdict, with the findings that it follows from.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

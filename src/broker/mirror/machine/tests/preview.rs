@@ -4,6 +4,7 @@ use protocol::ids::Offset;
 
 use crate::machine::*;
 use crate::problem::Problem;
+use crate::standby::failback::FailbackRecord;
 use crate::truncation::LogFacts;
 
 #[test]
@@ -13,12 +14,11 @@ fn preview_of_a_log_that_was_never_mirrored_fails_with_the_reason() {
         nothing_mirrored: false,
         stop_leader_epoch: LeaderEpoch::NONE,
         is_same_source: true,
-        backfilled: None,
         stopped: false,
         last_mirror_epoch: LeaderEpoch::NONE,
         last_mirrored_offset: Offset::NONE,
         keeps_local_records: true,
-        origin: crate::CopyOrigin::Start,
+        standby: FailbackRecord::default(),
     };
     let log = LogFacts {
         start: Offset(0),

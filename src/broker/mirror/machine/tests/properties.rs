@@ -12,6 +12,7 @@ use protocol::ids::{LeaderEpoch, Offset, ProducerId, TimestampMs, TopicId};
 use crate::machine::*;
 use crate::problem::Problem;
 use crate::removal::{RecordCount, StartRemoval};
+use crate::standby::failback::{CopyOrigin, FailbackRecord};
 use crate::truncation::{CommonPrefix, LogFacts, Stop};
 
 fn epoch() -> impl Strategy<Value = LeaderEpoch> {
@@ -52,12 +53,11 @@ fn record() -> impl Strategy<Value = ControllerRecord> {
             origin,
         )| {
             ControllerRecord {
-                origin,
+                standby: FailbackRecord { origin, backfilled: None },
                 mirrored_before,
                 nothing_mirrored,
                 stop_leader_epoch: LeaderEpoch::NONE,
                 is_same_source: true,
-                backfilled: None,
                 stopped,
                 last_mirror_epoch,
                 last_mirrored_offset,
@@ -225,12 +225,11 @@ fn lead(epoch: LeaderEpoch, log: LogFacts) -> LeadershipEvent {
             nothing_mirrored: false,
             stop_leader_epoch: LeaderEpoch::NONE,
             is_same_source: true,
-            backfilled: None,
             stopped: false,
             last_mirror_epoch: epoch,
             last_mirrored_offset: log.end,
             keeps_local_records: true,
-            origin: CopyOrigin::Start,
+            standby: FailbackRecord::default(),
         },
         jitter_seed: 3,
         retries: FailureRetries::default(),

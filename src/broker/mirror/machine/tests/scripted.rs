@@ -12,10 +12,11 @@ use crate::GOLDEN;
 use crate::machine::*;
 use crate::problem::Problem;
 use crate::removal::{RecordCount, StartRemoval};
+use crate::standby;
 use crate::truncation::{CommonPrefix, LogFacts, Stop};
 
 /// A command's words: `name key=value flag`.
-struct Words<'a> {
+pub(crate) struct Words<'a> {
     flags: Vec<&'a str>,
     values: BTreeMap<&'a str, &'a str>,
 }
@@ -36,7 +37,7 @@ impl<'a> Words<'a> {
         (name, words)
     }
 
-    fn has(&self, flag: &str) -> bool {
+    pub(crate) fn has(&self, flag: &str) -> bool {
         self.flags.contains(&flag)
     }
 
@@ -44,7 +45,7 @@ impl<'a> Words<'a> {
         self.values.get(key).map_or(default, |value| value.parse().expect("a number"))
     }
 
-    fn offset(&self, key: &str) -> Offset {
+    pub(crate) fn offset(&self, key: &str) -> Offset {
         Offset(self.number(key, 0))
     }
 
@@ -52,7 +53,7 @@ impl<'a> Words<'a> {
         LeaderEpoch(i32::try_from(self.number(key, -1)).expect("an epoch"))
     }
 
-    fn text(&self, key: &str) -> String {
+    pub(crate) fn text(&self, key: &str) -> String {
         self.values.get(key).copied().unwrap_or_default().replace('_', " ")
     }
 
@@ -74,20 +75,7 @@ impl<'a> Words<'a> {
             last_mirror_epoch: self.epoch("lme"),
             last_mirrored_offset: Offset(self.number("last", -1)),
             keeps_local_records: self.has("keeps-local"),
-            origin: match self.values.get("origin").copied() {
-                Some("staging") => CopyOrigin::Staging,
-                Some("swap") => CopyOrigin::Swap,
-                _ => CopyOrigin::Start,
-            },
-            backfilled: self.has("backfilled").then(|| {
-                crate::standby::backfill::BackfilledRange {
-                    start: self.offset("from"),
-                    end: self.offset("to"),
-                    leader_epoch: LeaderEpoch::NONE,
-                    source_end: self.offset("source-end"),
-                    source_epoch: LeaderEpoch::NONE,
-                }
-            }),
+            standby: standby::tests::failback_record(self),
         }
     }
 

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::rating::{Severity, rate};
 use super::remedy::Remedy;
 use crate::problem::sentences::{Show, Style};
-use crate::problem::{Clusters, Field, Item, List, Problem, Subject};
+use crate::problem::{Clusters, Field, Item, List, Permission, Problem, Subject};
 
 /// How many items a finding keeps. The rest are only counted.
 pub(super) const ITEMS_KEPT_MAX: usize = 100;
@@ -32,18 +32,6 @@ pub struct Finding {
     pub remedy: Option<Remedy>,
     /// The value of [`Remedy::argument`]. A broker adds it to a response if the caller may see it.
     pub remedy_argument: Option<String>,
-}
-
-/// A permission that lets a caller see an item of a finding.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Permission<'a> {
-    AlterMirror,
-    DescribeTopic(&'a str),
-    DescribeTopicConfigs(&'a str),
-    DescribeGroup(&'a str),
-    DescribeTransactionalId(&'a str),
-    DescribeCluster,
-    DescribeClusterConfigs,
 }
 
 impl From<Problem> for Finding {

@@ -6,11 +6,11 @@ use serde_json::json;
 
 use super::comparison::{Comparison, RENEWAL_MS, not_compared};
 use super::facts::{LoginFacts, Mechanism, MissingCoordinator, PartitionFacts};
-use super::finding::{ITEMS_KEPT_MAX, Permission};
+use super::finding::ITEMS_KEPT_MAX;
 use super::remedy::Remedy;
 use super::*;
 use crate::DesiredState::{self, Active, Paused, Stopped};
-use crate::problem::{Item, List, Subject};
+use crate::problem::{Item, List, Permission, Subject};
 use crate::standby::protection::Verdict::{FailedOver, KafkaUnavailable, NotReady, Ready};
 use crate::sync_step::SyncStep;
 
