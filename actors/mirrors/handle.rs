@@ -6,11 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mirror::describe::Lag;
-use mirror::problem::{List, Problem};
+use mirror::problem::Problem;
 use mirror::truncation::CommonPrefix;
 use mirror::{SourceError, SourceFacts};
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs, TopicIdPartition, TopicName};
-use protocol::messages::describe_mirror_details_response::SourceOutage;
 use ractor::{ActorRef, RpcReplyPort};
 use raft::MetadataImage;
 use storage::ReadView;
@@ -21,7 +20,7 @@ use super::shared::MirrorShared;
 use super::source::scan::TopicListing;
 use super::source::{CallError, TopicSettings, check_cluster};
 use super::sync_status::{CopyPurpose, UncopiedOffsets};
-use super::unmirrored;
+use super::{standby, unmirrored};
 use crate::error::Error;
 use crate::host::Host;
 use crate::partition::mirror::services::SourcePartition;
@@ -257,39 +256,20 @@ impl MirrorHandle {
         self.shared.offsets.obstacle(partition).filter(|_| !is_down)
     }
 
-    /// Why and since when a partition that is led here cannot take writes at the source.
-    pub(crate) fn outage(&self, partition: TopicIdPartition) -> Option<SourceOutage> {
-        let MirrorShared { availability, offsets, clock, .. } = &*self.shared;
-        let outage = availability.lock().outage(partition)?;
-        let brokers = availability.lock().faulty_brokers.get(&partition).cloned();
-        (!outage.is_over(offsets.last_contact(partition))).then(|| SourceOutage {
-            cause: Some(outage.fault.problem(&brokers.unwrap_or_default()).encode()),
-            since_ms: clock.wall_time().0 - clock.now().0 + outage.since.0,
-            duration_ms: outage.duration_ms,
-        })
-    }
-
     /// Problems of the mirror as a whole.
     pub fn problems(&self, image: &MetadataImage) -> Vec<Problem> {
         let mut problems = Vec::new();
         if let Some(since) = self.shared.unreachable_since() {
             let seconds = (self.shared.clock.now().0 - since.0).max(0) / 1_000;
             problems.push(Problem::SourceDown { seconds });
-        } else if let Some(since) = self.shared.availability.lock().controllers_silent_since {
-            let seconds = (self.shared.clock.now().0 - since.0).max(0) / 1_000;
-            problems.push(Problem::SourceControllersSilent { seconds });
+        } else {
+            problems.extend(standby::problems::silent_controllers(&self.shared));
         }
         if let Some(reason) = self.shared.refusal.load().as_ref() {
             let cause = Problem::NotAuthenticated { message: reason.to_string() }.into();
             problems.push(Problem::SourceUnusable { cause });
         }
-        if image.is_forwarding(&self.shared.name) {
-            problems.extend(self.shared.syncs.refused_commits.lock().iter().cloned());
-        }
-        let mut written = self.shared.written_topics.lock().clone();
-        written.retain(|name| image.topics.by_name(name).is_some_and(|it| !it.is_read_only()));
-        let written = List::abbreviated(written).non_empty();
-        problems.extend(written.map(|topics| Problem::SourceTopicsInUse { topics }));
+        problems.extend(standby::problems::of_applications(&self.shared, image));
         if let Some(inventory) = self.shared.inventory.load().as_ref() {
             problems.extend(unmirrored::problems(inventory, image, &self.shared.name));
         }

@@ -330,7 +330,7 @@ fn new_client(host: &Host, shared: &MirrorShared) -> Result<Client, raft::Error>
     let config = host.image().mirror_config(&shared.name)?;
     let owner = net::Owner::Mirror(shared.name.as_str().into());
     let mut options = source::client_options(host, &config, &shared.name, owner);
-    options.connection.responses.has_response = Some(Arc::clone(&shared.has_response));
+    options.connection.responses.has_response = Some(Arc::clone(&shared.standby.has_response));
     Ok(Client::new(options))
 }
 

@@ -52,7 +52,7 @@ pub(super) async fn sync(
         source::mirrored_configs(client, &image, context.mirror(), names, SOURCE_TIMEOUT).await;
     let (mut resources, mut errors) = (Vec::new(), Vec::new());
     let found = found.map_err(Error::from).inspect_err(|error| note_unread(context, error))?;
-    let has_changed = context.shared.syncs.settings_cache.lock().replace(&image, &found);
+    let has_changed = context.shared.syncs.standby.settings_cache.lock().replace(&image, &found);
     let defaults = effective(&ExplicitSettings::new(), context.host.settings().broker());
     let delay_ms =
         config::deletion_delay_ms(image.configs.settings(ResourceKind::Mirror, context.mirror()));
@@ -75,7 +75,7 @@ pub(super) async fn sync(
         let mut configs = changes(explicit, &wanted, &excluded);
         context.shared.syncs.edit_topic(id, |status| {
             if delay_ms == 0 || configs.is_empty() {
-                status.delayed_settings = DelayedSettings::default();
+                status.standby.delayed_settings = DelayedSettings::default();
                 return;
             }
             let delay = Delay {
@@ -85,7 +85,7 @@ pub(super) async fn sync(
                 now: context.host.clock.now(),
                 is_mirroring: copied.mirroring.contains(&id),
             };
-            status.delayed_settings.hold_back(topic, &mut configs, &delay);
+            status.standby.delayed_settings.hold_back(topic, &mut configs, &delay);
         });
         if !configs.is_empty() && copied.all.contains(&id) {
             resources.push(AlterConfigsResource {
@@ -101,7 +101,7 @@ pub(super) async fn sync(
     }
     if has_changed {
         // The last comparison may have relied on the old settings.
-        context.shared.changed.notify_one();
+        context.shared.standby.changed.notify_one();
     }
     join_errors(errors)
 }
@@ -134,7 +134,7 @@ fn changes(
 /// Notes why the settings are unknown, for the topics whose settings this broker has never read.
 pub(super) fn note_unread(context: &MirrorContext, error: &Error) {
     // The source may return with other settings.
-    context.shared.syncs.settings_cache.lock().clear();
+    context.shared.syncs.standby.settings_cache.lock().clear();
     for topic in context.host.image().active_topics(context.mirror()) {
         context.shared.syncs.edit_topic(topic.id, |topic| {
             topic.uncopied_settings.get_or_insert_with(|| Err(error.problem()));

@@ -1,22 +1,18 @@
 //! The state that a mirror's actor, fetchers and sync share, and that outlives their restarts.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwapOption;
 use config::MirrorFetchConfig;
-use mirror::standby::automatic_failover::Monitor;
-use mirror::standby::availability::Availability;
 use parking_lot::Mutex;
 use protocol::ids::TimestampMs;
 use raft::MirrorName;
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Semaphore;
 
 use super::shared_budget::SharedBudget;
 use super::source::scan::TopicListing;
 use super::source_offsets::SourceOffsets;
-use super::standby::forwarding::offsets::lanes::Lanes;
+use super::standby::shared::StandbyShared;
 use super::sync_status::SyncStatus;
 use crate::coordinators::locate::mirror_coordinator;
 use crate::host::Host;
@@ -43,24 +39,9 @@ pub struct MirrorShared {
     pub syncs: SyncStatus,
     /// One copy of the groups' offsets at a time: an older one must not overwrite a newer one.
     pub(super) offset_copies: Semaphore,
-    /// One comparison with the source at a time, however many clients ask for a check.
-    pub(crate) comparisons: Semaphore,
-    /// Tells the watcher that the mirror's state may have changed.
-    pub(super) changed: Notify,
-    /// The source's brokers that coordinate groups and transactional ids, by key type and key.
-    pub(super) coordinators: Mutex<BTreeMap<(i8, String), i32>>,
-    /// The connections for forwarded offsets.
-    pub(super) offset_lanes: Lanes,
     /// Why the source refused the last login.
     pub(super) refusal: ArcSwapOption<String>,
-    /// Whether the source has responded on any connection since the last tick of `failover`.
-    pub(super) has_response: Arc<AtomicBool>,
-    /// The outages of the source, as far as they concern this broker.
-    pub(crate) availability: Mutex<Availability>,
-    /// The topics that have recently grown at the source, although they have failed over.
-    pub(super) written_topics: Mutex<BTreeSet<String>>,
-    /// What this broker knows for an automatic failover.
-    pub(crate) failover: Mutex<Monitor>,
+    pub(crate) standby: StandbyShared,
 }
 
 impl MirrorShared {
@@ -76,15 +57,8 @@ impl MirrorShared {
             unreachable_since: Mutex::new(None),
             syncs: SyncStatus::default(),
             offset_copies: Semaphore::new(1),
-            comparisons: Semaphore::new(1),
-            changed: Notify::new(),
             refusal: ArcSwapOption::empty(),
-            has_response: Arc::default(),
-            availability: Mutex::default(),
-            written_topics: Mutex::default(),
-            failover: Mutex::default(),
-            coordinators: Mutex::default(),
-            offset_lanes: Lanes::default(),
+            standby: StandbyShared::new(),
         }
     }
 
@@ -100,14 +74,6 @@ impl MirrorShared {
     /// False while the source is known to be down or to refuse the login.
     pub(super) fn is_source_usable(&self) -> bool {
         self.unreachable_since().is_none() && self.refusal.load().is_none()
-    }
-
-    /// How much of the source's silence counts towards an automatic failover.
-    pub(crate) fn silent_ms(&self) -> i64 {
-        match self.has_response.load(Ordering::Relaxed) {
-            true => 0,
-            false => self.failover.lock().silent_ms(self.clock.now()),
-        }
     }
 
     pub(super) fn set_inventory(&self, inventory: Option<TopicListing>) {
@@ -126,7 +92,7 @@ impl MirrorShared {
 
     pub(super) fn set_unreachable_since(&self, since: Option<TimestampMs>) {
         if std::mem::replace(&mut *self.unreachable_since.lock(), since) != since {
-            self.changed.notify_one();
+            self.standby.changed.notify_one();
         }
         self.offsets.set_down_since(since);
     }

@@ -5,6 +5,7 @@
 //! - `loss.rs` and `delayed_settings.rs` keep the sync from copying a disaster or a mistake.
 //! - `forwarding/` sends the writes, commits and transactions of clients to the source.
 //! - `automatic_failover.rs` stops the mirror when its source has failed.
+//! - `shared.rs` and `sync_status.rs` hold the state of all these, and `problems.rs` reports it.
 //!
 //! Code that needs the private state of a core module lies in the `standby` of that module, such
 //! as `mirror_fetcher/standby/`.
@@ -14,3 +15,6 @@ pub(crate) mod check;
 pub(crate) mod delayed_settings;
 pub(crate) mod forwarding;
 pub(super) mod loss;
+pub(crate) mod problems;
+pub(super) mod shared;
+pub(super) mod sync_status;

@@ -14,9 +14,7 @@ use super::error::Error;
 use super::offsets::changes::OffsetChanges;
 use super::offsets::expiry_state::Expiry;
 use super::offsets::share_groups::Floors;
-use super::offsets::standby::round_state::Round;
-use super::standby::check::settings_cache::SettingsCache;
-use super::standby::delayed_settings::DelayedSettings;
+use super::standby::sync_status::{StandbySyncStatus, StandbyTopicStatus};
 
 /// The results of a step so far.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -49,14 +47,9 @@ pub struct TopicStatus {
     pub groups_behind_start: BTreeMap<String, i64>,
     /// The groups whose copied offsets are kept here, although the source no longer reports them.
     pub groups_vanished: BTreeSet<String>,
-    /// The groups that are at the log start here, because their offsets wait for records.
-    pub groups_at_log_start: BTreeSet<String>,
     /// The source's values of the settings that are not copied, or why they are unknown.
     pub uncopied_settings: Option<Result<ExplicitSettings, Problem>>,
-    /// The source's settings that wait for the mirror's deletion delay.
-    pub delayed_settings: DelayedSettings,
-    /// Whether the source would refuse forwarded writes.
-    pub is_write_denied: bool,
+    pub standby: StandbyTopicStatus,
 }
 
 /// The source's offsets that a copy could not commit here, although nothing failed.
@@ -99,18 +92,12 @@ pub struct SyncStatus {
     topics: Mutex<BTreeMap<TopicId, TopicStatus>>,
     pub(super) offset_changes: Mutex<OffsetChanges>,
     pub(super) expiry: Mutex<Expiry>,
-    /// The offsets that wait for their records.
-    pub(super) pending_round: Mutex<Option<Round>>,
-    /// The latest round, if its records had all been copied.
-    pub(super) released_round: Mutex<Option<Round>>,
-    pub(super) settings_cache: Mutex<SettingsCache>,
-    /// Why the source has refused forwarded commits, as of the last copy of offsets.
-    pub(super) refused_commits: Mutex<Vec<Problem>>,
     pub(super) share_floors: Floors,
     /// The source's share groups that read the topics, as of the last copy of offsets.
     pub(super) share_readers: Mutex<BTreeSet<String>>,
     /// How long the last periodic copy of offsets took.
     last_offset_copy: Mutex<Duration>,
+    pub(super) standby: StandbySyncStatus,
 }
 
 impl SyncStatus {
@@ -128,12 +115,9 @@ impl SyncStatus {
     pub fn clear(&self) {
         self.steps.lock().clear();
         self.topics.lock().clear();
-        self.refused_commits.lock().clear();
         *self.offset_changes.lock() = OffsetChanges::default();
         *self.expiry.lock() = Expiry::default();
-        *self.pending_round.lock() = None;
-        *self.released_round.lock() = None;
-        self.settings_cache.lock().clear();
+        self.standby.clear();
     }
 
     /// The results for a topic.
@@ -154,7 +138,7 @@ impl SyncStatus {
     /// The pause after a copy of offsets that keeps copying busy for a tenth of the time at most.
     /// One slow copy, as during an election, does not count: the offsets would go stale.
     pub(super) fn pause_after_offset_copy(&self, took: Duration) -> Duration {
-        let took = self.released_round.lock().as_ref().map_or(took, |it| it.full_duration(took));
+        let took = self.standby.full_copy_duration(took);
         std::mem::replace(&mut *self.last_offset_copy.lock(), took).min(took) * 9
     }
 

@@ -4,7 +4,7 @@
 use mirror::patterns::TopicPatterns;
 use mirror::problem::{Item, List, Problem};
 use protocol::ids::TopicName;
-use raft::{Listing, MetadataImage, MirrorName};
+use raft::{Listing, MetadataImage};
 
 use super::source::scan::{ListedTopic, TopicListing};
 
@@ -27,27 +27,6 @@ pub fn new_topics<'a>(
             && !is_excluded(name)
     });
     new.collect()
-}
-
-/// The mirrors that forward writes and have not failed over, with their patterns. A matching topic
-/// must be created at the source: created here, it would take writes that never get there.
-pub struct ReservedNames(Vec<(MirrorName, TopicPatterns)>);
-
-impl ReservedNames {
-    pub fn new(image: &MetadataImage) -> ReservedNames {
-        let forwarding = image.mirror_names().filter(|name| image.is_forwarding(name));
-        let with_patterns = forwarding.filter_map(|mirror| {
-            let patterns = image.topic_patterns(&mirror)?;
-            Some((mirror, patterns))
-        });
-        ReservedNames(with_patterns.collect())
-    }
-
-    /// The first mirror whose patterns match the name.
-    pub fn mirror_of(&self, topic: &str) -> Option<&MirrorName> {
-        let (mirror, _) = self.0.iter().find(|(_, patterns)| patterns.matches(topic))?;
-        (!raft::is_internal(topic)).then_some(mirror)
-    }
 }
 
 /// A problem for topics that are not mirrored, and one for those that lack partitions.
@@ -130,7 +109,7 @@ fn some_of<T>(names: impl IntoIterator<Item = T>) -> Option<List<T>> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use protocol::ids::{
         LeaderEpoch, MirrorIncarnation, NodeId, PartitionEpoch, PartitionIndex, TopicId,
     };
@@ -142,7 +121,7 @@ mod tests {
 
     use super::*;
 
-    fn setting(key: &str, value: &str) -> MetadataRecord {
+    pub(in crate::mirrors) fn setting(key: &str, value: &str) -> MetadataRecord {
         MetadataRecord::Config(ConfigRecord {
             resource: ResourceKind::Mirror,
             name: "dr".to_owned(),
@@ -151,7 +130,7 @@ mod tests {
         })
     }
 
-    fn state_of_orders(desired: MirrorDesired) -> MetadataRecord {
+    pub(in crate::mirrors) fn state_of_orders(desired: MirrorDesired) -> MetadataRecord {
         MetadataRecord::MirrorTopicState(MirrorTopicState {
             topic_id: TopicId(Uuid::from_u128(1)),
             mirror: MirrorName::from("dr"),
@@ -166,7 +145,7 @@ mod tests {
     }
 
     /// A mirror of `orders`, which has two partitions here, with the pattern `orders.*`.
-    fn image() -> MetadataImage {
+    pub(in crate::mirrors) fn image() -> MetadataImage {
         let topic_id = TopicId(Uuid::from_u128(1));
         let mirror = MirrorName::from("dr");
         let partition = |index| {
@@ -228,20 +207,6 @@ mod tests {
         assert_eq!(problems(&source, &image, "dr"), [Problem::DeletedCopiesLeftOut { topics }]);
         image.replay(&setting("mirror.topics.exclude", ".*-here")).unwrap();
         assert_eq!(problems(&source, &image, "dr"), []);
-    }
-
-    #[test]
-    fn forwarding_mirror_reserves_even_deleted_names_until_all_its_topics_are_stopped() {
-        let mut image = image();
-        let names = ["orders-new", "orders-deleted-here", "payments"].map(TopicName::from);
-        let mut free_after = |record| {
-            image.replay(&record).unwrap();
-            let reserved = ReservedNames::new(&image);
-            Vec::from_iter(names.iter().filter(|name| reserved.mirror_of(name).is_none()))
-        };
-        assert_eq!(free_after(setting("mirror.writes", "forward")), [&names[2]]);
-        assert_eq!(free_after(state_of_orders(MirrorDesired::Paused)), [&names[2]]);
-        assert_eq!(free_after(state_of_orders(MirrorDesired::Stopped)), names.each_ref());
     }
 
     #[test]

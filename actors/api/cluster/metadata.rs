@@ -22,8 +22,8 @@ use super::await_topics::wait_until_served;
 use super::listener_view::{ListenerView, VisiblePartition};
 use crate::api::admin;
 use crate::coordinators::locate::automatic_topic;
+use crate::mirrors::standby::forwarding::reserved_names::ReservedNames;
 use crate::mirrors::standby::forwarding::source_admin::{SourceAdmin, until_failover};
-use crate::mirrors::unmirrored::ReservedNames;
 use crate::request::access::{Access, Denial};
 use crate::request::context::RequestContext;
 

@@ -256,7 +256,9 @@ async fn report(
     }
     let round_trip = mirror.as_ref().and_then(|mirror| mirror.shared().offsets.round_trip_ms(at));
     described.round_trip_ms = round_trip.unwrap_or(-1);
-    let outage = mirror.as_ref().and_then(|mirror| mirror.outage(at));
+    let outage = mirror
+        .as_ref()
+        .and_then(|mirror| crate::mirrors::standby::problems::outage(mirror.shared(), at));
     described.outage = outage.filter(|_| should_copy(state)).unwrap_or_default();
     let clock = &broker.host.clock;
     let contact = mirror.as_ref().and_then(|mirror| mirror.shared().offsets.last_contact(at));

@@ -49,10 +49,10 @@ pub(super) fn here(
             }
             None => {}
         }
-        if status.is_write_denied && image.forwards_writes(topic.id) {
+        if status.standby.is_write_denied && image.forwards_writes(topic.id) {
             problems.push(Problem::WritingDenied);
         }
-        problems.extend(delayed(host, image, mirror, topic, &status.delayed_settings));
+        problems.extend(delayed(host, image, mirror, topic, &status.standby.delayed_settings));
         let config = settings.topic(&topic.name);
         if topic.partitions.values().any(|partition| partition.history.may_lack_tombstones) {
             problems.push(Problem::MayLackTombstones);
@@ -91,7 +91,8 @@ fn group_problems(status: &TopicStatus) -> Vec<Problem> {
         some_of(&status.groups_in_use).map(|groups| Problem::GroupsInUse { groups }),
         some_of(ahead).map(|groups| Problem::GroupsAhead { groups }),
         some_of(&status.groups_vanished).map(|groups| Problem::GroupsVanished { groups }),
-        some_of(&status.groups_at_log_start).map(|groups| Problem::GroupsAtLogStart { groups }),
+        some_of(&status.standby.groups_at_log_start)
+            .map(|groups| Problem::GroupsAtLogStart { groups }),
         List::abbreviated(behind).non_empty().map(|groups| Problem::GroupsBehindStart { groups }),
     ];
     problems.into_iter().flatten().collect()

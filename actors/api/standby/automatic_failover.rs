@@ -27,7 +27,7 @@ pub fn status(broker: &Broker, mirror: &str) -> Option<Status> {
     let after_ms = image.failover_after_ms(mirror)?;
     let now = broker.host.clock.now();
     Some(image.suspended_failover(mirror).unwrap_or_else(|| match broker.mirrors.get(mirror) {
-        Some(handle) => handle.shared().failover.lock().status(after_ms, now),
+        Some(handle) => handle.shared().standby.failover.lock().status(after_ms, now),
         None => mirror::standby::automatic_failover::Monitor::default().status(after_ms, now),
     }))
 }
@@ -45,12 +45,14 @@ pub async fn poll(
         return PollSourceSilenceResponse { error_code, ..Default::default() };
     };
     let shared = handle.shared();
-    let mut response =
-        PollSourceSilenceResponse { silent_ms: shared.silent_ms(), ..Default::default() };
+    let mut response = PollSourceSilenceResponse {
+        silent_ms: shared.standby.silent_ms(&broker.host.clock),
+        ..Default::default()
+    };
     let is_due = response.silent_ms >= status.after_ms;
     if let Some(status) = Status::from_wire(status).filter(|_| coordinator_id != host.node_id().0)
     {
-        let mut monitor = shared.failover.lock();
+        let mut monitor = shared.standby.failover.lock();
         monitor.evidence = Evidence::from_wire(evidence);
         monitor.set_status(status, host.clock.now());
     }

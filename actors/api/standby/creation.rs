@@ -22,8 +22,8 @@ use tokio::time::{Instant, sleep};
 
 use crate::api::admin::{forward, forward_request};
 use crate::mirrors::error::Error;
+use crate::mirrors::standby::forwarding::reserved_names::ReservedNames;
 use crate::mirrors::standby::forwarding::source_admin::{SourceAdmin, until_failover};
-use crate::mirrors::unmirrored::ReservedNames;
 use crate::request::context::RequestContext;
 use crate::runtime::clock::wire_millis;
 

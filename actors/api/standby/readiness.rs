@@ -86,7 +86,7 @@ async fn compare(
     let until = Instant::now() + timeout;
     let not_running = Problem::NotRunningOn { broker: host.node_id().0 };
     let handle = context.broker.mirrors.get(mirror).ok_or(not_running)?;
-    let permit = timeout_at(until, handle.shared().comparisons.acquire()).await;
+    let permit = timeout_at(until, handle.shared().standby.comparisons.acquire()).await;
     let _permit = permit.map_err(|_| Problem::ComparisonBusy)?;
     // The check has its own connections, so that a stuck request cannot hold up the mirror.
     let config = host.image().mirror_config(mirror).map_err(Problem::other)?;

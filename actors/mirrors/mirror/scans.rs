@@ -214,7 +214,7 @@ impl MirrorState {
     }
 
     pub(super) fn on_refresh_timeout(&mut self) {
-        self.shared.offset_lanes.close_unused(&self.client);
+        self.shared.standby.offset_lanes.close_unused(&self.client);
         self.recorded_cluster_id = None;
         self.release_departed();
         self.refresh();

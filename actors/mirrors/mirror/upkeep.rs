@@ -39,7 +39,7 @@ const RECORD_TIMEOUT: Duration = Duration::from_secs(20);
 impl MirrorState {
     /// Handles a change of this mirror in the image.
     pub(super) fn on_image_changed(&mut self) {
-        self.shared.changed.notify_one();
+        self.shared.standby.changed.notify_one();
         self.release_departed();
         self.reassign_misplaced();
         let image = self.host.image();
@@ -106,7 +106,7 @@ impl MirrorState {
         if let Some(task) = self.probes.take() {
             task.abort();
         }
-        *self.shared.availability.lock() = Availability::default();
+        *self.shared.standby.availability.lock() = Availability::default();
         self.probes = Some(self.spawn(availability::run(self.context())));
     }
 
@@ -120,7 +120,7 @@ impl MirrorState {
                 self.forwarders.clear();
                 self.restart_probes();
                 self.scans.forget();
-                self.shared.coordinators.lock().clear();
+                self.shared.standby.coordinators.lock().clear();
                 self.shared.set_refusal(None);
                 self.request_scan();
                 // Partitions that failed permanently may work with the new settings.

@@ -52,7 +52,7 @@ pub async fn copy_offsets(
     if image.followed_topics(context.mirror()).next().is_none() {
         // A success would be reported as the age of offsets that were never copied.
         syncs.skip(SyncStep::Groups);
-        syncs.refused_commits.lock().clear();
+        syncs.standby.refused_commits.lock().clear();
         return Ok(UncopiedOffsets::default());
     }
     let began_at = context.host.clock.wall_time();
@@ -91,8 +91,8 @@ async fn copy(
     let release = if config.offsets_wait_for_records {
         Some(Box::pin(rounds::advance(context, image, &config, &source, began_at, purpose)).await?)
     } else {
-        *context.shared.syncs.pending_round.lock() = None;
-        *context.shared.syncs.released_round.lock() = None;
+        *context.shared.syncs.standby.pending_round.lock() = None;
+        *context.shared.syncs.standby.released_round.lock() = None;
         None
     };
     let as_of = release.as_ref().map_or(Some(began_at), Release::offsets_read_at);
@@ -182,9 +182,10 @@ fn note_groups_at_log_start(
     for id in image.followed_topics(context.mirror()).map(|topic| topic.id) {
         context.shared.syncs.edit_topic(id, |topic| {
             if has_all_groups && committed.errors.is_empty() {
-                topic.groups_at_log_start.clear();
+                topic.standby.groups_at_log_start.clear();
             }
             topic
+                .standby
                 .groups_at_log_start
                 .extend(committed.at_log_start.get(&id).into_iter().flatten().cloned());
         });

@@ -77,7 +77,7 @@ impl Runner {
             image.suspended_failover(&self.shared.name).is_some() == wanted
         };
         self.host.wait_for_image(Duration::MAX, is_reached).await;
-        *self.shared.failover.lock() = Monitor::default();
+        *self.shared.standby.failover.lock() = Monitor::default();
     }
 
     async fn count_silence(&self) {
@@ -85,12 +85,12 @@ impl Runner {
         loop {
             let brokers = unfenced(&host.image());
             let tick = Tick {
-                has_source_responded: shared.has_response.swap(false, Ordering::Relaxed),
+                has_source_responded: shared.standby.has_response.swap(false, Ordering::Relaxed),
                 has_quorum: host.has_quorum_leader() && brokers.contains(&host.node_id()),
                 brokers: brokers.into_iter().collect(),
                 after_ms: *after_ms,
             };
-            shared.failover.lock().tick(tick, host.clock.now());
+            shared.standby.failover.lock().tick(tick, host.clock.now());
             sleep(TICK).await;
         }
     }
@@ -101,7 +101,7 @@ impl Runner {
         loop {
             let began = Instant::now();
             let trigger = Box::pin(self.observe(&client, &mut profile)).await;
-            shared.failover.lock().on_observation(trigger, host.clock.now());
+            shared.standby.failover.lock().on_observation(trigger, host.clock.now());
             // A failing source makes observations slow, and that must not delay the failover.
             let pause =
                 if profile.has_blocked_writes { Duration::ZERO } else { began.elapsed() * 4 };
@@ -127,9 +127,9 @@ impl Runner {
             .iter()
             .flat_map(|topic| topic.partitions.iter().map(|row| (topic.topic_name.as_str(), row)));
         let observation = Observation::new(rows, profile.is_replaced);
-        shared.failover.lock().evidence.observe(&observation, &members);
+        shared.standby.failover.lock().evidence.observe(&observation, &members);
         let limitation = observation.limitation(&profile.tolerances);
-        shared.failover.lock().limitation = limitation;
+        shared.standby.failover.lock().limitation = limitation;
         profile.judge(&observation)
     }
 
@@ -148,11 +148,11 @@ impl Runner {
     async fn poll(&self) -> Duration {
         let Runner { host, shared, after_ms } = self;
         let image = host.image();
-        let before = shared.failover.lock().status(*after_ms, host.clock.now());
+        let before = shared.standby.failover.lock().status(*after_ms, host.clock.now());
         let request = PollSourceSilenceRequest {
             mirror: shared.name.to_string(),
             coordinator_id: host.node_id().0,
-            evidence: shared.failover.lock().evidence.clone().into_wire(),
+            evidence: shared.standby.failover.lock().evidence.clone().into_wire(),
             status: before.clone().into_wire(),
         };
         let brokers = unfenced(&image);
@@ -161,8 +161,8 @@ impl Runner {
         let reports = BTreeMap::from_iter(brokers.into_iter().zip(reports));
         let obstacle =
             image.failover_obstacle(&shared.name).or_else(|| self.missing_coordinator(&image));
-        let decision = shared.failover.lock().decide(&reports, obstacle, *after_ms);
-        shared.failover.lock().set_status(decision.status.clone(), host.clock.now());
+        let decision = shared.standby.failover.lock().decide(&reports, obstacle, *after_ms);
+        shared.standby.failover.lock().set_status(decision.status.clone(), host.clock.now());
         if decision.fails_over() && self.confirmed_ms(decision.status.trigger) >= *after_ms {
             self.fail_over(&image, &decision).await;
             return TICK;
@@ -179,8 +179,8 @@ impl Runner {
     /// since the brokers reported.
     fn confirmed_ms(&self, trigger: Option<Trigger>) -> i64 {
         match trigger == Some(Trigger::Silence) {
-            true => self.shared.silent_ms(),
-            false => self.shared.failover.lock().blocked_ms(self.host.clock.now()),
+            true => self.shared.standby.silent_ms(&self.host.clock),
+            false => self.shared.standby.failover.lock().blocked_ms(self.host.clock.now()),
         }
     }
 

@@ -4,6 +4,7 @@
 mod coordinators;
 pub(in crate::mirrors) mod forwarder;
 pub(crate) mod offsets;
+pub(crate) mod reserved_names;
 pub(crate) mod source_admin;
 pub(crate) mod transactions;
-pub(crate) mod write_permissions;
+pub(in crate::mirrors) mod write_permissions;

@@ -84,11 +84,11 @@ pub(in crate::mirrors::offsets) async fn advance(
     began_at: TimestampMs,
     purpose: &CopyPurpose,
 ) -> Result<Release, Error> {
-    let pending = &context.shared.syncs.pending_round;
+    let pending = &context.shared.syncs.standby.pending_round;
     if let Some(round) = pending.lock().as_mut() {
         round.lower_to(&groups.offsets);
     }
-    let last_released = &context.shared.syncs.released_round;
+    let last_released = &context.shared.syncs.standby.released_round;
     let last = last_released.lock().take().filter(|_| matches!(purpose, CopyPurpose::Periodic));
     let newest = Round::read(context, image_before_read, config, groups, began_at, last).await?;
     let CopyStatus { copies, mut holdup } =

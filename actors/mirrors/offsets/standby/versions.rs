@@ -89,5 +89,6 @@ fn note_refusals(context: &MirrorContext, responses: &[ListGroupsResponse]) {
         own(|it| it.groups.iter().map(|group| group.group_id.clone()).collect())
             .map(|groups| Problem::CommitsStalled { groups }),
     ];
-    *context.shared.syncs.refused_commits.lock() = problems.into_iter().flatten().collect();
+    *context.shared.syncs.standby.refused_commits.lock() =
+        problems.into_iter().flatten().collect();
 }

@@ -46,7 +46,7 @@ async fn probe_all(shared: &MirrorShared, clients: [&Client; 2]) {
             Some(()) = probes.next() => continue,
             () = sleep_until(due_at) => due_at = Instant::now() + INTERVAL,
         }
-        if shared.failover.lock().suspects_outage() {
+        if shared.standby.failover.lock().suspects_outage() {
             let addresses = BTreeSet::from_iter(clients.map(Client::addresses).concat());
             for address in addresses {
                 probes.push(probe(shared, clients[0].options(), address));
@@ -63,7 +63,7 @@ async fn probe(shared: &MirrorShared, options: &ClientOptions, address: String) 
     if let Err(net::Error::NotAuthenticated { is_peer_unverified: false, .. }) =
         link.connection(TIMEOUT).await
     {
-        shared.has_response.store(true, Ordering::Relaxed);
+        shared.standby.has_response.store(true, Ordering::Relaxed);
     }
     link.disconnect();
 }

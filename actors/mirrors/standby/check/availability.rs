@@ -72,7 +72,7 @@ impl Prober<'_> {
             } else {
                 self.probe(&partitions).await
             };
-            self.shared.availability.lock().on_probe(&faults, self.host.clock.now());
+            self.shared.standby.availability.lock().on_probe(&faults, self.host.clock.now());
             let count = u32::try_from(partitions.len()).unwrap_or(u32::MAX);
             pause = (PAUSE_PER_PARTITION * count).clamp(PAUSE_MIN, PAUSE_MAX);
         }
@@ -125,7 +125,7 @@ impl Prober<'_> {
             Vec::from_iter(unfetched.iter().map(|(id, led)| self.query_leader(*id, led)));
         faults.extend(join_all(queries).await.into_iter().flatten());
         suspects.retain(|id, _| faults.contains_key(id));
-        self.shared.availability.lock().faulty_brokers = suspects;
+        self.shared.standby.availability.lock().faulty_brokers = suspects;
         faults
     }
 
@@ -209,7 +209,7 @@ impl Prober<'_> {
             }
             // A single failure may be an election.
             let silent_since = first_failure.filter(|_| is_silent);
-            self.shared.availability.lock().controllers_silent_since = silent_since;
+            self.shared.standby.availability.lock().controllers_silent_since = silent_since;
             first_failure = is_silent.then_some(silent_since.unwrap_or(began));
             let is_denied = code == Some(ErrorCode::ClusterAuthorizationFailed);
             pause = if is_denied { DENIED_PAUSE } else { CONTROLLERS_PAUSE };

@@ -268,7 +268,7 @@ impl Comparer<'_> {
         // The interval of syncs has some jitter.
         let age_max = check_interval(host).saturating_mul(3) / 2;
         let cached: Vec<_> = {
-            let cache = self.context.shared.syncs.settings_cache.lock();
+            let cache = self.context.shared.syncs.standby.settings_cache.lock();
             let found = names.iter().map(|it| cache.get(self.image.topics.id_of(it)?, age_max));
             found.collect::<Option<_>>()?
         };

@@ -74,7 +74,7 @@ pub(in crate::mirrors) async fn run(host: Arc<Host>, shared: Arc<MirrorShared>) 
     let mut pause = PAUSE_MIN;
     let mut check_at = Instant::now();
     loop {
-        if timeout(pause, watcher.shared.changed.notified()).await.is_ok() {
+        if timeout(pause, watcher.shared.standby.changed.notified()).await.is_ok() {
             sleep(PAUSE_MIN).await;
             pause = PAUSE_MIN;
             check_at = Instant::now();
@@ -147,9 +147,9 @@ impl Watcher {
         };
         let has_grown = !written.is_empty();
         if protection.cause != Some(Cause::SourceInUse) {
-            self.shared.written_topics.lock().clear();
+            self.shared.standby.written_topics.lock().clear();
         }
-        self.shared.written_topics.lock().extend(written);
+        self.shared.standby.written_topics.lock().extend(written);
         let before = self.host.image().mirrors.timeline(&self.shared.name);
         let after = before.after(&protection, has_grown, self.host.clock.wall_time().0);
         if after != before {

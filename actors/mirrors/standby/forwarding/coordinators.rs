@@ -56,7 +56,7 @@ pub(super) async fn find(
 }
 
 pub(super) fn remember(mirror: &MirrorShared, key: Key, broker: i32) {
-    let mut coordinators = mirror.coordinators.lock();
+    let mut coordinators = mirror.standby.coordinators.lock();
     if coordinators.len() >= COORDINATORS_MAX {
         coordinators.pop_first();
     }

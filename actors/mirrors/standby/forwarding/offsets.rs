@@ -217,7 +217,7 @@ impl SourceGroup<'_> {
     ) -> Result<(i32, Response), OffsetFailure> {
         let MirrorContext { host, shared, client } = &self.context;
         // It is remembered again only if it responds.
-        let known = shared.coordinators.lock().remove(key);
+        let known = shared.standby.coordinators.lock().remove(key);
         let broker = match known {
             Some(broker) => broker,
             None => coordinators::find(host, client, &shared.name, key).await.map_err(|code| {
@@ -227,7 +227,7 @@ impl SourceGroup<'_> {
                 }
             })?,
         };
-        let mut lane = shared.offset_lanes.take(client, broker).await;
+        let mut lane = shared.standby.offset_lanes.take(client, broker).await;
         let connection = lane.connect(TIMEOUT).await.ok_or(OffsetFailure::Unreachable)?;
         // Another cluster may have taken over the address, and old versions have no topic ids.
         check_cluster(host, &shared.name, lane.cluster_id())

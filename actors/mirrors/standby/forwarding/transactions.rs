@@ -122,7 +122,7 @@ impl SourceTransactions {
         if matches!(call.request, Request::InitProducerId(_)) {
             check_protocol(&client).await?;
         }
-        let known = mirror.shared().coordinators.lock().get(&call.key).copied();
+        let known = mirror.shared().standby.coordinators.lock().get(&call.key).copied();
         let broker = match known {
             Some(broker) => broker,
             None => coordinators::find(&self.host, &client, call.mirror, &call.key).await?,
@@ -138,7 +138,7 @@ impl SourceTransactions {
             }
         };
         if answer.is_err_and(|code| code != ErrorCode::ConcurrentTransactions) {
-            mirror.shared().coordinators.lock().remove(&call.key);
+            mirror.shared().standby.coordinators.lock().remove(&call.key);
         } else if known.is_none() {
             coordinators::remember(mirror.shared(), call.key.clone(), broker);
         }
