@@ -31,9 +31,8 @@ use std::time::Duration;
 use config::MirrorFetchConfig;
 use mirror::{SourceError, SourceEvent};
 use net::Client;
-use protocol::batch::BatchHeader;
 use protocol::error_code::ErrorCode;
-use protocol::ids::{LeaderEpoch, TimestampMs, TopicIdPartition};
+use protocol::ids::{LeaderEpoch, TimestampMs, TopicId, TopicIdPartition};
 use ractor::{ActorRef, DerivedActorRef, RpcReplyPort};
 use storage::epochs::EpochStart;
 use tokio::sync::{Semaphore, oneshot};
@@ -64,10 +63,7 @@ use parallel::plan::Backlogs;
 use request::SourceResponse;
 use responses::Outstanding;
 use sizing::Sizing;
-use standby::gap::PendingGap;
-use standby::offset_topics::{AwaitedLimit, OffsetTopics};
-use standby::read_ahead::{ReadAheads, Streak};
-use standby::staging::StagingTopics;
+use standby::{FetcherStandby, PartitionStandby, StandbyMsg};
 
 /// Pauses after failed appends to a partition.
 const APPEND_RETRIES: Retries = Retries::doubling_ms(50, 10_000);
@@ -152,12 +148,8 @@ pub enum MirrorFetcherMsg {
     BackoffTimeout(u64),
     /// A partition's pause is over.
     PartitionTimeout(TopicIdPartition, u64),
-    /// A partition's copy limit may have risen.
-    CopyLimitTimeout(AwaitedLimit),
-    /// A client's batch is on its way to the source.
-    Forwarded(TopicIdPartition, BatchHeader),
-    /// A reader has fetched a batch ahead, or has ended.
-    ReaderProgressed,
+    /// Something that only concerns a standby.
+    Standby(StandbyMsg),
 }
 
 /// A fetcher's start arguments.
@@ -201,13 +193,6 @@ impl MirrorFetcherHandle {
         }
     }
 
-    /// Announces a batch that the source is about to get.
-    pub fn announce(&self, partition: TopicIdPartition, batch: BatchHeader) {
-        if self.actor.cast(MirrorFetcherMsg::Forwarded(partition, batch)).is_err() {
-            tracing::trace!("the fetcher is restarting");
-        }
-    }
-
     /// Releases a partition. The receiver fires once no append to it is in progress, or closes if
     /// the fetcher dies; `None` if it is already dead.
     pub fn release(&self, partition: TopicIdPartition) -> Option<oneshot::Receiver<()>> {
@@ -230,13 +215,11 @@ pub struct MirrorFetcherState {
     client_id: String,
     /// The settings as of the last request.
     config: MirrorFetchConfig,
-    offset_topics: OffsetTopics,
     sizing: Sizing,
     parallel: Parallel,
     backlogs: Backlogs,
-    read_aheads: ReadAheads,
-    idle_watch: Option<AbortOnDrop>,
-    staging: StagingTopics,
+    /// The ids of the topics here by the source's ids, where the two differ.
+    local_ids: BTreeMap<TopicId, TopicId>,
     session: FetchSession,
     /// The next request opens a new session. The source reports a change, such as a new log start,
     /// only once per session, and we may have ignored it.
@@ -271,6 +254,7 @@ pub struct MirrorFetcherState {
     queries: u64,
     /// Permits for comparisons of large batches that no new records wait for.
     idle_comparisons: Arc<Semaphore>,
+    standby: FetcherStandby,
 }
 
 /// A partition of this fetcher.
@@ -285,18 +269,16 @@ struct AssignedPartition {
     changed_in: u64,
     /// The task of a running comparison, which ends with the assignment.
     comparison: Option<AbortOnDrop>,
-    /// Set while it is fetched from above its log end.
-    gap: Option<PendingGap>,
     /// The first request with this assignment's position. Responses to earlier ones are ignored.
     valid_from: u64,
     /// Not fetched until it is assigned again.
     parked: bool,
     contact: Contact,
-    streak: Streak,
     success_reported: bool,
     reported_epoch: LeaderEpoch,
     /// Consecutive failed appends.
     retries: Retries,
+    standby: PartitionStandby,
 }
 
 /// What the fetcher is doing.
@@ -350,13 +332,10 @@ impl Worker for MirrorFetcherState {
             short_until: Instant::now(),
             retries: pacing::link_retries(&config),
             config,
-            offset_topics: OffsetTopics::default(),
             sizing: Sizing::default(),
             parallel: Parallel::default(),
             backlogs: Backlogs::default(),
-            read_aheads: ReadAheads::new(),
-            idle_watch: None,
-            staging: StagingTopics::default(),
+            local_ids: BTreeMap::new(),
             failing: false,
             was_interrupted: false,
             lost_request: None,
@@ -366,6 +345,7 @@ impl Worker for MirrorFetcherState {
             tasks: JoinSet::new(),
             queries: 0,
             idle_comparisons: Arc::new(Semaphore::new(history_check::IDLE_COMPARISONS_MAX)),
+            standby: FetcherStandby::default(),
         })
     }
 
@@ -388,12 +368,9 @@ impl Worker for MirrorFetcherState {
             MirrorFetcherMsg::PartitionTimeout(id, valid_from) => {
                 self.on_partition_timeout(id, valid_from);
             }
-            MirrorFetcherMsg::CopyLimitTimeout(awaited) => self.on_copy_limit_timeout(awaited),
-            MirrorFetcherMsg::Forwarded(id, batch) => self.on_forwarded(id, batch),
-            MirrorFetcherMsg::ReaderProgressed => {}
+            MirrorFetcherMsg::Standby(message) => standby::on_message(self, message),
         }
-        self.continue_read_aheads();
-        self.update_idle_watch();
+        standby::after_message(self);
         Ok(())
     }
 }
@@ -402,7 +379,13 @@ impl MirrorFetcherState {
     fn on_assign(&mut self, assignment: Assignment) {
         let Assignment { partition, leader_epoch, source_epoch } = assignment;
         let id = partition.id();
-        let first_check = self.staging.on_assign(&partition, source_epoch, &self.host.image());
+        if id.topic_id == partition.source_id {
+            self.local_ids.remove(&partition.source_id);
+        } else {
+            self.local_ids.insert(partition.source_id, id.topic_id);
+        }
+        let first_check =
+            self.standby.staging.on_assign(&partition, source_epoch, &self.host.image());
         let before = self.partitions.get(&id).filter(|before| !before.parked);
         let same_leader = before.filter(|before| before.source_epoch == source_epoch);
         let assigned = AssignedPartition {
@@ -412,14 +395,13 @@ impl MirrorFetcherState {
             history: same_leader.map_or(first_check, |before| before.history),
             changed_in: same_leader.map_or(self.number, |before| before.changed_in),
             comparison: None,
-            gap: None,
             valid_from: self.number + 1,
             parked: false,
             contact: before.map(|before| before.contact).unwrap_or_default(),
-            streak: Streak::default(),
             success_reported: false,
             reported_epoch: LeaderEpoch::NONE,
             retries: APPEND_RETRIES,
+            standby: PartitionStandby::default(),
         };
         self.partitions.insert(id, assigned);
         if self.failing {
@@ -434,7 +416,10 @@ impl MirrorFetcherState {
 
     fn on_release(&mut self, id: TopicIdPartition, reply: RpcReplyPort<()>) {
         if let Some(assigned) = self.partitions.remove(&id) {
-            self.prepare_for_successor(&assigned);
+            // The session would ask the source to forget an id that it does not know, or one that
+            // the partition's successor uses too.
+            self.renew |= id.topic_id != assigned.partition.source_id;
+            standby::staging::on_release(self, &assigned);
             self.unchecked.remove(&id);
             self.sizing.set_behind(id, false);
             self.backlogs.remove(id);

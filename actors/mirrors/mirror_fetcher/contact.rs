@@ -133,7 +133,7 @@ impl MirrorFetcherState {
         let mut events = Vec::new();
         for (id, assigned) in &mut self.partitions {
             let contact = &mut assigned.contact;
-            let is_fetched = self.session.is_fetching(*id) || self.read_aheads.contains_key(id);
+            let is_fetched = self.session.is_fetching(*id) || self.standby.is_reading_ahead(*id);
             let Some(before) = contact.checked_at.filter(|_| is_fetched) else {
                 continue;
             };

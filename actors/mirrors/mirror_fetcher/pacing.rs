@@ -9,7 +9,6 @@ use protocol::ids::TimestampMs;
 use tokio::time::Instant;
 
 use super::parallel::parts::record_bytes;
-use super::sizing::FetchWait;
 use super::{MirrorFetcherMsg, MirrorFetcherState, SourceResponse, Stage};
 use crate::mirrors::shared_budget::Seat;
 use crate::replicas::fetch_session::FetchLimits;
@@ -38,6 +37,7 @@ impl MirrorFetcherState {
             self.shared.offsets.set_round_trip(partitions, self.sizing.round_trip());
         }
         self.sizing.on_response(record_bytes(&response.body), response.took);
+        self.standby.linger.on_response();
         if response.is_split {
             // It says nothing about the speed of one connection.
             self.sizing.start_over();
@@ -56,7 +56,7 @@ impl MirrorFetcherState {
 
     /// Applies changes of the mirror's settings.
     pub(super) fn reload_config(&mut self) {
-        self.offset_topics.reload(&self.host, &self.shared.name);
+        self.standby.offset_topics.reload(&self.host, &self.shared.name);
         let config = self.shared.fetch_config(&self.host);
         if config != self.config {
             // The source's session has the old limit of each partition.
@@ -72,13 +72,13 @@ impl MirrorFetcherState {
         let wanted = self.sizing.response_bytes(&self.config).min(self.sizing.needed_bytes(share));
         let response = self.reserve(wanted.min(allowance));
         let partition = self.sizing.partition_bytes(&self.config, response);
-        let FetchWait { min_bytes, wait_max_ms } = self.sizing.wait(&self.config);
-        FetchLimits {
-            min_bytes,
-            wait_max_ms,
+        let mut limits = FetchLimits {
             response_max_bytes: i32::try_from(response).unwrap_or(i32::MAX),
             partition_max_bytes: i32::try_from(partition).unwrap_or(i32::MAX),
-        }
+            ..FetchLimits::from(&self.config.fetch)
+        };
+        self.standby.linger.apply(&mut limits, &self.sizing, &self.config);
+        limits
     }
 
     /// Leaves the budgets to other fetchers while no request is in flight.

@@ -9,7 +9,7 @@ use protocol::ids::{LeaderEpoch, Offset, TopicIdPartition};
 use super::epoch_check::EpochCheck;
 use super::history_check::HistoryCheck;
 use super::lost_request::LostRequest;
-use super::{AssignedPartition, MirrorFetcherMsg, MirrorFetcherState};
+use super::{AssignedPartition, MirrorFetcherMsg, MirrorFetcherState, standby};
 use crate::replicas::fetch_session::FetchPosition;
 
 /// Pause before retrying a partition whose log is not open yet.
@@ -39,11 +39,10 @@ impl MirrorFetcherState {
                 let Some(assigned) = self.partitions.get_mut(&id) else {
                     return;
                 };
-                assigned.gap.take_if(|gap| gap.from != view.log_end());
                 let position = FetchPosition {
                     topic: assigned.partition.topic.clone(),
                     leader_epoch: assigned.source_epoch,
-                    offset: assigned.gap.map_or(view.log_end(), |gap| gap.to),
+                    offset: standby::gap::fetch_offset(&mut assigned.standby, view.log_end()),
                     last_fetched_epoch: view.last_epoch(),
                     // Only leaders of our own cluster need these.
                     log_start: Offset::NONE,

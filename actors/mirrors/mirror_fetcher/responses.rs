@@ -16,7 +16,7 @@ use ractor::RpcReplyPort;
 use storage::epochs::EpochStart;
 
 use super::history_check::HistoryCheck;
-use super::{FetcherReport, MirrorFetcherMsg, MirrorFetcherState, SourceResponse};
+use super::{FetcherReport, MirrorFetcherMsg, MirrorFetcherState, SourceResponse, standby};
 use crate::error::{ActorRefusal, Error};
 use crate::mirrors::batches;
 use crate::mirrors::source::scan::SourceLeader;
@@ -125,7 +125,7 @@ impl MirrorFetcherState {
             } else {
                 continue;
             };
-            let topic_id = self.staging.receiver_of(topic_id);
+            let topic_id = self.local_ids.get(&topic_id).copied().unwrap_or(topic_id);
             for data in topic.partitions {
                 let partition = PartitionIndex(data.partition_index);
                 self.take_partition(TopicIdPartition { topic_id, partition }, data);
@@ -230,19 +230,13 @@ impl MirrorFetcherState {
             return;
         };
         let (leader_epoch, source_epoch) = (assigned.leader_epoch, assigned.source_epoch);
-        let mut fetched_from = position.offset;
         let high_watermark = Offset(data.high_watermark);
         let (_, mut records) =
-            same_epochs::split_at(&data.records.unwrap_or_default(), fetched_from);
-        let gap = assigned.gap;
-        self.note_fetch(id, &records, fetched_from, high_watermark);
-        let is_limited = self.apply_copy_limit(id, &mut records);
-        if let Some(gap) = gap
-            && let Some(batches) = gap.batches(&records, high_watermark)
-            && let Some(assigned) = self.partitions.get_mut(&id)
-        {
-            (fetched_from, records, assigned.gap) = (gap.from, batches, None);
-        }
+            same_epochs::split_at(&data.records.unwrap_or_default(), position.offset);
+        self.note_fetch(id, &records, position.offset, high_watermark);
+        let is_limited = standby::offset_topics::apply_copy_limit(self, id, &mut records);
+        let gap_start = standby::gap::cross(self, id, &mut records, high_watermark);
+        let fetched_from = gap_start.unwrap_or(position.offset);
         let seen = batches::inspect(&records, fetched_from, leader_epoch);
         // A source that never had the older records has not deleted them.
         let source_start = Offset(if data.is_copy_start { 0 } else { data.log_start_offset });
@@ -261,8 +255,8 @@ impl MirrorFetcherState {
         }
         let running = self.running.get(&id);
         if let Some(partition) = running.as_ref().filter(|_| seen.next.is_some()) {
-            self.sizing
-                .add_blocked_bytes(partition.shared().blocked_bytes.load(Ordering::Relaxed));
+            let blocked_bytes = partition.shared().blocked_bytes.load(Ordering::Relaxed);
+            self.standby.linger.add_blocked_bytes(blocked_bytes);
         }
         let start_moved = running.is_some_and(|partition| {
             let shared = partition.shared();
@@ -274,7 +268,7 @@ impl MirrorFetcherState {
             self.halt(id, seen.halt);
             return;
         }
-        self.consider_read_ahead(id, &seen.append);
+        standby::read_ahead::consider_read_ahead(self, id, &seen.append);
         let source =
             SourceBounds { log_start: source_start, high_watermark, leader_epoch: source_epoch };
         let append = Append { leader_epoch, fetched_from, batches: seen.append, source };
@@ -348,11 +342,8 @@ impl MirrorFetcherState {
         log_end: Option<Offset>,
         epoch: LeaderEpoch,
     ) {
-        // An offset topic that has just reached its limit has caught up, as far as it may.
-        if let Some(end) = log_end.filter(|end| self.copy_limit(id) == Some(*end))
-            && epoch != LeaderEpoch::NONE
-        {
-            self.shared.offsets.observe(id, end, end, self.host.clock.now(), &self.last_response);
+        if let Some(log_end) = log_end {
+            standby::offset_topics::on_appended(self, id, log_end, epoch);
         }
         let log_end = log_end.or_else(|| {
             let view = self.running.get(&id)?.shared().view()?;
@@ -434,7 +425,8 @@ impl MirrorFetcherState {
         let Some(assigned) = self.partitions.get_mut(&id) else {
             return;
         };
-        (assigned.valid_from, assigned.gap) = (self.number + 1, None);
+        assigned.valid_from = self.number + 1;
+        assigned.standby.gap = None;
         let (partition, valid_from) = (assigned.partition.clone(), assigned.valid_from);
         self.session.hold(id, true);
         let (client, broker, myself) = (self.client.clone(), self.id.broker, self.myself.clone());
@@ -460,9 +452,10 @@ impl MirrorFetcherState {
         let view = self.running.get(&id).and_then(|partition| partition.shared().view());
         match (start, view) {
             (Ok(source), Some(view))
-                if source.start > view.log_end() && self.keeps_records(id, &view) =>
+                if source.start > view.log_end()
+                    && standby::gap::keeps_records(self, id, &view) =>
             {
-                self.skip_to(id, source, &view);
+                standby::gap::skip_to(self, id, source, &view);
             }
             (Ok(EpochStart { start: source_start, .. }), Some(view)) => {
                 self.end(id, FetchEvent::OutOfRange { source_start, log_end: view.log_end() });

@@ -2,10 +2,13 @@
 
 use std::time::Duration;
 
+use protocol::ids::{PartitionIndex, TopicId, TopicIdPartition};
+use protocol::messages::FetchRequest;
 use tokio::time::Instant;
 
 use super::lost_request::LostRequest;
-use super::{MirrorFetcherMsg, MirrorFetcherState, Stage, request};
+use super::{MirrorFetcherMsg, MirrorFetcherState, Stage, request, standby};
+use crate::replicas::fetch_session::FetchLimits;
 use crate::runtime::runtimes::AbortOnDrop;
 
 /// Maximum wait at the source while partitions are coming and going, in milliseconds.
@@ -60,9 +63,7 @@ impl MirrorFetcherState {
         if !self.was_interrupted {
             self.lost_request = LostRequest::of(&request, number);
         }
-        // Old records can take long to read, and a source that is merely slow must get its time.
-        let is_watched =
-            self.config.forwards_writes && !self.was_interrupted && !self.sizing.is_behind();
+        let is_watched = standby::idle_watch::watches_fetch(self);
         let fetch = request::Fetch {
             client: self.client.clone(),
             broker: self.id.broker,
@@ -85,6 +86,21 @@ impl MirrorFetcherState {
             }
         });
         self.stage = Stage::Fetching { short, _task: AbortOnDrop::new(task) };
+    }
+
+    /// The session's next request, with the topic ids that the source knows.
+    fn next_request(&mut self, limits: FetchLimits) -> FetchRequest {
+        let mut request = self.session.next_request(limits);
+        let fetched = request.topics.iter_mut().map(|topic| &mut topic.topic_id);
+        let forgotten = request.forgotten_topics_data.iter_mut().map(|topic| &mut topic.topic_id);
+        for id in fetched.chain(forgotten) {
+            let topic_id = TopicId(*id);
+            let at = |index| TopicIdPartition { topic_id, partition: PartitionIndex(index) };
+            if let Some((_, assigned)) = self.partitions.range(at(0)..=at(i32::MAX)).next() {
+                *id = assigned.partition.source_id.0;
+            }
+        }
+        request
     }
 
     /// The connection to use; other requests have lane 0. Four belong to each index.

@@ -36,22 +36,6 @@ const PROBES: usize = 5;
 /// The time between measurements, after the first [`PROBES`].
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// A fetch lingers only after a response of at least this size, which suggests that the producers
-/// of forwarded writes had all their requests in flight. The size equals two batches of the Java
-/// client's default size.
-const LINGER_FROM_BYTES: usize = 32 << 10;
-
-/// The longest that a fetch lingers at the source. It is enough to commit the previous response
-/// here, and for producers to send their next batches.
-const LINGER_MAX: Duration = Duration::from_millis(10);
-
-/// How long the source may delay its response to a fetch.
-pub(super) struct FetchWait {
-    /// The source responds as soon as it has this many bytes.
-    pub(super) min_bytes: i32,
-    pub(super) wait_max_ms: i32,
-}
-
 /// What one fetcher has measured of its link.
 #[derive(Debug, Default)]
 pub(super) struct Sizing {
@@ -64,8 +48,6 @@ pub(super) struct Sizing {
     floor: usize,
     /// The bytes of records in the last response.
     last_bytes: usize,
-    /// The pending bytes of the blocked producers that write to the last response's partitions.
-    blocked_bytes: usize,
     /// The partitions for which the source has more records than it has sent.
     behind: BTreeSet<TopicIdPartition>,
 }
@@ -98,7 +80,6 @@ impl Sizing {
     /// Records a response with `bytes` of records. `elapsed` is the time since its request.
     pub(super) fn on_response(&mut self, bytes: usize, elapsed: Duration) {
         self.last_bytes = bytes;
-        self.blocked_bytes = 0;
         let Some(round_trip) = self.distant_round_trip() else {
             return self.start_over();
         };
@@ -112,11 +93,6 @@ impl Sizing {
         self.floor = bytes.saturating_mul(4).min(carried_max);
         // One small response, as at the end of a segment, says little about the link.
         self.capacity = carried.max(self.capacity / 2).min(RESPONSE_BYTES_MAX);
-    }
-
-    /// Records the pending bytes of the blocked producers of one partition in the last response.
-    pub(super) fn add_blocked_bytes(&mut self, bytes: usize) {
-        self.blocked_bytes += bytes;
     }
 
     /// Returns to small fetches: a large one may be what timed out, or exceeded a quota.
@@ -171,48 +147,17 @@ impl Sizing {
         let partitions_behind = self.behind.len().max(1);
         configured.max(shared_bytes / partitions_behind)
     }
-
-    /// Chooses how long the source may delay the next response.
-    ///
-    /// A fetch response causes forwarded writes to be acknowledged, and their producers send more
-    /// at once. The new writes reach the source just after the next fetch does. They would lose a
-    /// round trip unless that fetch lingers at the source.
-    ///
-    /// Blocked producers replace each acknowledged batch, so it is known how much will come. That
-    /// is worth a longer wait, which ends as soon as the source has it.
-    pub(super) fn wait(&self, config: &MirrorFetchConfig) -> FetchWait {
-        let min_bytes = config.fetch.min_bytes;
-        let wait_max_ms = config.fetch.wait_max_ms;
-        let lingers = config.forwards_writes
-            && min_bytes == 1
-            && self.last_bytes >= LINGER_FROM_BYTES
-            && self.behind.is_empty();
-        let Some(round_trip) = self.distant_round_trip().filter(|_| lingers) else {
-            return FetchWait { min_bytes, wait_max_ms };
-        };
-        let (expected_bytes, linger) = if self.blocked_bytes >= self.last_bytes / 4 * 3 {
-            // The new batches may be a little smaller.
-            (self.blocked_bytes / 8 * 7, round_trip)
-        } else {
-            (2 * self.last_bytes, round_trip / 4)
-        };
-        let linger_ms = i32::try_from(linger.min(LINGER_MAX).as_millis()).unwrap_or(0);
-        FetchWait {
-            min_bytes: i32::try_from(expected_bytes).unwrap_or(i32::MAX),
-            wait_max_ms: linger_ms.min(wait_max_ms),
-        }
-    }
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use protocol::ids::{PartitionIndex, TopicId};
 
     use super::*;
 
     const MIB: usize = 1 << 20;
 
-    fn defaults() -> MirrorFetchConfig {
+    pub fn defaults() -> MirrorFetchConfig {
         let fetch = config::FetchConfig {
             max_bytes: 1 << 20,
             min_bytes: 1,
@@ -236,7 +181,7 @@ mod tests {
     }
 
     /// The state after six fetches of partitions that are far behind.
-    fn catching_up(round_trip_ms: u64, megabytes_per_s: usize, partitions: u8) -> Sizing {
+    pub fn catching_up(round_trip_ms: u64, megabytes_per_s: usize, partitions: u8) -> Sizing {
         let mut sizing = Sizing::default();
         let round_trip = Duration::from_millis(round_trip_ms);
         sizing.on_probe(round_trip, Instant::now());
@@ -311,41 +256,6 @@ mod tests {
             let (response_bytes, _) = limits(&sizing, &defaults());
             assert_eq!(response_bytes, mebibytes * MIB);
         }
-    }
-
-    #[test]
-    fn fetch_lingers_only_for_busy_producers_that_write_through_a_distant_mirror() {
-        let wait = |config, round_trip_ms, behind, bytes| {
-            let mut sizing = catching_up(round_trip_ms, 100, behind);
-            sizing.on_response(bytes, Duration::from_millis(round_trip_ms));
-            let FetchWait { min_bytes, wait_max_ms } = sizing.wait(config);
-            (min_bytes, wait_max_ms)
-        };
-        let read_only = defaults();
-        let forwarding = MirrorFetchConfig { forwards_writes: true, ..defaults() };
-        let mut tuned = defaults();
-        tuned.forwards_writes = true;
-        tuned.fetch.min_bytes = 7;
-        assert_eq!(wait(&forwarding, 12, 0, 50_000), (100_000, 3));
-        assert_eq!(wait(&forwarding, 80, 0, 50_000), (100_000, 10));
-        assert_eq!(wait(&forwarding, 1, 0, 50_000), (1, 1_000), "near");
-        assert_eq!(wait(&forwarding, 80, 1, 50_000), (1, 1_000), "behind");
-        assert_eq!(wait(&forwarding, 80, 0, 500), (1, 1_000), "quiet");
-        assert_eq!(wait(&read_only, 80, 0, 50_000), (1, 1_000));
-        assert_eq!(wait(&tuned, 80, 0, 50_000), (7, 1_000));
-    }
-
-    #[test]
-    fn fetch_lingers_until_blocked_producers_have_replaced_their_batches() {
-        let config = MirrorFetchConfig { forwards_writes: true, ..defaults() };
-        let mut sizing = catching_up(8, 100, 0);
-        let waits = [80_000, 8_000].map(|blocked_bytes| {
-            sizing.on_response(48_000, Duration::from_millis(8));
-            sizing.add_blocked_bytes(blocked_bytes);
-            let FetchWait { min_bytes, wait_max_ms } = sizing.wait(&config);
-            (min_bytes, wait_max_ms)
-        });
-        assert_eq!(waits, [(70_000, 8), (96_000, 2)]);
     }
 
     #[test]

@@ -9,7 +9,7 @@ use protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use super::parallel::Transfer;
 use super::parallel::parts::PartFetch;
 use super::parallel::plan::{Part, Plan, PlanLimits};
-use super::{MirrorFetcherState, SourceResponse};
+use super::{MirrorFetcherState, SourceResponse, standby};
 use crate::replicas::fetch_session::FetchLimits;
 
 /// A part may exceed its share by a third in order to reach the next part.
@@ -86,9 +86,9 @@ impl MirrorFetcherState {
     /// Only the leader epoch shows that separate responses come from the same log.
     fn may_split(&self, id: TopicIdPartition) -> bool {
         let assigned = self.partitions.get(&id);
-        assigned.is_some_and(|it| it.source_epoch != LeaderEpoch::NONE && it.gap.is_none())
+        assigned.is_some_and(|assigned| assigned.source_epoch != LeaderEpoch::NONE)
             && self.session.is_wanted(id)
-            && self.copy_limit(id).is_none()
+            && standby::may_split(self, id)
     }
 
     fn part_request(&self, part: &Part) -> FetchRequest {

@@ -1,7 +1,99 @@
 //! What a fetcher does for a standby.
+//!
+//! - `gap.rs` keeps the records that the source has deleted, and continues above them.
+//! - `offset_topics.rs` holds back the topics in which applications store their positions.
+//! - `linger.rs` and `read_ahead.rs` copy forwarded writes back sooner, and `idle_watch.rs`
+//!   notices a silent connection that would hold them up.
+//! - `staging.rs` fetches for the staging topics of a failback.
 
 pub(super) mod gap;
 pub(super) mod idle_watch;
+mod linger;
 pub(super) mod offset_topics;
 pub(super) mod read_ahead;
 pub(super) mod staging;
+
+use protocol::batch::BatchHeader;
+use protocol::ids::TopicIdPartition;
+
+use self::gap::PendingGap;
+use self::linger::Linger;
+use self::offset_topics::{AwaitedLimit, OffsetTopics};
+use self::read_ahead::{ReadAheads, Streak};
+use self::staging::StagingTopics;
+use super::{MirrorFetcherHandle, MirrorFetcherMsg, MirrorFetcherState};
+use crate::runtime::runtimes::AbortOnDrop;
+
+/// The messages that a fetcher gets only for a standby.
+#[derive(Debug)]
+pub enum StandbyMsg {
+    /// A partition's copy limit may have risen.
+    CopyLimitTimeout(AwaitedLimit),
+    /// A client's batch is on its way to the source.
+    Forwarded(TopicIdPartition, BatchHeader),
+    /// A reader has fetched a batch ahead, or has ended.
+    ReaderProgressed,
+}
+
+impl From<StandbyMsg> for MirrorFetcherMsg {
+    fn from(message: StandbyMsg) -> MirrorFetcherMsg {
+        MirrorFetcherMsg::Standby(message)
+    }
+}
+
+impl MirrorFetcherHandle {
+    /// Announces a batch that the source is about to get.
+    pub fn announce(&self, partition: TopicIdPartition, batch: BatchHeader) {
+        if self.actor.cast(StandbyMsg::Forwarded(partition, batch).into()).is_err() {
+            tracing::trace!("the fetcher is restarting");
+        }
+    }
+}
+
+/// The standby's part of a fetcher's state.
+#[derive(Debug, Default)]
+pub(super) struct FetcherStandby {
+    pub(super) offset_topics: OffsetTopics,
+    pub(super) linger: Linger,
+    read_aheads: ReadAheads,
+    idle_watch: Option<AbortOnDrop>,
+    pub(super) staging: StagingTopics,
+}
+
+impl FetcherStandby {
+    /// Whether a partition is fetched outside the fetch session.
+    pub(super) fn is_reading_ahead(&self, id: TopicIdPartition) -> bool {
+        self.read_aheads.contains_key(&id)
+    }
+}
+
+/// The standby's part of the state of one assigned partition.
+#[derive(Debug, Default)]
+pub(super) struct PartitionStandby {
+    /// Set while it is fetched from above its log end.
+    pub(super) gap: Option<PendingGap>,
+    streak: Streak,
+}
+
+pub(super) fn on_message(fetcher: &mut MirrorFetcherState, message: StandbyMsg) {
+    match message {
+        StandbyMsg::CopyLimitTimeout(awaited) => {
+            offset_topics::on_copy_limit_timeout(fetcher, awaited);
+        }
+        StandbyMsg::Forwarded(id, batch) => read_ahead::on_forwarded(fetcher, id, batch),
+        // The batch is appended by `after_message`.
+        StandbyMsg::ReaderProgressed => {}
+    }
+}
+
+/// Runs after every message of the fetcher.
+pub(super) fn after_message(fetcher: &mut MirrorFetcherState) {
+    read_ahead::continue_read_aheads(fetcher);
+    idle_watch::update_idle_watch(fetcher);
+}
+
+/// Whether a partition may be fetched over several connections: it has no gap and no copy limit.
+pub(super) fn may_split(fetcher: &MirrorFetcherState, id: TopicIdPartition) -> bool {
+    fetcher.partitions.get(&id).is_some_and(|assigned| assigned.standby.gap.is_none())
+        && offset_topics::copy_limit(fetcher, id).is_none()
+}

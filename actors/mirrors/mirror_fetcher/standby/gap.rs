@@ -13,15 +13,17 @@ use raft::ResourceKind;
 use storage::ReadView;
 use storage::epochs::EpochStart;
 
+use super::PartitionStandby;
+use super::staging::is_staging;
 use crate::mirrors::mirror_fetcher::MirrorFetcherState;
 
 /// A gap that the next append to a partition has to cross.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::mirrors::mirror_fetcher) struct PendingGap {
+pub struct PendingGap {
     /// The end of the mirror's log, where the gap begins.
-    pub(in crate::mirrors::mirror_fetcher) from: Offset,
+    from: Offset,
     /// The source's log start, where the next fetch begins.
-    pub(in crate::mirrors::mirror_fetcher) to: Offset,
+    to: Offset,
     /// The source's leader epoch at its log start. No record in the gap had a newer one.
     epoch: LeaderEpoch,
 }
@@ -30,11 +32,7 @@ impl PendingGap {
     /// Puts the gap's control record in front of `records`, which were fetched from the source's
     /// log start. Returns `None` if the end of the gap is not known yet: the source's first batch
     /// may begin below its log start.
-    pub(in crate::mirrors::mirror_fetcher) fn batches(
-        &self,
-        records: &Bytes,
-        high_watermark: Offset,
-    ) -> Option<Bytes> {
+    fn batches(&self, records: &Bytes, high_watermark: Offset) -> Option<Bytes> {
         let (end, epoch) = match batch::split(records.clone()).next() {
             Some(Ok(first_batch)) => {
                 let end = first_batch.header.base_offset.min(self.to);
@@ -52,40 +50,56 @@ impl PendingGap {
     }
 }
 
-impl MirrorFetcherState {
-    /// Whether a log must not be emptied: it is a staging log, or the deletion delay protects it.
-    pub(in crate::mirrors::mirror_fetcher) fn keeps_records(
-        &self,
-        id: TopicIdPartition,
-        log: &ReadView,
-    ) -> bool {
-        let image = self.host.image();
-        let settings = image.configs.settings(ResourceKind::Mirror, &self.shared.name);
-        (self.is_staging(id) || config::deletion_delay_ms(settings) > 0)
-            && log.log_start() < log.log_end()
-    }
+/// Where the next fetch of a log begins: at its end, or above the gap that follows its end.
+pub fn fetch_offset(partition: &mut PartitionStandby, log_end: Offset) -> Offset {
+    partition.gap.take_if(|gap| gap.from != log_end);
+    partition.gap.map_or(log_end, |gap| gap.to)
+}
 
-    /// Continues fetching at the source's log start, which is above the end of `log`.
-    pub(in crate::mirrors::mirror_fetcher) fn skip_to(
-        &mut self,
-        id: TopicIdPartition,
-        source: EpochStart,
-        log: &ReadView,
-    ) {
-        let Some(assigned) = self.partitions.get_mut(&id) else {
-            return;
-        };
-        let from = log.log_end();
-        let to = source.start;
-        tracing::warn!(
-            topic = %assigned.partition.topic, partition = %id.partition,
-            mirror = %self.shared.name, %from, %to,
-            "the source's log start has passed the copy, which continues there after a gap"
-        );
-        assigned.gap = Some(PendingGap { from, to, epoch: source.epoch.max(log.last_epoch()) });
-        // A fetch session reports an empty log only once, so a new session is needed.
-        self.renew = true;
-        self.restart_partition(id);
-        self.wake();
-    }
+/// Puts the control record of a pending gap in front of `records`, if the end of the gap is known
+/// now. Returns the offset from which they then continue the log.
+pub fn cross(
+    fetcher: &mut MirrorFetcherState,
+    id: TopicIdPartition,
+    records: &mut Bytes,
+    high_watermark: Offset,
+) -> Option<Offset> {
+    let partition = &mut fetcher.partitions.get_mut(&id)?.standby;
+    let gap = partition.gap?;
+    *records = gap.batches(records, high_watermark)?;
+    partition.gap = None;
+    Some(gap.from)
+}
+
+/// Whether a log must not be emptied: it is a staging log, or the deletion delay protects it.
+pub fn keeps_records(fetcher: &MirrorFetcherState, id: TopicIdPartition, log: &ReadView) -> bool {
+    let image = fetcher.host.image();
+    let settings = image.configs.settings(ResourceKind::Mirror, &fetcher.shared.name);
+    (is_staging(fetcher, id) || config::deletion_delay_ms(settings) > 0)
+        && log.log_start() < log.log_end()
+}
+
+/// Continues fetching at the source's log start, which is above the end of `log`.
+pub fn skip_to(
+    fetcher: &mut MirrorFetcherState,
+    id: TopicIdPartition,
+    source: EpochStart,
+    log: &ReadView,
+) {
+    let Some(assigned) = fetcher.partitions.get_mut(&id) else {
+        return;
+    };
+    let from = log.log_end();
+    let to = source.start;
+    tracing::warn!(
+        topic = %assigned.partition.topic, partition = %id.partition,
+        mirror = %fetcher.shared.name, %from, %to,
+        "the source's log start has passed the copy, which continues there after a gap"
+    );
+    assigned.standby.gap =
+        Some(PendingGap { from, to, epoch: source.epoch.max(log.last_epoch()) });
+    // A fetch session reports an empty log only once, so a new session is needed.
+    fetcher.renew = true;
+    fetcher.restart_partition(id);
+    fetcher.wake();
 }

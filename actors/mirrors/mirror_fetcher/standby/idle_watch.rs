@@ -1,4 +1,4 @@
-//! Watches for silent connections while a forwarding mirror's fetcher has no fetch in flight.
+//! Watches the connections of a forwarding mirror's fetcher for silence, which holds up writes.
 //!
 //! Usually the session's long poll reveals that a firewall has dropped the connections. But there
 //! is none while all partitions are being compared or read ahead. A comparison would then wait for
@@ -13,37 +13,43 @@ use crate::runtime::runtimes::AbortOnDrop;
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
-impl MirrorFetcherState {
-    /// Starts or ends the probes on the session's connections. It runs after every message.
-    pub(in crate::mirrors::mirror_fetcher) fn update_idle_watch(&mut self) {
-        let is_needed = matches!(self.stage, Stage::Idle)
-            && self.config.forwards_writes
-            && !self.partitions.is_empty();
-        if is_needed != self.idle_watch.is_some() {
-            self.idle_watch = is_needed.then(|| self.start_idle_watch());
-        }
-    }
+/// Whether the next fetch is given up as soon as its connection is found to be silent. Old records
+/// can take long to read, and a source that is merely slow must get its time.
+pub fn watches_fetch(fetcher: &MirrorFetcherState) -> bool {
+    fetcher.config.forwards_writes && !fetcher.was_interrupted && !fetcher.sizing.is_behind()
+}
 
-    fn start_idle_watch(&self) -> AbortOnDrop {
-        let (client, quota_until) = (self.client.clone(), self.quota_until);
-        let links = [false, true].map(|it| client.reconnecting(self.id.broker, self.lane(it)));
-        // A probe may have to wait behind an abandoned fetch.
-        let wait = Duration::from_millis(self.config.fetch.wait_max_ms.try_into().unwrap_or(0));
-        let timeout = wait + self.config.fetch.request_timeout;
-        let watch = async move {
-            sleep_until(quota_until).await;
-            loop {
-                sleep(PROBE_INTERVAL).await;
-                let Some(connection) = links.iter().find_map(|it| it.open_connection()) else {
-                    return;
-                };
-                tokio::select! {
-                    biased;
-                    _ = connection.round_trip(timeout) => {}
-                    never = client.watch_long_poll(&connection, wait) => match never {},
-                }
-            }
-        };
-        AbortOnDrop::new(self.host.runtimes.spawn_data(watch))
+/// Starts or ends the probes on the session's connections. It runs after every message.
+pub(super) fn update_idle_watch(fetcher: &mut MirrorFetcherState) {
+    let is_needed = matches!(fetcher.stage, Stage::Idle)
+        && fetcher.config.forwards_writes
+        && !fetcher.partitions.is_empty();
+    if is_needed != fetcher.standby.idle_watch.is_some() {
+        fetcher.standby.idle_watch = is_needed.then(|| start_idle_watch(fetcher));
     }
+}
+
+fn start_idle_watch(fetcher: &MirrorFetcherState) -> AbortOnDrop {
+    let client = fetcher.client.clone();
+    let quota_until = fetcher.quota_until;
+    let links = [false, true]
+        .map(|is_second| client.reconnecting(fetcher.id.broker, fetcher.lane(is_second)));
+    // A probe may have to wait behind an abandoned fetch.
+    let wait = Duration::from_millis(fetcher.config.fetch.wait_max_ms.try_into().unwrap_or(0));
+    let timeout = wait + fetcher.config.fetch.request_timeout;
+    let watch = async move {
+        sleep_until(quota_until).await;
+        loop {
+            sleep(PROBE_INTERVAL).await;
+            let Some(connection) = links.iter().find_map(|link| link.open_connection()) else {
+                return;
+            };
+            tokio::select! {
+                biased;
+                _ = connection.round_trip(timeout) => {}
+                never = client.watch_long_poll(&connection, wait) => match never {},
+            }
+        }
+    };
+    AbortOnDrop::new(fetcher.host.runtimes.spawn_data(watch))
 }

@@ -8,11 +8,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use mirror::patterns::PatternSet;
 use protocol::batch::BatchHeader;
-use protocol::ids::{Offset, TopicIdPartition};
+use protocol::ids::{LeaderEpoch, Offset, TopicIdPartition};
 use tokio::time::Instant;
 
+use super::StandbyMsg;
 use crate::host::Host;
-use crate::mirrors::mirror_fetcher::{MirrorFetcherMsg, MirrorFetcherState, Stage};
+use crate::mirrors::mirror_fetcher::{MirrorFetcherState, Stage};
 
 /// How often a waiting partition's limit is checked.
 const CHECK_PAUSE: Duration = Duration::from_millis(20);
@@ -27,13 +28,13 @@ const SHORT_WAITS_FOR: Duration = Duration::from_millis(200);
 
 /// The patterns of `mirror.offset.topics`, compiled again when the setting changes.
 #[derive(Debug, Default)]
-pub(in crate::mirrors::mirror_fetcher) struct OffsetTopics {
+pub struct OffsetTopics {
     setting: Vec<String>,
     patterns: PatternSet,
 }
 
 impl OffsetTopics {
-    pub(in crate::mirrors::mirror_fetcher) fn reload(&mut self, host: &Host, mirror: &str) {
+    pub fn reload(&mut self, host: &Host, mirror: &str) {
         let image = host.image();
         let setting = image.configs.mirror(mirror).map(|settings| config::offset_topics(settings));
         if let Some(setting) = setting.filter(|setting| *setting != self.setting) {
@@ -56,68 +57,75 @@ pub struct AwaitedLimit {
     since: Instant,
 }
 
-impl MirrorFetcherState {
-    /// The copy limit of a partition, if it has one.
-    pub(in crate::mirrors::mirror_fetcher) fn copy_limit(
-        &self,
-        id: TopicIdPartition,
-    ) -> Option<Offset> {
-        let topic = &self.partitions.get(&id)?.partition.topic;
-        if !self.offset_topics.patterns.matches(topic) {
-            return None;
-        }
-        // No application reads a staging topic. From the seal on it stays as it is, so that the
-        // failback can wait for the records to which its positions refer.
-        let image = self.host.image();
-        if let Some(staging) = image.topics.by_id(id.topic_id).and_then(|it| it.staging.as_ref()) {
-            return staging.is_sealed.then_some(Offset::ZERO);
-        }
-        let running = self.running.get(&id);
-        Some(running.map_or(Offset::ZERO, |running| running.shared().copy_limit.get()))
+/// The copy limit of a partition, if it has one.
+pub fn copy_limit(fetcher: &MirrorFetcherState, id: TopicIdPartition) -> Option<Offset> {
+    let topic = &fetcher.partitions.get(&id)?.partition.topic;
+    if !fetcher.standby.offset_topics.patterns.matches(topic) {
+        return None;
     }
-
-    /// Removes the batches above the partition's limit. Returns true if any were removed. The
-    /// partition then leaves the fetch session and waits for a higher limit.
-    pub(in crate::mirrors::mirror_fetcher) fn apply_copy_limit(
-        &mut self,
-        id: TopicIdPartition,
-        records: &mut Bytes,
-    ) -> bool {
-        let Some(limit) = self.copy_limit(id) else { return false };
-        let Some(assigned) = self.partitions.get(&id) else { return false };
-        let Some(length) = first_batch_above(records, limit) else { return false };
-        let valid_from = assigned.valid_from;
-        let since = Instant::now();
-        self.session.hold(id, true);
-        self.short_until = self.short_until.max(since + SHORT_WAITS_FOR);
-        self.check_limit_soon(AwaitedLimit { partition: id, valid_from, limit, since });
-        records.truncate(length);
-        true
+    // No application reads a staging topic. From the seal on it stays as it is, so that the
+    // failback can wait for the records to which its positions refer.
+    let image = fetcher.host.image();
+    if let Some(staging) = image.topics.by_id(id.topic_id).and_then(|topic| topic.staging.as_ref())
+    {
+        return staging.is_sealed.then_some(Offset::ZERO);
     }
+    let running = fetcher.running.get(&id);
+    Some(running.map_or(Offset::ZERO, |running| running.shared().copy_limit.get()))
+}
 
-    fn check_limit_soon(&self, awaited: AwaitedLimit) {
-        self.myself.send_after(CHECK_PAUSE, move || MirrorFetcherMsg::CopyLimitTimeout(awaited));
+/// Removes the batches above the partition's limit. Returns true if any were removed. The
+/// partition then leaves the fetch session and waits for a higher limit.
+pub fn apply_copy_limit(
+    fetcher: &mut MirrorFetcherState,
+    id: TopicIdPartition,
+    records: &mut Bytes,
+) -> bool {
+    let Some(limit) = copy_limit(fetcher, id) else { return false };
+    let Some(assigned) = fetcher.partitions.get(&id) else { return false };
+    let Some(length) = first_batch_above(records, limit) else { return false };
+    let valid_from = assigned.valid_from;
+    let since = Instant::now();
+    fetcher.session.hold(id, true);
+    fetcher.short_until = fetcher.short_until.max(since + SHORT_WAITS_FOR);
+    check_limit_soon(fetcher, AwaitedLimit { partition: id, valid_from, limit, since });
+    records.truncate(length);
+    true
+}
+
+/// Reports a partition as caught up if an append has just reached its limit: it may go no further.
+/// `epoch` is the highest among the appended batches, and `NONE` if there were none.
+pub fn on_appended(
+    fetcher: &MirrorFetcherState,
+    id: TopicIdPartition,
+    log_end: Offset,
+    epoch: LeaderEpoch,
+) {
+    if copy_limit(fetcher, id) == Some(log_end) && epoch != LeaderEpoch::NONE {
+        let now = fetcher.host.clock.now();
+        fetcher.shared.offsets.observe(id, log_end, log_end, now, &fetcher.last_response);
     }
+}
 
-    pub(in crate::mirrors::mirror_fetcher) fn on_copy_limit_timeout(
-        &mut self,
-        awaited: AwaitedLimit,
-    ) {
-        let id = awaited.partition;
-        let assigned = self.partitions.get(&id);
-        if assigned.is_none_or(|assigned| assigned.valid_from != awaited.valid_from) {
-            return;
-        }
-        let is_unchanged = self.copy_limit(id) == Some(awaited.limit);
-        if is_unchanged && awaited.since.elapsed() < REFETCH_INTERVAL {
-            return self.check_limit_soon(awaited);
-        }
-        self.session.hold(id, false);
-        // Let a request in flight finish: abandoning it would reset the fetch session of all
-        // partitions.
-        if matches!(self.stage, Stage::Idle) {
-            self.send_request();
-        }
+fn check_limit_soon(fetcher: &MirrorFetcherState, awaited: AwaitedLimit) {
+    fetcher.myself.send_after(CHECK_PAUSE, move || StandbyMsg::CopyLimitTimeout(awaited).into());
+}
+
+pub(super) fn on_copy_limit_timeout(fetcher: &mut MirrorFetcherState, awaited: AwaitedLimit) {
+    let id = awaited.partition;
+    let assigned = fetcher.partitions.get(&id);
+    if assigned.is_none_or(|assigned| assigned.valid_from != awaited.valid_from) {
+        return;
+    }
+    let is_unchanged = copy_limit(fetcher, id) == Some(awaited.limit);
+    if is_unchanged && awaited.since.elapsed() < REFETCH_INTERVAL {
+        return check_limit_soon(fetcher, awaited);
+    }
+    fetcher.session.hold(id, false);
+    // Let a request in flight finish: abandoning it would reset the fetch session of all
+    // partitions.
+    if matches!(fetcher.stage, Stage::Idle) {
+        fetcher.send_request();
     }
 }
 

@@ -23,8 +23,10 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use self::reader::{Reader, is_same_write};
+use super::StandbyMsg;
+use super::offset_topics::copy_limit;
 use crate::mirrors::mirror_fetcher::history_check::HistoryCheck;
-use crate::mirrors::mirror_fetcher::{MirrorFetcherMsg, MirrorFetcherState, Stage};
+use crate::mirrors::mirror_fetcher::{MirrorFetcherState, Stage};
 use crate::runtime::runtimes::AbortOnDrop;
 
 /// The readers of one fetcher. Each needs a connection, because its last fetch is always waiting.
@@ -48,7 +50,7 @@ const PAUSE_AFTER_EARLY_END: Duration = Duration::from_secs(30);
 
 /// The latest forwarded batches of a partition that continue one producer's sequence.
 #[derive(Debug, Default)]
-pub(in crate::mirrors::mirror_fetcher) struct Streak {
+pub(super) struct Streak {
     latest: VecDeque<BatchHeader>,
     length: usize,
     paused_until: Option<Instant>,
@@ -79,11 +81,11 @@ impl Streak {
     }
 }
 
-pub(in crate::mirrors::mirror_fetcher) type ReadAheads = BTreeMap<TopicIdPartition, ReadAhead>;
+pub(super) type ReadAheads = BTreeMap<TopicIdPartition, ReadAhead>;
 
 /// The fetcher's side of a running reader.
 #[derive(Debug)]
-pub(in crate::mirrors::mirror_fetcher) struct ReadAhead {
+pub(super) struct ReadAhead {
     lane: u16,
     /// The number of the request after which it began.
     number: u64,
@@ -95,125 +97,137 @@ pub(in crate::mirrors::mirror_fetcher) struct ReadAhead {
     _task: AbortOnDrop,
 }
 
-impl MirrorFetcherState {
-    pub(in crate::mirrors::mirror_fetcher) fn on_forwarded(
-        &mut self,
-        id: TopicIdPartition,
-        batch: BatchHeader,
-    ) {
-        let Some(assigned) = self.partitions.get_mut(&id) else { return };
-        let continues = assigned.streak.extend(batch);
-        if let Some(ahead) = self.read_aheads.get(&id)
-            && (!continues || ahead.forwarded.try_send(batch).is_err())
-        {
-            self.end_read_ahead(id);
-        }
+pub(super) fn on_forwarded(
+    fetcher: &mut MirrorFetcherState,
+    id: TopicIdPartition,
+    batch: BatchHeader,
+) {
+    let Some(assigned) = fetcher.partitions.get_mut(&id) else { return };
+    let continues = assigned.standby.streak.extend(batch);
+    if let Some(ahead) = fetcher.standby.read_aheads.get(&id)
+        && (!continues || ahead.forwarded.try_send(batch).is_err())
+    {
+        end_read_ahead(fetcher, id);
     }
+}
 
-    /// Starts a reader if that pays. `copied` are the partition's batches in the response that is
-    /// being processed, so no request of the session is in flight.
-    pub(in crate::mirrors::mirror_fetcher) fn consider_read_ahead(
-        &mut self,
-        id: TopicIdPartition,
-        copied: &Bytes,
-    ) {
-        let assigned = self.partitions.get(&id);
-        let Some(assigned) = assigned.filter(|it| it.streak.is_worth_a_reader()) else { return };
-        let first_lane = FIRST_LANE + READERS_MAX * u16::from(self.id.index);
-        let is_free = |lane: &u16| self.read_aheads.values().all(|ahead| ahead.lane != *lane);
-        let Some(lane) = (first_lane..first_lane + READERS_MAX).find(is_free) else { return };
-        if assigned.source_epoch == LeaderEpoch::NONE || !self.is_limited_by_round_trips(id) {
-            return;
-        }
-        let Some(Ok(last_copied)) = batch::split(copied.clone()).last() else { return };
-        let mut latest = assigned.streak.latest.iter();
-        if !latest.any(|batch| is_same_write(batch, &last_copied.header)) {
-            return;
-        }
-        let (forwarded, announced) = mpsc::channel(BATCHES_MAX);
-        for batch in latest {
-            forwarded.try_send(*batch).expect("the channel has room for a streak's batches");
-        }
-        let (responses, fetched) = mpsc::channel(BATCHES_MAX);
-        let reader = Reader {
-            client: self.client.clone(),
-            link: self.client.reconnecting(self.id.broker, lane),
-            client_id: self.client_id.clone(),
-            partition: assigned.partition.clone(),
-            source_epoch: assigned.source_epoch,
-            timeout: self.config.fetch.request_timeout,
-        };
-        let (myself, last_copied) = (self.myself.clone(), last_copied.header);
-        let task = self.host.runtimes.spawn_data(async move {
-            let wake = || myself.cast(MirrorFetcherMsg::ReaderProgressed).ok();
-            let deliver = |data| responses.try_send(data).ok().and_then(|()| wake());
-            Box::pin(reader.run(last_copied, announced, deliver)).await;
-            drop(responses);
-            wake();
-        });
-        tracing::debug!(mirror = %self.shared.name, partition = %id, "reading ahead");
-        let (number, task) = (self.number, AbortOnDrop::new(task));
-        let ahead = ReadAhead { lane, number, batches: 0, forwarded, fetched, _task: task };
-        self.read_aheads.insert(id, ahead);
-        self.session.hold(id, true);
+/// Starts a reader if that pays. `copied` are the partition's batches in the response that is
+/// being processed, so no request of the session is in flight.
+pub fn consider_read_ahead(
+    fetcher: &mut MirrorFetcherState,
+    id: TopicIdPartition,
+    copied: &Bytes,
+) {
+    let assigned = fetcher.partitions.get(&id);
+    let Some(assigned) = assigned.filter(|assigned| assigned.standby.streak.is_worth_a_reader())
+    else {
+        return;
+    };
+    let first_lane = FIRST_LANE + READERS_MAX * u16::from(fetcher.id.index);
+    let is_free =
+        |lane: &u16| fetcher.standby.read_aheads.values().all(|ahead| ahead.lane != *lane);
+    let Some(lane) = (first_lane..first_lane + READERS_MAX).find(is_free) else { return };
+    if assigned.source_epoch == LeaderEpoch::NONE || !is_limited_by_round_trips(fetcher, id) {
+        return;
     }
-
-    /// Whether a partition of the session has a producer that only distance slows down.
-    fn is_limited_by_round_trips(&self, id: TopicIdPartition) -> bool {
-        self.session.is_wanted(id)
-            && !self.id.throttled
-            && self.sizing.distant_round_trip().is_some()
-            && self.copy_limit(id).is_none()
-            && self.running.get(&id).is_some_and(|partition| {
-                partition.shared().blocked_bytes.load(Ordering::Relaxed) >= BLOCKED_BYTES_MIN
-            })
+    let Some(Ok(last_copied)) = batch::split(copied.clone()).last() else { return };
+    let mut latest = assigned.standby.streak.latest.iter();
+    if !latest.any(|batch| is_same_write(batch, &last_copied.header)) {
+        return;
     }
+    let (forwarded, announced) = mpsc::channel(BATCHES_MAX);
+    for batch in latest {
+        forwarded.try_send(*batch).expect("the channel has room for a streak's batches");
+    }
+    let (responses, fetched) = mpsc::channel(BATCHES_MAX);
+    let reader = Reader {
+        client: fetcher.client.clone(),
+        link: fetcher.client.reconnecting(fetcher.id.broker, lane),
+        client_id: fetcher.client_id.clone(),
+        partition: assigned.partition.clone(),
+        source_epoch: assigned.source_epoch,
+        timeout: fetcher.config.fetch.request_timeout,
+    };
+    let (myself, last_copied) = (fetcher.myself.clone(), last_copied.header);
+    let task = fetcher.host.runtimes.spawn_data(async move {
+        let wake = || myself.cast(StandbyMsg::ReaderProgressed.into()).ok();
+        let deliver = |data| responses.try_send(data).ok().and_then(|()| wake());
+        Box::pin(reader.run(last_copied, announced, deliver)).await;
+        drop(responses);
+        wake();
+    });
+    tracing::debug!(mirror = %fetcher.shared.name, partition = %id, "reading ahead");
+    let (number, task) = (fetcher.number, AbortOnDrop::new(task));
+    let ahead = ReadAhead { lane, number, batches: 0, forwarded, fetched, _task: task };
+    fetcher.standby.read_aheads.insert(id, ahead);
+    fetcher.session.hold(id, true);
+}
 
-    /// Appends the next batch of each reader. It runs after every message, so that a reader also
-    /// ends whenever its partition is released, parked or positioned again.
-    pub(in crate::mirrors::mirror_fetcher) fn continue_read_aheads(&mut self) {
-        self.read_aheads.retain(|id, ahead| {
-            let assigned = self.partitions.get(id);
-            assigned.is_some_and(|it| !it.parked && it.valid_from <= ahead.number)
-        });
-        // A response of the session waits for a moment without appends.
-        if matches!(self.stage, Stage::Holding(_)) {
-            return;
-        }
-        for id in Vec::from_iter(self.read_aheads.keys().copied()) {
-            let is_appending = self.outstanding.contains_key(&id);
-            let ahead = self.read_aheads.get_mut(&id).filter(|_| !is_appending);
-            match ahead.map(|ahead| ahead.fetched.try_recv().inspect(|_| ahead.batches += 1)) {
-                Some(Ok(data)) if self.continues_position(id, &data) => {
-                    self.take_records(id, data);
-                    self.report_contacts();
-                }
-                None | Some(Err(mpsc::error::TryRecvError::Empty)) => {}
-                Some(_) => self.end_read_ahead(id),
+/// Whether a partition of the session has a producer that only distance slows down.
+fn is_limited_by_round_trips(fetcher: &MirrorFetcherState, id: TopicIdPartition) -> bool {
+    fetcher.session.is_wanted(id)
+        && !fetcher.id.throttled
+        && fetcher.sizing.distant_round_trip().is_some()
+        && copy_limit(fetcher, id).is_none()
+        && fetcher.running.get(&id).is_some_and(|partition| {
+            partition.shared().blocked_bytes.load(Ordering::Relaxed) >= BLOCKED_BYTES_MIN
+        })
+}
+
+/// Appends the next batch of each reader. It runs after every message, so that a reader also
+/// ends whenever its partition is released, parked or positioned again.
+pub(super) fn continue_read_aheads(fetcher: &mut MirrorFetcherState) {
+    fetcher.standby.read_aheads.retain(|id, ahead| {
+        let assigned = fetcher.partitions.get(id);
+        assigned.is_some_and(|assigned| !assigned.parked && assigned.valid_from <= ahead.number)
+    });
+    // A response of the session waits for a moment without appends.
+    if matches!(fetcher.stage, Stage::Holding(_)) {
+        return;
+    }
+    let ids: Vec<_> = fetcher.standby.read_aheads.keys().copied().collect();
+    for id in ids {
+        let is_appending = fetcher.outstanding.contains_key(&id);
+        let ahead = fetcher.standby.read_aheads.get_mut(&id).filter(|_| !is_appending);
+        match ahead.map(|ahead| ahead.fetched.try_recv().inspect(|_| ahead.batches += 1)) {
+            Some(Ok(data)) if continues_position(fetcher, id, &data) => {
+                fetcher.take_records(id, data);
+                fetcher.report_contacts();
             }
-            // Its backlog is no reason to change the session's requests.
-            self.sizing.set_behind(id, false);
-            self.backlogs.remove(id);
+            None | Some(Err(mpsc::error::TryRecvError::Empty)) => {}
+            Some(_) => end_read_ahead(fetcher, id),
         }
+        // Its backlog is no reason to change the session's requests.
+        fetcher.sizing.set_behind(id, false);
+        fetcher.backlogs.remove(id);
     }
+}
 
-    /// A batch from a later offset would pass for the end of a gap that compaction has left.
-    fn continues_position(&self, id: TopicIdPartition, data: &PartitionData) -> bool {
-        let first = data.records.as_ref().and_then(|records| BatchHeader::parse(records).ok());
-        first.zip(self.session.position(id)).is_some_and(|(it, at)| it.base_offset == at.offset)
-    }
+/// A batch from a later offset would pass for the end of a gap that compaction has left.
+fn continues_position(
+    fetcher: &MirrorFetcherState,
+    id: TopicIdPartition,
+    data: &PartitionData,
+) -> bool {
+    let first = data.records.as_ref().and_then(|records| BatchHeader::parse(records).ok());
+    first
+        .zip(fetcher.session.position(id))
+        .is_some_and(|(batch, next)| batch.base_offset == next.offset)
+}
 
-    fn end_read_ahead(&mut self, id: TopicIdPartition) {
-        let batches = self.read_aheads.remove(&id).map_or(0, |ahead| ahead.batches);
-        let Some(assigned) = self.partitions.get_mut(&id).filter(|it| !it.parked) else { return };
-        tracing::debug!(mirror = %self.shared.name, partition = %id, "no longer reading ahead");
-        assigned.streak.paused_until =
-            (batches < BATCHES_TO_BREAK_EVEN).then(|| Instant::now() + PAUSE_AFTER_EARLY_END);
-        assigned.history = HistoryCheck::Due;
-        self.renew |= self.session.has_sent(id);
-        self.restart_partition(id);
-        if self.session.is_wanted(id) {
-            self.wake();
-        }
+fn end_read_ahead(fetcher: &mut MirrorFetcherState, id: TopicIdPartition) {
+    let batches = fetcher.standby.read_aheads.remove(&id).map_or(0, |ahead| ahead.batches);
+    let Some(assigned) = fetcher.partitions.get_mut(&id).filter(|assigned| !assigned.parked)
+    else {
+        return;
+    };
+    tracing::debug!(mirror = %fetcher.shared.name, partition = %id, "no longer reading ahead");
+    assigned.standby.streak.paused_until =
+        (batches < BATCHES_TO_BREAK_EVEN).then(|| Instant::now() + PAUSE_AFTER_EARLY_END);
+    assigned.history = HistoryCheck::Due;
+    fetcher.renew |= fetcher.session.has_sent(id);
+    fetcher.restart_partition(id);
+    if fetcher.session.is_wanted(id) {
+        fetcher.wake();
     }
 }
