@@ -8,6 +8,7 @@
 mod fetching;
 mod scans;
 mod source_ends;
+pub(super) mod standby;
 mod upkeep;
 
 pub use source_ends::UnfetchedPartition;
@@ -20,18 +21,16 @@ use std::time::Duration;
 use config::Secret;
 use futures_util::FutureExt;
 use mirror::SourceError;
-use mirror::problem::Problem;
-use mirror::standby::forwarding::outcome::ForwardError;
 use net::Client;
 use protocol::ids::{LeaderEpoch, TopicId, TopicIdPartition, TopicName};
 use ractor::{ActorCell, ActorRef, RpcReplyPort};
 use raft::{ExplicitSettings, MetadataImage, MirrorDesired};
-use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinSet};
 
 use self::fetching::Fetching;
 use self::scans::Scans;
 pub use self::scans::{EpochQuery, Query};
+use self::standby::{MirrorStandby, StandbyMsg};
 use super::context::MirrorContext;
 use super::error::Error;
 use super::mirror_fetcher::{FetcherId, FetcherReport};
@@ -39,12 +38,11 @@ use super::shared::MirrorShared;
 use super::shared_budget::SharedBudget;
 use super::source::scan::{MetadataScan, TopicListing};
 use super::source::{self, CallError, TopicSettings};
-use super::standby::forwarding::forwarder;
 use super::sync_status::{CopyPurpose, UncopiedOffsets};
 use crate::host::Host;
 use crate::limits::throttled_rate::ThrottledRate;
 use crate::partition::Partitions;
-use crate::partition::mirror::services::{ForwardedBatch, SourcePartition};
+use crate::partition::mirror::services::SourcePartition;
 use crate::runtime::mailbox::respond;
 use crate::supervision::RestartPolicy;
 use crate::supervision::children::{ChildMsg, Children, Ended};
@@ -103,8 +101,6 @@ pub enum MirrorMsg {
     },
     /// See [`super::handle::MirrorHandle::probe_soon`].
     ProbeSoon,
-    /// Send a client's batch to the source.
-    Forward(ForwardedBatch),
     /// A scan is over. One that began under other settings is ignored.
     Scanned {
         /// The number of the scan.
@@ -132,6 +128,8 @@ pub enum MirrorMsg {
     Child(ChildMsg<FetcherId>),
     /// A fetcher reported something that its mirror has to handle.
     FetcherReported(FetcherReport),
+    /// Something that only concerns a standby.
+    Standby(StandbyMsg),
 }
 
 impl From<FetcherReport> for MirrorMsg {
@@ -190,8 +188,6 @@ pub struct MirrorState {
     scans: Scans,
     fetching: Fetching,
     children: Children<FetcherId>,
-    /// The tasks that forward writes, by broker of the source and lane.
-    forwarders: BTreeMap<(i32, u16), mpsc::UnboundedSender<ForwardedBatch>>,
     /// Requests to the source in progress.
     tasks: JoinSet<()>,
     /// The source's cluster id that was sent to the controller for recording.
@@ -200,12 +196,9 @@ pub struct MirrorState {
     sync: Option<AbortHandle>,
     /// The periodic copy of the groups' offsets, and then the wait for the next one.
     offset_copy: Option<AbortHandle>,
-    /// The task for automatic failover, if that is configured.
-    failover: Option<AbortHandle>,
-    /// The task that probes the source for outages.
-    probes: Option<AbortHandle>,
     /// How often topics were started.
     starts: u64,
+    standby: MirrorStandby,
 }
 
 impl Supervisor for MirrorState {
@@ -240,24 +233,17 @@ impl Supervisor for MirrorState {
             scans: Scans::default(),
             fetching: Fetching::default(),
             children,
-            forwarders: BTreeMap::new(),
             tasks: JoinSet::new(),
             recorded_cluster_id: None,
             sync: None,
             offset_copy: None,
-            failover: None,
-            probes: None,
             starts: 0,
+            standby: MirrorStandby::default(),
         };
         state.refresh();
         state.schedule_refresh();
         state.schedule_offset_copy();
-        state.restart_automatic_failover();
-        state.restart_probes();
-        state.spawn(super::standby::check::watch::run(
-            Arc::clone(&state.host),
-            Arc::clone(&state.shared),
-        ));
+        standby::start(&mut state);
         Ok(state)
     }
 
@@ -278,7 +264,6 @@ impl Supervisor for MirrorState {
             MirrorMsg::RefreshEnds { partitions, reply } => {
                 self.on_refresh_ends(partitions, reply);
             }
-            MirrorMsg::Forward(batch) => self.on_forward(batch),
             MirrorMsg::ProbeSoon => self.on_probe_soon(),
             MirrorMsg::Scanned { number, outcome } => self.on_scanned(number, outcome),
             MirrorMsg::ScanTimeout => self.on_scan_timeout(),
@@ -291,6 +276,7 @@ impl Supervisor for MirrorState {
             }
             MirrorMsg::Child(message) => self.on_child_message(message).await?,
             MirrorMsg::FetcherReported(report) => self.on_fetcher_reported(report),
+            MirrorMsg::Standby(message) => standby::on_message(self, message),
         }
         Ok(())
     }
@@ -358,35 +344,6 @@ impl MirrorState {
             return self.client.clone();
         }
         new_client(&self.host, &self.shared).unwrap_or_else(|_| self.client.clone())
-    }
-
-    /// A batch goes where its partition is fetched from, so the fetchers find a leader that moves.
-    fn on_forward(&mut self, mut batch: ForwardedBatch) {
-        let not_written = |fault| Err(ForwardError::NotWritten(fault));
-        if self.shared.unreachable_since().is_some() {
-            self.on_probe_soon();
-            return batch.finish(not_written(Problem::SourceUnreachable));
-        }
-        let fetched_from = self.fetching.origin_of(batch.partition.id());
-        let scanned = || {
-            let scan = self.scans.latest.as_ref()?;
-            Some((scan.leader(&batch.partition).ok()?.broker?, scan.source_id(&batch.partition)))
-        };
-        let Some((broker, source_id)) = fetched_from.or_else(scanned) else {
-            return batch.finish(not_written(Problem::WriteLeaderUnknown));
-        };
-        self.fetching.announce(batch.partition.id(), batch.header);
-        batch.partition.source_id = source_id;
-        let key @ (_, lane) = (broker, forwarder::lane_of(&batch));
-        if self.forwarders.get(&key).is_none_or(mpsc::UnboundedSender::is_closed) {
-            let (sender, arrivals) = mpsc::unbounded_channel();
-            let (client, shared) = (self.client.clone(), Arc::clone(&self.shared));
-            let link = client.reconnecting(broker, lane);
-            self.spawn(forwarder::run(client, link, shared, arrivals));
-            self.forwarders.insert(key, sender);
-        }
-        // A batch that is dropped reports that itself.
-        drop(self.forwarders[&key].send(batch));
     }
 
     fn on_list_topics(&mut self, names: Option<Vec<TopicName>>, reply: Reply<TopicListing>) {

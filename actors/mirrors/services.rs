@@ -23,6 +23,7 @@ use storage::ReadView;
 use uuid::Uuid;
 
 use super::mirror::MirrorMsg;
+use super::mirror::standby::StandbyMsg;
 use super::{MirrorHandle, RunningMirrors};
 use crate::coordinators::standby::unfinished;
 use crate::coordinators::{Shards, mirror_states};
@@ -171,7 +172,7 @@ impl MirrorServices for NodeMirrorServices {
 
     fn forward(&self, mirror: &MirrorName, batch: ForwardedBatch) {
         if let Some(mirror) = self.mirrors.get(mirror) {
-            mirror.send(MirrorMsg::Forward(batch));
+            mirror.send(MirrorMsg::Standby(StandbyMsg::Forward(batch)));
         }
     }
 

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use mirror::{FetchEvent, SourceError, SourceEvent};
-use protocol::batch::BatchHeader;
 use protocol::ids::{
     LeaderEpoch, PartitionIndex, TimestampMs, TopicId, TopicIdPartition, TopicName,
 };
@@ -17,7 +16,7 @@ use ractor::{ActorCell, RpcReplyPort};
 use tokio::sync::oneshot;
 
 use self::slots::{FETCHERS_MAX, Slots};
-use super::MirrorState;
+use super::{MirrorState, standby};
 use crate::mirrors::mirror_fetcher::{
     Assignment, FetcherId, FetcherReport, MirrorFetcher, MirrorFetcherArgs, MirrorFetcherHandle,
 };
@@ -39,9 +38,6 @@ pub(super) struct Fetching {
     pub(super) fetchers: BTreeMap<FetcherId, MirrorFetcherHandle>,
     /// Fetchers whose broker does not respond, and since when.
     down: BTreeMap<FetcherId, TimestampMs>,
-    /// The staging topics that are fetched for, by the ids of their live topics.
-    staging_ids: BTreeMap<TopicId, TopicId>,
-    /// A staging partition uses the slot of its live partition, so a swap keeps the fetcher.
     slots: Slots,
     /// The fetchers that each partition was ever handed to. Only they can be appending to it.
     recipients: BTreeMap<TopicId, BTreeMap<PartitionIndex, Vec<FetcherId>>>,
@@ -82,13 +78,6 @@ impl Fetching {
         Some((self.fetcher_of(id)?.broker, self.partitions.get(&id)?.partition.source_id))
     }
 
-    /// Notifies a partition's fetcher of a batch that is being forwarded.
-    pub(super) fn announce(&self, id: TopicIdPartition, batch: BatchHeader) {
-        if let Some(fetcher) = self.fetcher_of(id).and_then(|at| self.fetchers.get(&at)) {
-            fetcher.announce(id, batch);
-        }
-    }
-
     fn note_recipient(&mut self, id: TopicIdPartition, fetcher: FetcherId) {
         let of_topic = self.recipients.entry(id.topic_id).or_default();
         let recipients = of_topic.entry(id.partition).or_default();
@@ -112,13 +101,12 @@ impl MirrorState {
         partition: SourcePartition,
         leader_epoch: LeaderEpoch,
     ) {
-        if !self.claim_source_topic(&partition) {
+        if !standby::claim_source_topic(self, &partition) {
             return;
         }
         let id = partition.id();
         let before = self.fetching.partitions.remove(&id);
-        // Nothing was fetched during the failover, so what is known about the source is outdated.
-        let needs_scan = before.is_none() && partition.staging_id.is_some();
+        let needs_scan = before.is_none() && standby::is_scan_outdated(&partition);
         if before.is_none() {
             self.shared.offsets.begin(id, self.host.clock.now());
         }
@@ -146,21 +134,6 @@ impl MirrorState {
         }
     }
 
-    /// Makes the partition's topic the only one that copies its source topic. Its predecessor may
-    /// be a staging topic whose removal has not been handled yet. Returns false if the partition
-    /// itself belongs to such a topic.
-    fn claim_source_topic(&mut self, partition: &SourcePartition) -> bool {
-        let SourcePartition { topic_id, staging_id, .. } = *partition;
-        if self.host.image().topics.staging_of(topic_id).map(|topic| topic.id) != staging_id {
-            return false;
-        }
-        if self.fetching.staging_ids.get(&topic_id).is_some_and(|id| Some(*id) != staging_id) {
-            self.release_departed();
-        }
-        self.fetching.staging_ids.extend(staging_id.map(|id| (topic_id, id)));
-        true
-    }
-
     /// Stops fetching partitions that this node no longer leads. Usually their state machines do
     /// that, but deleted and reassigned partitions have none left.
     pub(super) fn release_departed(&mut self) {
@@ -174,9 +147,8 @@ impl MirrorState {
             partition.is_some_and(|partition| partition.leader == Some(me))
         };
         self.shared.offsets.retain(is_led);
-        self.fetching.staging_ids.retain(|_, id| image.topics.by_id(*id).is_some());
-        let Fetching { slots, staging_ids, .. } = &mut self.fetching;
-        slots.retain(|id| is_led(id) || staging_ids.contains_key(&id.topic_id));
+        self.standby.forget_deleted_topics(&image);
+        self.fetching.slots.retain(|id| is_led(id) || self.standby.keeps_slot(id));
         let ids = self.fetching.ids().into_iter();
         for id in ids.filter(|id| !is_led(*id)).collect::<Vec<_>>() {
             tracing::debug!(mirror = %self.shared.name, partition = %id, "led elsewhere or gone");
@@ -534,4 +506,4 @@ fn fetcher_index(partition: &SourcePartition, count: usize) -> u8 {
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mirror::problem::Problem;
-use mirror::standby::availability::Availability;
 use mirror::{SourceError, SourceEvent};
 use protocol::api::Response;
 use protocol::ids::LeaderEpoch;
@@ -14,7 +13,7 @@ use protocol::messages::RecordSourceClusterIdRequest;
 use ractor::RpcReplyPort;
 use tokio::time::Instant;
 
-use super::{HiddenSettings, MirrorMsg, MirrorState, desired_states, hidden, new_client};
+use super::{HiddenSettings, MirrorMsg, MirrorState, desired_states, hidden, new_client, standby};
 use crate::host::Host;
 use crate::host::controller_client;
 use crate::mirrors::context::MirrorContext;
@@ -22,8 +21,6 @@ use crate::mirrors::error::Error;
 use crate::mirrors::offsets::copy::copy_offsets;
 use crate::mirrors::source::check_cluster;
 use crate::mirrors::source::scan::MetadataScan;
-use crate::mirrors::standby::automatic_failover;
-use crate::mirrors::standby::check::availability;
 use crate::mirrors::sync;
 use crate::mirrors::sync_status::{CopyPurpose, UncopiedOffsets};
 use crate::partition::Partitions;
@@ -69,7 +66,6 @@ impl MirrorState {
         let changed = changed_names(&self.settings, &settings);
         let changes_connection =
             is_client_outdated || changed.iter().any(|name| config::is_connection_setting(name));
-        let changes_failover = changed.contains(config::standby::FAILOVER_AFTER);
         // In KIP-1279 every change reconnects. But starting or stopping topics also rewrites the
         // patterns, and must not interrupt the writes that the mirror is forwarding.
         let is_side_effect = |name: &str| is_start_or_stop && name.starts_with("mirror.topics.");
@@ -85,29 +81,8 @@ impl MirrorState {
         if reconnect {
             self.reconnect();
         }
-        if changes_connection || changes_failover {
-            self.restart_automatic_failover();
-        }
+        standby::on_settings_changed(self, &changed, changes_connection);
         self.refresh();
-    }
-
-    /// The new task begins without evidence, so a mistyped address cannot cause a failover.
-    pub(super) fn restart_automatic_failover(&mut self) {
-        if let Some(task) = self.failover.take() {
-            task.abort();
-        }
-        if let Some(after_ms) = self.host.image().failover_after_ms(&self.shared.name) {
-            self.failover = Some(self.spawn(automatic_failover::run(self.context(), after_ms)));
-        }
-    }
-
-    /// Also forgets the outages, which may be those of another address.
-    pub(super) fn restart_probes(&mut self) {
-        if let Some(task) = self.probes.take() {
-            task.abort();
-        }
-        *self.shared.standby.availability.lock() = Availability::default();
-        self.probes = Some(self.spawn(availability::run(self.context())));
     }
 
     fn reconnect(&mut self) {
@@ -117,10 +92,8 @@ impl MirrorState {
                 self.client.disconnect();
                 self.client = client;
                 self.drop_fetchers();
-                self.forwarders.clear();
-                self.restart_probes();
+                standby::on_reconnected(self);
                 self.scans.forget();
-                self.shared.standby.coordinators.lock().clear();
                 self.shared.set_refusal(None);
                 self.request_scan();
                 // Partitions that failed permanently may work with the new settings.
@@ -289,9 +262,9 @@ impl MirrorState {
 }
 
 /// The settings that were added, changed or removed.
-fn changed_names<'a>(before: &'a HiddenSettings, after: &'a HiddenSettings) -> BTreeSet<&'a str> {
-    let names = before.keys().chain(after.keys()).map(String::as_str);
-    names.filter(|name| before.get(*name) != after.get(*name)).collect()
+fn changed_names(before: &HiddenSettings, after: &HiddenSettings) -> BTreeSet<String> {
+    let names = before.keys().chain(after.keys());
+    names.filter(|name| before.get(*name) != after.get(*name)).cloned().collect()
 }
 
 /// Sends each partition of a mirror that is led here the input for its leader epoch.

@@ -1,6 +1,5 @@
 //! Tests of the assignments of a mirror, whose scans are written by the test.
 
-use config::standby::FAILOVER_AFTER;
 use protocol::messages::MetadataResponse;
 use protocol::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
 use ractor::ActorRef;
@@ -32,7 +31,7 @@ fn led_by(nodes: &TestNodes, leader_id: i32) -> MetadataScan {
     MetadataScan::new(MetadataResponse { topics: vec![topic], ..MetadataResponse::default() })
 }
 
-fn setting(key: &str, value: &str) -> MetadataRecord {
+pub fn setting(key: &str, value: &str) -> MetadataRecord {
     MetadataRecord::Config(ConfigRecord {
         resource: ResourceKind::Mirror,
         name: "m".to_owned(),
@@ -42,7 +41,7 @@ fn setting(key: &str, value: &str) -> MetadataRecord {
 }
 
 /// A mirror that fetches one partition from broker 7.
-async fn fetching(nodes: &mut TestNodes, myself: ActorRef<MirrorMsg>) -> MirrorState {
+pub async fn fetching(nodes: &mut TestNodes, myself: ActorRef<MirrorMsg>) -> MirrorState {
     let topic_id = nodes.create("t", 1, &[1]);
     nodes.agree(&[setting("bootstrap.servers", "127.0.0.1:1"), mirrored(topic_id, "m")]);
     let host = Arc::clone(&nodes.node(1).host);
@@ -69,7 +68,7 @@ fn has_fetcher(mirror: &MirrorState) -> bool {
 }
 
 #[tokio::test]
-async fn every_setting_of_the_kip_reconnects_but_only_a_new_connection_resets_the_failover() {
+async fn every_setting_of_the_kip_reconnects() {
     for (key, value, reconnects) in [
         ("bootstrap.servers", "127.0.0.1:2", true),
         ("mirror.acl.include", "*", true),
@@ -80,15 +79,11 @@ async fn every_setting_of_the_kip_reconnects_but_only_a_new_connection_resets_th
         ("mirror.deletion.delay.ms", "10", false),
     ] {
         let mut nodes = TestNodes::start(1, "").await;
-        nodes.agree(&[setting("mirror.writes", "forward"), setting(FAILOVER_AFTER, "2000")]);
         let (myself, _messages) = record().await;
         let mut mirror = fetching(&mut nodes, myself).await;
-        let failover = mirror.failover.as_ref().unwrap().id();
         nodes.agree(&[setting(key, value)]);
         mirror.on_image_changed();
         assert_eq!(!has_fetcher(&mirror), reconnects, "{key}");
-        let is_reset = mirror.failover.as_ref().unwrap().id() != failover;
-        assert_eq!(is_reset, key == "bootstrap.servers", "{key}");
     }
 }
 
@@ -134,7 +129,6 @@ async fn broker_without_fetched_partitions_is_not_reported_down() {
     assert!(mirror.fetching.down.is_empty(), "{:?}", mirror.fetching.down);
 }
 
-/// The number of fetchers grows with the partitions, so a message to each would make a failover
 /// quadratic.
 #[tokio::test]
 async fn release_reaches_only_the_fetchers_that_had_the_partition() {

@@ -1,0 +1,191 @@
+//! What a mirror's actor does for a standby: it passes writes to the forwarders, runs the tasks
+//! that watch the source, and keeps a staging topic and its live topic from being fetched at once.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use mirror::problem::Problem;
+use mirror::standby::availability::Availability;
+use mirror::standby::forwarding::outcome::ForwardError;
+use protocol::batch::BatchHeader;
+use protocol::ids::{TopicId, TopicIdPartition};
+use raft::MetadataImage;
+use tokio::sync::mpsc;
+use tokio::task::AbortHandle;
+
+use super::MirrorState;
+use crate::mirrors::standby::automatic_failover;
+use crate::mirrors::standby::check::{availability, watch};
+use crate::mirrors::standby::forwarding::forwarder;
+use crate::partition::mirror::services::{ForwardedBatch, SourcePartition};
+
+/// The messages that a mirror gets only for a standby.
+#[derive(Debug)]
+pub enum StandbyMsg {
+    /// Send a client's batch to the source.
+    Forward(ForwardedBatch),
+}
+
+/// The standby's part of a mirror's state.
+#[derive(Debug, Default)]
+pub(super) struct MirrorStandby {
+    /// The tasks that forward writes, by broker of the source and lane.
+    forwarders: BTreeMap<(i32, u16), mpsc::UnboundedSender<ForwardedBatch>>,
+    /// The task for automatic failover, if that is configured.
+    failover: Option<AbortHandle>,
+    /// The task that probes the source for outages.
+    probes: Option<AbortHandle>,
+    /// The staging topics that are fetched for, by the ids of their live topics.
+    staging_ids: BTreeMap<TopicId, TopicId>,
+}
+
+impl MirrorStandby {
+    pub(super) fn forget_deleted_topics(&mut self, image: &MetadataImage) {
+        self.staging_ids.retain(|_, id| image.topics.by_id(*id).is_some());
+    }
+
+    /// A staging partition uses the slot of its live partition, so that a swap keeps the fetcher.
+    pub(super) fn keeps_slot(&self, live: TopicIdPartition) -> bool {
+        self.staging_ids.contains_key(&live.topic_id)
+    }
+}
+
+/// Starts the standby's tasks, which end with the actor.
+pub(super) fn start(mirror: &mut MirrorState) {
+    restart_automatic_failover(mirror);
+    restart_probes(mirror);
+    mirror.spawn(watch::run(Arc::clone(&mirror.host), Arc::clone(&mirror.shared)));
+}
+
+pub(super) fn on_message(mirror: &mut MirrorState, message: StandbyMsg) {
+    match message {
+        StandbyMsg::Forward(batch) => on_forward(mirror, batch),
+    }
+}
+
+/// `changed` has the names of the settings that were added, changed or removed.
+pub(super) fn on_settings_changed(
+    mirror: &mut MirrorState,
+    changed: &BTreeSet<String>,
+    changes_connection: bool,
+) {
+    if changes_connection || changed.contains(config::standby::FAILOVER_AFTER) {
+        restart_automatic_failover(mirror);
+    }
+}
+
+/// Drops whatever belongs to the mirror's previous client.
+pub(super) fn on_reconnected(mirror: &mut MirrorState) {
+    mirror.standby.forwarders.clear();
+    restart_probes(mirror);
+    mirror.shared.standby.coordinators.lock().clear();
+}
+
+/// The new task begins without evidence, so a mistyped address cannot cause a failover.
+fn restart_automatic_failover(mirror: &mut MirrorState) {
+    if let Some(task) = mirror.standby.failover.take() {
+        task.abort();
+    }
+    if let Some(after_ms) = mirror.host.image().failover_after_ms(&mirror.shared.name) {
+        mirror.standby.failover =
+            Some(mirror.spawn(automatic_failover::run(mirror.context(), after_ms)));
+    }
+}
+
+/// Also forgets the outages, which may be those of another address.
+fn restart_probes(mirror: &mut MirrorState) {
+    if let Some(task) = mirror.standby.probes.take() {
+        task.abort();
+    }
+    *mirror.shared.standby.availability.lock() = Availability::default();
+    mirror.standby.probes = Some(mirror.spawn(availability::run(mirror.context())));
+}
+
+/// A batch goes where its partition is fetched from, so the fetchers find a leader that moves.
+fn on_forward(mirror: &mut MirrorState, mut batch: ForwardedBatch) {
+    let not_written = |fault| Err(ForwardError::NotWritten(fault));
+    if mirror.shared.unreachable_since().is_some() {
+        mirror.on_probe_soon();
+        return batch.finish(not_written(Problem::SourceUnreachable));
+    }
+    let fetched_from = mirror.fetching.origin_of(batch.partition.id());
+    let scanned = || {
+        let scan = mirror.scans.latest.as_ref()?;
+        Some((scan.leader(&batch.partition).ok()?.broker?, scan.source_id(&batch.partition)))
+    };
+    let Some((broker, source_id)) = fetched_from.or_else(scanned) else {
+        return batch.finish(not_written(Problem::WriteLeaderUnknown));
+    };
+    announce(mirror, batch.partition.id(), batch.header);
+    batch.partition.source_id = source_id;
+    let key @ (_, lane) = (broker, forwarder::lane_of(&batch));
+    if mirror.standby.forwarders.get(&key).is_none_or(mpsc::UnboundedSender::is_closed) {
+        let (sender, arrivals) = mpsc::unbounded_channel();
+        let client = mirror.client.clone();
+        let link = client.reconnecting(broker, lane);
+        mirror.spawn(forwarder::run(client, link, Arc::clone(&mirror.shared), arrivals));
+        mirror.standby.forwarders.insert(key, sender);
+    }
+    // A batch that is dropped reports that itself.
+    drop(mirror.standby.forwarders[&key].send(batch));
+}
+
+/// Notifies a partition's fetcher of a batch that is being forwarded.
+fn announce(mirror: &MirrorState, id: TopicIdPartition, batch: BatchHeader) {
+    let fetching = &mirror.fetching;
+    if let Some(fetcher) = fetching.fetcher_of(id).and_then(|at| fetching.fetchers.get(&at)) {
+        fetcher.announce(id, batch);
+    }
+}
+
+/// Makes the partition's topic the only one that copies its source topic. Its predecessor may
+/// be a staging topic whose removal has not been handled yet. Returns false if the partition
+/// itself belongs to such a topic.
+pub(super) fn claim_source_topic(mirror: &mut MirrorState, partition: &SourcePartition) -> bool {
+    let SourcePartition { topic_id, staging_id, .. } = *partition;
+    if mirror.host.image().topics.staging_of(topic_id).map(|topic| topic.id) != staging_id {
+        return false;
+    }
+    if mirror.standby.staging_ids.get(&topic_id).is_some_and(|id| Some(*id) != staging_id) {
+        mirror.release_departed();
+    }
+    mirror.standby.staging_ids.extend(staging_id.map(|id| (topic_id, id)));
+    true
+}
+
+/// Whether a partition that is not being fetched yet needs a new scan. That of a staging topic
+/// does: nothing was fetched during the failover, so what is known about the source is outdated.
+pub(super) fn is_scan_outdated(partition: &SourcePartition) -> bool {
+    partition.staging_id.is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use config::standby::FAILOVER_AFTER;
+
+    use crate::mirrors::mirror::fetching::tests::{fetching, setting};
+    use crate::test_nodes::{TestNodes, record};
+
+    #[tokio::test]
+    async fn only_a_new_connection_resets_the_automatic_failover() {
+        for (key, value) in [
+            ("bootstrap.servers", "127.0.0.1:2"),
+            ("mirror.acl.include", "*"),
+            ("mirror.fetch.wait.max.ms", "10"),
+            ("mirror.groups.exclude", "g"),
+            ("mirror.topic.properties.exclude", "segment.ms"),
+            ("mirror.topics.include", "t.*"),
+            ("mirror.deletion.delay.ms", "10"),
+        ] {
+            let mut nodes = TestNodes::start(1, "").await;
+            nodes.agree(&[setting("mirror.writes", "forward"), setting(FAILOVER_AFTER, "2000")]);
+            let (myself, _messages) = record().await;
+            let mut mirror = fetching(&mut nodes, myself).await;
+            let failover = mirror.standby.failover.as_ref().unwrap().id();
+            nodes.agree(&[setting(key, value)]);
+            mirror.on_image_changed();
+            let is_reset = mirror.standby.failover.as_ref().unwrap().id() != failover;
+            assert_eq!(is_reset, key == "bootstrap.servers", "{key}");
+        }
+    }
+}
