@@ -13,7 +13,7 @@ pub(crate) mod batches;
 pub(crate) mod certificates;
 pub(crate) mod context;
 pub(crate) mod error;
-mod history;
+pub(crate) mod history;
 mod locate;
 pub(crate) mod offsets;
 pub(crate) mod settings;

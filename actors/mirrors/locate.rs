@@ -1,12 +1,13 @@
 //! Has the leaders of mirrored partitions locate the source's offsets in their logs. Decides which
 //! topics consist only of copies, so that the source's partitions and settings may be applied to
-//! them. Also queries where the source's logs end.
+//! them.
+
+pub(super) mod standby;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use mirror::standby::watermarks::{Watermark, Watermarks};
 use protocol::api::Request;
 use protocol::ids::{NodeId, Offset, PartitionIndex, TopicId, TopicIdPartition};
 use protocol::messages::locate_offsets_request::{LocatePartition, LocateTopic};
@@ -16,14 +17,10 @@ use raft::{MetadataImage, TopicImage};
 
 use super::context::{CALL_TIMEOUT, MirrorContext};
 use super::error::{Error, expect};
-use super::source;
-use super::source::scan::MetadataScan;
 use crate::host::leader_client;
-use crate::partition::mirror::services::SourcePartition;
 
-/// Offsets that are located at a log's start, and at its high watermark.
+/// An offset that is located at a log's start.
 pub(super) const START: i64 = 0;
-pub(super) const END: i64 = i64::MAX;
 
 /// A partition that is a copy of the source's.
 #[derive(Clone, Copy)]
@@ -45,18 +42,6 @@ pub(super) struct Located {
     pub(super) with_lost_records: BTreeSet<TopicId>,
     /// Whether a log has diverged from the source's, and is still being compared with it.
     pub(super) may_have_lost_records: bool,
-}
-
-impl Located {
-    /// Whether all partitions of a topic are MIRRORING.
-    pub(super) fn is_mirroring(&self, topic: &Arc<TopicImage>) -> bool {
-        ids(topic).iter().all(|id| self.copies.get(id).is_some_and(|copy| copy.is_mirroring))
-    }
-
-    /// The high watermark of a copy, in the result of [`log_bounds`].
-    pub(super) fn end(&self, id: TopicIdPartition) -> Option<Offset> {
-        self.offsets.get(&(id, END)).map(|end| Offset(end.offset))
-    }
 }
 
 /// Active topics, by what is true of all their partitions.
@@ -83,67 +68,6 @@ pub(super) async fn copied_topics(context: &MirrorContext) -> CopiedTopics {
         all: having(|copy| copy.is_some()),
         mirroring: having(|copy| copy.is_some_and(|copy| copy.is_mirroring)),
     }
-}
-
-/// Whether the logs of these partitions have been compared with the source's, and are copies.
-pub(super) async fn are_copies(context: &MirrorContext, ids: &[TopicIdPartition]) -> bool {
-    let wanted = ids.iter().map(|id| (*id, Vec::new())).collect();
-    let copies = locate_offsets(context, wanted).await.copies;
-    ids.iter().all(|id| copies.contains_key(id))
-}
-
-/// Locates [`START`] and [`END`] in all partitions of the active topics.
-pub(super) async fn log_bounds(context: &MirrorContext) -> Located {
-    let image = context.host.image();
-    let wanted = image.active_topics(context.mirror()).flat_map(ids);
-    let wanted = wanted.map(|id| (id, vec![START, END])).collect();
-    locate_offsets(context, wanted).await
-}
-
-/// Lets partitions of `mirror.offset.topics` be copied up to these ends. Best effort: every round
-/// raises the limits again.
-pub(super) async fn raise_copy_limits(context: &MirrorContext, ends: &Watermarks) {
-    let image = context.host.image();
-    let mut requested = Vec::new();
-    for ((topic, partition), end) in &ends.0 {
-        if let (Some(topic_id), Watermark::At(end)) = (image.topics.id_of(topic), end) {
-            let limit =
-                LocatePartition { partition: partition.0, offsets: Vec::new(), copy_limit: end.0 };
-            requested.push((topic_id, limit));
-        }
-    }
-    call_leaders(context, requested).await;
-}
-
-/// Queries the source's high watermarks for all partitions of these mirror topics.
-pub(super) async fn query_ends(
-    context: &MirrorContext,
-    scan: &MetadataScan,
-    topics: &[&TopicImage],
-) -> Watermarks {
-    let listing = scan.listing();
-    let mut watermarks = Watermarks::default();
-    let mut partitions = Vec::new();
-    for topic in topics {
-        let (count, watermark) = match listing.topics.get(&topic.name) {
-            Some(listed) => (listed.partitions, Watermark::Unknown),
-            None => (topic.partition_count(), Watermark::Unlisted),
-        };
-        for partition in (0..count).map(PartitionIndex) {
-            watermarks.0.insert((topic.name.clone(), partition), watermark);
-            partitions.push(SourcePartition::new(topic.name.clone(), topic.id, partition));
-        }
-    }
-    // The ends stay unknown if the leader does not respond, which holds the round back.
-    let ends =
-        source::log_ends_at_leaders(&context.client, scan, &partitions, source::SOURCE_TIMEOUT)
-            .await;
-    for partition in partitions {
-        if let Some(end) = ends.get(&partition.id()).filter(|end| **end >= Offset::ZERO) {
-            watermarks.0.insert((partition.topic, partition.partition), Watermark::At(*end));
-        }
-    }
-    watermarks
 }
 
 fn ids(topic: &Arc<TopicImage>) -> Vec<TopicIdPartition> {

@@ -25,7 +25,6 @@ use protocol::queries::{EARLIEST, LATEST};
 use tokio::time::{Instant, timeout_at};
 
 use self::min_isr::Shortfall;
-use crate::coordinators::standby::unfinished::check_everywhere;
 use crate::host::Host;
 use crate::mirrors::error::{Error, expect};
 use crate::mirrors::shared::MirrorShared;
@@ -113,18 +112,9 @@ impl SourceChecker<'_> {
         self.add_ends(&metadata, &topics, check.only_below_min_isr, status).await;
         if check.include_groups {
             status.groups = self.groups(&metadata, &topics).await?;
-            Box::pin(self.remove_forwarded_groups(status)).await;
+            Box::pin(standby::remove_forwarded_groups(self, status)).await;
         }
         Ok(())
-    }
-
-    /// Commits that this cluster has forwarded do not mean that a group is in use at the source.
-    async fn remove_forwarded_groups(&self, status: &mut SourceStatus) {
-        if self.host.image().is_forwarding(&self.shared.name) {
-            let forwarded = check_everywhere(self.host, &[]).await.forwarded_groups;
-            let is_forwarded = |group: &String| forwarded.binary_search(group).is_ok();
-            status.groups.retain(|group| group.has_members || !is_forwarded(&group.group_id));
-        }
     }
 
     /// The metadata of some topics and of the groups' coordinators, or of everything.

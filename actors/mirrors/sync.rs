@@ -9,23 +9,21 @@ pub(super) mod acls;
 mod epochs;
 mod partitions;
 pub(super) mod quotas;
+pub(super) mod standby;
 mod topic_ids;
 mod topics;
 
-use config::{MirrorConfig, StartPosition};
+use config::MirrorConfig;
 use mirror::SourceError;
-use mirror::patterns::TopicPatterns;
 use mirror::sync_step::SyncStep;
-use protocol::messages::MetadataRequest;
-use raft::ResourceKind;
 
 use super::context::MirrorContext;
-use super::error::{Error, join_errors};
+use super::error::Error;
 use super::offsets::copy::copy_offsets;
 use super::offsets::expiry;
 use super::offsets::group_settings::{self, Report};
 use super::source::scan::{MetadataScan, metadata_request};
-use super::source::{self, CallError, SOURCE_TIMEOUT, check_cluster};
+use super::source::{self, SOURCE_TIMEOUT, check_cluster};
 use super::standby::loss;
 use super::sync_status::{CopyPurpose, StepResult, UncopiedOffsets};
 use super::{locate, settings};
@@ -68,7 +66,7 @@ pub async fn run(context: MirrorContext) {
     }
     drop(copy_offsets(&context, &CopyPurpose::Periodic).await);
     record(SyncStep::Epochs, epochs::sync(&context, &scan).await.map(|()| None));
-    super::standby::forwarding::write_permissions::note(&context, &scan);
+    standby::note_denied_writes(&context, &scan);
     Box::pin(expiry::sync(&context, &config, &scan)).await;
 }
 
@@ -97,32 +95,6 @@ pub async fn before_stop(
     uncopied
 }
 
-/// Mirrors the new topics and partitions of a scan now, because a client is waiting for them.
-/// Any broker may do that: the controller refuses what another has done first.
-///
-/// # Errors
-/// Why some of them were not added.
-pub(super) async fn add_scanned(
-    context: &MirrorContext,
-    scan: &MetadataScan,
-) -> Result<(), Error> {
-    // With a new topic in the mirror, the loss of all others would look like their deletion.
-    loss::update(context, None).await?;
-    let image = context.host.image();
-    let config = image.mirror_config(context.mirror())?;
-    let patterns = TopicPatterns::new(&config.topics_include, &config.topics_exclude)?;
-    let listing = scan.listing();
-    let errors = topics::start(context, StartPosition::Earliest, &patterns, &listing).await?;
-    let has_grown = listing.topics.iter().any(|(name, listed)| {
-        image.topics.by_name(name).is_some_and(|topic| topic.partition_count() < listed.partitions)
-    });
-    if has_grown {
-        let copied = locate::copied_topics(context).await;
-        partitions::sync(context, scan, &copied.all).await?;
-    }
-    join_errors(errors)
-}
-
 /// Lists everything that the source has, and remembers its topics.
 async fn scan_source(context: &MirrorContext) -> Result<(MirrorConfig, MetadataScan), Error> {
     let (config, scan) = list_source(context).await?;
@@ -147,19 +119,11 @@ pub(super) async fn list_source(
 ) -> Result<(MirrorConfig, MetadataScan), Error> {
     let image = context.host.image();
     let config = image.mirror_config(context.mirror())?;
-    let settings = image.configs.settings(ResourceKind::Mirror, context.mirror());
-    let list = |include_topic_authorized_operations| {
-        let request =
-            MetadataRequest { include_topic_authorized_operations, ..metadata_request(None) };
-        source::read_metadata(&context.client, request, SOURCE_TIMEOUT)
-    };
-    let needs_permissions = config::standby::forwards_writes(settings);
-    let scan = match list(needs_permissions).await {
-        // Before Kafka 2.3, a request cannot ask for them.
-        Err(CallError::Source(SourceError::Other { .. })) if needs_permissions => {
-            list(false).await?
+    let scan = match standby::scan_with_permissions(context, &image).await? {
+        Some(scan) => scan,
+        None => {
+            source::read_metadata(&context.client, metadata_request(None), SOURCE_TIMEOUT).await?
         }
-        result => result?,
     };
     loss::update(context, Some(loss::Listing { image_before: &image, scan: &scan })).await?;
     check_cluster(&context.host, context.mirror(), scan.cluster_id.as_deref())?;

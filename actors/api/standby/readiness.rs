@@ -23,10 +23,10 @@ use crate::api::mirrors::admin_listener;
 use crate::api::mirrors::describe::describe;
 use crate::api::mirrors::source_check::TIMEOUT_MAX;
 use crate::mirrors::context::MirrorContext;
+use crate::mirrors::history;
 use crate::mirrors::source;
 use crate::mirrors::standby::check::comparison::{self, security};
 use crate::mirrors::standby::check::settings_cache::Freshness;
-use crate::mirrors::standby::check::watch;
 use crate::request::access::Access;
 use crate::request::broker::Broker;
 use crate::request::context::RequestContext;
@@ -100,7 +100,7 @@ async fn compare(
         let mirror = mirror.to_owned();
         let comparison = serde_json::to_vec(&fresh).expect("all keys are strings").into();
         let status = RecordMirrorStatusRequest { mirror, comparison, ..Default::default() };
-        watch::record(host, status).await;
+        history::record_status(host, status).await;
     }
     Ok(fresh)
 }

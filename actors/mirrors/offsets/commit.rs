@@ -1,8 +1,7 @@
 //! Commits the offsets of the source's groups here. An offset is clamped to the part of the log
 //! that has been copied, and gets the epoch of the record before it. A clamped offset loses its
 //! metadata. A commit is rewound only when `offsets/changes.rs` allows that, and a group with
-//! members here is left alone. Neither applies to offsets that the source owns, because their
-//! commits are forwarded.
+//! members here is left alone. A standby has exceptions to both, in `standby/`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,14 +14,12 @@ use protocol::messages::offset_commit_request::{
 };
 use raft::MetadataImage;
 
-use super::expiry;
 use super::groups::{GroupOffsets, SourceOffset};
-use super::metadata;
 use super::standby::rounds::Release;
 use super::stored::{Committed, GroupQuery, LocalOffsets, StoredOffsets, load_stored, send_all};
+use super::{expiry, metadata, standby};
 use crate::mirrors::context::MirrorContext;
-use crate::mirrors::locate::{START, locate_offsets};
-use crate::mirrors::standby::loss;
+use crate::mirrors::locate::locate_offsets;
 
 /// Commits what has changed. The groups in `shares` are share groups. With a `release`, groups
 /// move forward only as far as that allows.
@@ -39,17 +36,13 @@ pub(super) async fn commit(
     }
     let names: Vec<_> =
         groups.keys().map(|name| GroupQuery { name, is_share: shares.contains(name) }).collect();
-    let mut stored = load_stored(context, &names, &mut committed.errors).await;
-    // Once forwarding is off, copies have no versions, and would all look older than any commit.
-    if !context.host.image().is_forwarding(context.mirror()) {
-        stored.versions.clear();
-    }
+    let stored = load_stored(context, &names, &mut committed.errors).await;
     let known = &stored.offsets;
-    let groups = &without_overtaken(groups.clone(), &stored.versions);
+    let groups = &standby::versions::without_overtaken(context, groups.clone(), &stored);
     Box::pin(expiry::reset_returned(context, groups, &stored.origins)).await;
     let mut due = due_offsets(context, groups, shares, &stored);
     if let Some(release) = release {
-        committed.at_log_start = hold_back(&mut due, &stored, release);
+        committed.at_log_start = standby::rounds::hold_back(&mut due, &stored, release);
     }
     committed.errors.extend(metadata::remove_oversized(context, &mut due));
     let mut wanted: BTreeMap<TopicIdPartition, Vec<i64>> = BTreeMap::new();
@@ -61,7 +54,7 @@ pub(super) async fn commit(
     let mut ready = due.clone();
     remove_moved_metadata(&mut ready, &located.offsets);
     Box::pin(metadata::set_ends(context, &mut ready, release, &mut committed)).await;
-    Box::pin(guard_rewinds(context, &mut ready, known)).await;
+    Box::pin(standby::rewinds::guard(context, &mut ready, known)).await;
     let image = context.host.image();
     for offsets in ready.values_mut() {
         // An offset that was read before a stop or a swap would undo what has happened since.
@@ -85,21 +78,6 @@ pub(super) async fn commit(
     committed
 }
 
-/// Leaves out the offsets that were committed through this cluster after they were read. Their
-/// coordinators would drop them too, but here they would look like resets at the source.
-fn without_overtaken(
-    mut groups: GroupOffsets,
-    versions: &BTreeMap<String, BTreeMap<TopicIdPartition, i64>>,
-) -> GroupOffsets {
-    for (group, offsets) in &mut groups {
-        let changed = |id: &TopicIdPartition| versions.get(group)?.get(id).copied();
-        offsets.retain(|id, found| {
-            found.local_version < 0 || changed(id) <= Some(found.local_version)
-        });
-    }
-    groups
-}
-
 /// Removes the metadata of the commits that lie outside the copied range.
 fn remove_moved_metadata(
     groups: &mut GroupOffsets,
@@ -111,21 +89,6 @@ fn remove_moved_metadata(
             Some(_) | None => CommitMove::OtherRecord,
         };
         found.metadata = moved.kept_metadata(&found.metadata).to_owned();
-    }
-}
-
-/// Removes the offsets that would move a group back, if the source may have lost data.
-async fn guard_rewinds(context: &MirrorContext, ready: &mut GroupOffsets, known: &LocalOffsets) {
-    let rewinds = |group: &String, id: &TopicIdPartition, found: &SourceOffset| {
-        known[group].get(id).is_some_and(|at_destination| found.offset < *at_destination)
-    };
-    let has_rewinds = ready
-        .iter()
-        .any(|(group, offsets)| offsets.iter().any(|(id, found)| rewinds(group, id, found)));
-    if has_rewinds && loss::rule_out(context).await.is_err() {
-        for (group, offsets) in ready {
-            offsets.retain(|id, found| !rewinds(group, id, found));
-        }
     }
 }
 
@@ -175,30 +138,18 @@ fn due_offsets(
 ) -> GroupOffsets {
     let StoredOffsets { offsets: known, origins, .. } = stored;
     let image = context.host.image();
-    // Once results of the outage are truncated, groups must go back to produce them again.
-    let has_all_results = !image.has_truncated_swap(context.mirror());
+    let rules = standby::rewinds::Rules::new(&image, context.mirror(), origins, shares);
     let changes = context.shared.syncs.offset_changes.lock();
     let due = groups.iter().filter_map(|(group, offsets)| {
         let known = known.get(group)?;
         let mut offsets = offsets.clone();
         offsets.retain(|id, found| match known.get(id) {
             Some(at_destination) if found.offset < *at_destination => {
-                let origin = origins.get(group, *id).unwrap_or_default();
-                let is_forwarded = image.forwards_writes(id.topic_id);
-                let follows_source = is_forwarded
-                    && !shares.contains(group)
-                    && !origin.may_be_raised
-                    && found.offset >= origin.transaction_offset;
-                let may_rewind = match is_forwarded && origin.has_local_progress {
-                    true => changes.has_changed(*id, group, found),
-                    false => follows_source || changes.may_rewind(*id, group, found),
-                };
-                let floor = origins.swapped_offset(&image, group, *id);
-                if floor.is_some_and(|floor| found.offset < floor && floor <= *at_destination) {
-                    // The source's offset may have been noted long before that truncation.
-                    return !has_all_results;
-                }
-                may_rewind || changes.is_deferred(*id, group, *at_destination)
+                let decided = rules.may_rewind(&changes, group, *id, found, *at_destination);
+                decided.unwrap_or_else(|| {
+                    changes.may_rewind(*id, group, found)
+                        || changes.is_deferred(*id, group, *at_destination)
+                })
             }
             Some(at_destination) if found.offset == *at_destination => {
                 // A group that has moved here may have finished more records than at the source.
@@ -211,38 +162,6 @@ fn due_offsets(
         Some((group.clone(), offsets))
     });
     due.collect()
-}
-
-/// Limits the offsets that move a group forward to those of the released round. A group without
-/// any offset gets the log start, since `auto.offset.reset=latest` would skip all records. Returns
-/// the groups that have nothing better than that.
-fn hold_back(
-    due: &mut GroupOffsets,
-    stored: &StoredOffsets,
-    release: &Release,
-) -> BTreeMap<TopicId, BTreeSet<String>> {
-    let mut at_log_start: BTreeMap<TopicId, BTreeSet<String>> = BTreeMap::new();
-    for (group, offsets) in due {
-        offsets.retain(|id, found| {
-            let at_destination = stored.offsets[group].get(id).copied();
-            if at_destination.is_some_and(|at_destination| found.offset < at_destination) {
-                return true;
-            }
-            if let Some(released) = release.offset(group, *id) {
-                found.clone_from(released);
-                return at_destination <= Some(found.offset) && !stored.has(group, *id, found);
-            }
-            let start = release.log_starts.get(id).map_or(START, |start| start.0);
-            if at_destination.is_none_or(|at_destination| at_destination <= start)
-                && start < found.offset
-            {
-                at_log_start.entry(id.topic_id).or_default().insert(group.clone());
-            }
-            (found.offset, found.metadata) = (START, String::new());
-            at_destination.is_none()
-        });
-    }
-    at_log_start
 }
 
 fn commit_request(

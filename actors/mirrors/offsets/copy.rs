@@ -12,11 +12,10 @@ use protocol::ids::{TimestampMs, TopicId, TopicIdPartition};
 use raft::{MetadataImage, MirrorEventKind};
 
 use super::commit::commit;
-use super::group_settings;
 use super::groups::{self, SourceGroups};
-use super::standby::rounds::{self, Release};
-use super::standby::versions::LocalVersions;
+use super::standby::rounds::Release;
 use super::stored::{self, Committed};
+use super::{group_settings, standby};
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::error::{Error, join_errors};
 use crate::mirrors::history;
@@ -82,23 +81,23 @@ async fn copy(
 ) -> Result<Copied, Error> {
     let config = image.mirror_config(context.mirror())?;
     let (mut partitions, first_copies) = begin(context, image);
-    let versions = Box::pin(LocalVersions::query(context, image)).await;
+    let versions = Box::pin(standby::versions::LocalVersions::query(context, image)).await;
     let mut source = read(context, image, &config).await?;
     if let Some(versions) = versions {
         versions.attach(image, &mut source.offsets);
     }
     Box::pin(group_settings::note_readers(context, &source)).await;
-    let release = if config.offsets_wait_for_records {
-        Some(Box::pin(rounds::advance(context, image, &config, &source, began_at, purpose)).await?)
-    } else {
-        *context.shared.syncs.standby.pending_round.lock() = None;
-        *context.shared.syncs.standby.released_round.lock() = None;
-        None
-    };
+    let release =
+        standby::rounds::release(context, image, &config, &source, began_at, purpose).await?;
     let as_of = release.as_ref().map_or(Some(began_at), Release::offsets_read_at);
     let committed =
         commit(context, image, &source.offsets, &source.shares, release.as_ref()).await;
-    note_groups_at_log_start(context, image, &committed, source.errors.is_empty());
+    standby::rounds::note_groups_at_log_start(
+        context,
+        image,
+        &committed,
+        source.errors.is_empty(),
+    );
     if source.errors.is_empty() {
         note_vanished(context, &source, &partitions).await;
         Box::pin(super::behind_start::note(context, image, &source.offsets)).await;
@@ -170,26 +169,6 @@ async fn read(
     let floors = Some(&context.shared.syncs.share_floors);
     let groups = groups::read(&context.client, image, config, &topics, floors).await;
     Ok(groups.unwrap_or_else(|error| SourceGroups { errors: vec![error], ..Default::default() }))
-}
-
-/// Groups that could not be read this time stay on the list, so that a disaster does not clear it.
-fn note_groups_at_log_start(
-    context: &MirrorContext,
-    image: &MetadataImage,
-    committed: &Committed,
-    has_all_groups: bool,
-) {
-    for id in image.followed_topics(context.mirror()).map(|topic| topic.id) {
-        context.shared.syncs.edit_topic(id, |topic| {
-            if has_all_groups && committed.errors.is_empty() {
-                topic.standby.groups_at_log_start.clear();
-            }
-            topic
-                .standby
-                .groups_at_log_start
-                .extend(committed.at_log_start.get(&id).into_iter().flatten().cloned());
-        });
-    }
 }
 
 /// Records the groups that have copied offsets here, but none at the source any more. They are

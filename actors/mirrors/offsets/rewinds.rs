@@ -9,11 +9,11 @@ use protocol::error_code::ErrorCode;
 use protocol::ids::{NodeId, TopicId, TopicIdPartition};
 use protocol::messages::list_groups_response::ListedGroup;
 use protocol::messages::{ListGroupsRequest, ListGroupsResponse};
-use raft::{MetadataImage, ResourceKind};
+use raft::MetadataImage;
 
-use super::groups;
 use super::groups::GroupOffsets;
 use super::stored::{self, GroupQuery, StoredOffsets};
+use super::{groups, standby};
 use crate::host::leader_client;
 use crate::mirrors::context::{CALL_TIMEOUT, MirrorContext};
 use crate::mirrors::error::{Error, expect};
@@ -47,23 +47,17 @@ pub(crate) async fn predict(
         return Ok(Rewinds::new());
     }
     let source = source_offsets(context, &image, start).await?;
-    let forwards_writes = config::standby::forwards_writes(
-        image.configs.settings(ResourceKind::Mirror, context.mirror()),
-    );
     let mut rewinds = Rewinds::new();
     for (group, offsets) in &offsets {
         for (&id, &current) in offsets {
             let Some(topic) = image.topics.by_id(id.topic_id) else { continue };
-            let is_active = topic.is_active_in(context.mirror());
+            let keeps_progress = topic.is_active_in(context.mirror())
+                || standby::rewinds::keeps_progress(&image, context.mirror(), &origins, group, id);
             let truncated = start.truncations.get(&id).map_or(current, |end| current.min(*end));
             let predicted = match source.get(group).and_then(|offsets| offsets.get(&id)) {
                 None => truncated,
                 // The sync keeps any progress that the group made locally during mirroring.
-                Some(at_source)
-                    if is_active || (forwards_writes && origins.has_local_progress(group, id)) =>
-                {
-                    truncated.max(at_source.offset)
-                }
+                Some(at_source) if keeps_progress => truncated.max(at_source.offset),
                 // Otherwise the first sync overwrites the local offset.
                 Some(at_source) => at_source.offset,
             };

@@ -1,9 +1,10 @@
 //! A snapshot of a mirror's source (cluster id, topics, leaders, last mirror epochs) and what it
 //! means for each partition. It sends no requests.
 
+mod standby;
+
 use std::collections::{BTreeMap, BTreeSet};
 
-use mirror::standby::loss::Presence;
 use mirror::truncation::Stop;
 use mirror::{MirroringState, SourceError, SourceFacts};
 use protocol::error_code::{ErrorCode, MirrorErrorCode};
@@ -199,11 +200,6 @@ impl MetadataScan {
         self.topics.contains_key(topic)
     }
 
-    /// Whether the source has described the topic.
-    pub fn has_found(&self, topic: &TopicName) -> bool {
-        matches!(self.topics.get(topic), Some(SourceTopic::Found { .. }))
-    }
-
     /// Checks that no needed topic has a temporary error. Such a topic is left out of every
     /// result, so call this before drawing a conclusion from the absence of a topic.
     ///
@@ -223,15 +219,6 @@ impl MetadataScan {
         Ok(())
     }
 
-    /// A bit for each operation that the mirror's user may perform on a topic that was described
-    /// without an error. Negative if they were not requested, or the source is too old to say.
-    pub fn authorized_operations(&self, topic: &TopicName) -> Option<i32> {
-        match self.topics.get(topic)? {
-            SourceTopic::Found { operations, .. } => Some(*operations),
-            SourceTopic::Missing { .. } | SourceTopic::Refused(_) => None,
-        }
-    }
-
     /// The topics in the scan.
     pub fn topic_names(&self) -> impl Iterator<Item = &TopicName> {
         self.topics.keys()
@@ -244,23 +231,6 @@ impl MetadataScan {
                 Some(Missing { is_confirmed: self.has_any && *brokers > 1 })
             }
             SourceTopic::Found { .. } | SourceTopic::Refused(_) => None,
-        }
-    }
-
-    /// Whether a source with this many brokers has the topic. Two brokers must agree that it is
-    /// missing, unless there is only one.
-    pub fn presence(&self, topic: &TopicName, id: TopicId, broker_count: usize) -> Presence {
-        match self.topics.get(topic) {
-            Some(SourceTopic::Found { topic_id, .. }) if topic_id.is_zero() || *topic_id == id => {
-                Presence::Listed
-            }
-            Some(SourceTopic::Found { .. }) => Presence::Replaced,
-            Some(SourceTopic::Missing { brokers }) if *brokers >= broker_count.clamp(1, 2) => {
-                Presence::Missing
-            }
-            Some(SourceTopic::Missing { .. } | SourceTopic::Refused(_)) | None => {
-                Presence::Unknown
-            }
         }
     }
 

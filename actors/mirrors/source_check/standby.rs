@@ -1,5 +1,5 @@
-//! Finds out whether mirrored groups have members at the source, for an automatic failover. Unlike
-//! a drain's check, it still queries the remaining brokers while others are down.
+//! Finds out for a standby which groups are in use at the source. Unlike a drain's check, that of
+//! an automatic failover still queries the remaining brokers while others are down.
 
 use std::collections::BTreeSet;
 
@@ -7,11 +7,13 @@ use futures_util::future::join_all;
 use mirror::patterns::TopicPatterns;
 use mirror::problem::Problem;
 use mirror::standby::automatic_failover::Members;
+use protocol::messages::check_mirror_source_response::SourceStatus;
 use raft::acl::Operation;
 use tokio::time::timeout_at;
 
 use super::groups::PROTOCOL_TYPES;
 use super::{SourceChecker, Topics};
+use crate::coordinators::standby::unfinished::check_everywhere;
 use crate::mirrors::error::Error;
 use crate::mirrors::offsets::groups::{are_groups_hidden, fetch};
 use crate::mirrors::source::allowance::Allowance;
@@ -116,6 +118,18 @@ impl SourceChecker<'_> {
         } else {
             Members::Absent
         })
+    }
+}
+
+/// Commits that this cluster has forwarded do not mean that a group is in use at the source.
+pub(super) async fn remove_forwarded_groups(
+    checker: &SourceChecker<'_>,
+    status: &mut SourceStatus,
+) {
+    if checker.host.image().is_forwarding(&checker.shared.name) {
+        let forwarded = check_everywhere(checker.host, &[]).await.forwarded_groups;
+        let is_forwarded = |group: &String| forwarded.binary_search(group).is_ok();
+        status.groups.retain(|group| group.has_members || !is_forwarded(&group.group_id));
     }
 }
 

@@ -2,6 +2,7 @@
 //! `src/broker/mirror/standby/verdict.rs` does.
 
 pub(in crate::mirrors) mod availability;
+mod certificates;
 pub(crate) mod comparison;
 pub(crate) mod coordinators;
 pub(crate) mod settings_cache;

@@ -17,10 +17,11 @@ use protocol::messages::RecordMirrorStatusRequest;
 use protocol::messages::record_mirror_status_request::LossChange;
 use raft::{MetadataImage, TopicImage};
 
-use super::check::watch;
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::error::Error;
-use crate::mirrors::locate::{self, Located, query_ends};
+use crate::mirrors::history;
+use crate::mirrors::locate::standby::query_ends;
+use crate::mirrors::locate::{self, Located};
 use crate::mirrors::source::scan::MetadataScan;
 use crate::mirrors::source::{self, SOURCE_TIMEOUT, check_cluster};
 
@@ -123,7 +124,7 @@ async fn record(context: &MirrorContext, losses: Vec<LossChange>) -> bool {
     let mirror = context.mirror().to_owned();
     tracing::info!(mirror, topics = losses.len(), "what the source has lost has changed");
     let status = RecordMirrorStatusRequest { mirror, losses, ..Default::default() };
-    watch::record(&context.host, status.clone()).await;
+    history::record_status(&context.host, status.clone()).await;
     let is_recorded_or_outdated = |image: &MetadataImage| {
         image.decide_record_mirror_status(&status).is_ok_and(|it| it.records.is_empty())
     };
@@ -154,7 +155,7 @@ impl LossCheck {
         let cluster = check_cluster(&context.host, context.mirror(), scan.cluster_id.as_deref());
         let is_other_cluster = matches!(cluster, Err(SourceError::ClusterChanged { .. }));
         let scan = scan.with_local_ids(image);
-        let logs = locate::log_bounds(context).await;
+        let logs = locate::standby::log_bounds(context).await;
         let brokers = context.client.view().brokers.len();
         let checks = topics.into_iter().map(|topic| {
             let recorded = image.mirrors.loss(topic.id);

@@ -7,8 +7,8 @@ use protocol::messages::RecordMirrorStatusRequest;
 use protocol::messages::record_mirror_status_request::SourceTopicId;
 
 use crate::mirrors::context::MirrorContext;
+use crate::mirrors::history;
 use crate::mirrors::source::scan::MetadataScan;
-use crate::mirrors::standby::check::watch;
 
 /// The maximum number of ids in one request. The next sync records the rest.
 const IDS_MAX: usize = 5_000;
@@ -36,5 +36,5 @@ pub(super) async fn record_first(
     let mirror = context.mirror().to_owned();
     tracing::info!(mirror, topics = source_topic_ids.len(), "the source now has topic ids");
     let status = RecordMirrorStatusRequest { mirror, source_topic_ids, ..Default::default() };
-    watch::record(&context.host, status).await;
+    history::record_status(&context.host, status).await;
 }

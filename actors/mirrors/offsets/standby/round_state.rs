@@ -13,20 +13,20 @@ use crate::mirrors::offsets::groups::GroupOffsets;
 #[derive(Debug, Clone)]
 pub(in crate::mirrors) struct Round {
     /// The wall time before the offsets were read.
-    pub(in crate::mirrors::offsets) began_at: TimestampMs,
-    pub(in crate::mirrors::offsets) offsets: GroupOffsets,
+    pub began_at: TimestampMs,
+    pub offsets: GroupOffsets,
     /// Whether all groups could be read.
-    pub(in crate::mirrors::offsets) is_complete: bool,
+    pub is_complete: bool,
     /// The ends of the partitions of `mirror.offset.topics`.
-    pub(in crate::mirrors::offsets) offset_topic_ends: Watermarks,
-    pub(in crate::mirrors::offsets) watermarks: Watermarks,
+    pub offset_topic_ends: Watermarks,
+    pub watermarks: Watermarks,
     /// The number of the last truncation of each partition here, before the offsets were read.
-    pub(in crate::mirrors::offsets) truncations: BTreeMap<TopicIdPartition, i32>,
-    pub(in crate::mirrors::offsets) repeatable_until: Instant,
+    pub truncations: BTreeMap<TopicIdPartition, i32>,
+    pub repeatable_until: Instant,
     /// Whether its watermarks are those of an earlier round with the same offsets.
-    pub(in crate::mirrors::offsets) is_repeat: bool,
+    pub is_repeat: bool,
     /// How long it took to read the watermarks.
-    pub(in crate::mirrors::offsets) query_time: Duration,
+    pub query_time: Duration,
 }
 
 impl Round {
@@ -39,7 +39,7 @@ impl Round {
 
     /// Lowers each offset that is above its `newer` value. A group that was reset at the source
     /// must not get its old offset here.
-    pub(in crate::mirrors::offsets) fn lower_to(&mut self, newer: &GroupOffsets) {
+    pub fn lower_to(&mut self, newer: &GroupOffsets) {
         for (group, offsets) in &mut self.offsets {
             for (id, pending) in offsets {
                 let latest = newer.get(group).and_then(|offsets| offsets.get(id));

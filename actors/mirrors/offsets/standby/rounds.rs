@@ -20,15 +20,17 @@ use mirror::patterns::{PatternSet, TopicPatterns};
 use mirror::problem::Problem;
 use mirror::standby::loss::TopicLoss;
 use mirror::standby::watermarks::{CopyProgress, PartitionName, Watermark, Watermarks};
-use protocol::ids::{Offset, PartitionIndex, TimestampMs, TopicIdPartition, TopicName};
+use protocol::ids::{Offset, PartitionIndex, TimestampMs, TopicId, TopicIdPartition, TopicName};
 use raft::{Listing, MetadataImage, TopicImage};
 use tokio::time::{Instant, sleep};
 
 use super::round_state::Round;
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::error::Error;
-use crate::mirrors::locate::{self, Located, query_ends};
-use crate::mirrors::offsets::groups::{SourceGroups, SourceOffset};
+use crate::mirrors::locate::standby::query_ends;
+use crate::mirrors::locate::{self, Located};
+use crate::mirrors::offsets::groups::{GroupOffsets, SourceGroups, SourceOffset};
+use crate::mirrors::offsets::stored::{Committed, StoredOffsets};
 use crate::mirrors::source::scan::{MetadataScan, TopicListing};
 use crate::mirrors::source::{self, SOURCE_TIMEOUT};
 use crate::mirrors::sync_status::CopyPurpose;
@@ -45,38 +47,104 @@ const REPEAT_PER_PARTITION: Duration = Duration::from_millis(50);
 const REPEAT_MAX: Duration = Duration::from_secs(300);
 
 /// What one copy of offsets may commit.
-pub(in crate::mirrors::offsets) struct Release {
+pub struct Release {
     /// The newest round whose records have all been copied.
     round: Option<Round>,
     /// What keeps the newest round from being released.
-    pub(in crate::mirrors::offsets) holdup: Option<Problem>,
+    pub holdup: Option<Problem>,
     /// When the pending round began, if there is one.
-    pub(in crate::mirrors::offsets) pending_since: Option<TimestampMs>,
+    pub pending_since: Option<TimestampMs>,
     /// The log start offset of each of the mirror's partitions on this cluster.
-    pub(in crate::mirrors::offsets) log_starts: BTreeMap<TopicIdPartition, Offset>,
+    pub log_starts: BTreeMap<TopicIdPartition, Offset>,
 }
 
 impl Release {
     /// The released offset of a group in a partition.
-    pub(in crate::mirrors::offsets) fn offset(
-        &self,
-        group: &str,
-        id: TopicIdPartition,
-    ) -> Option<&SourceOffset> {
+    pub fn offset(&self, group: &str, id: TopicIdPartition) -> Option<&SourceOffset> {
         self.round.as_ref()?.offsets.get(group)?.get(&id)
     }
 
     /// When the released offsets were read; `None` if some groups could not be read.
-    pub(in crate::mirrors::offsets) fn offsets_read_at(&self) -> Option<TimestampMs> {
+    pub fn offsets_read_at(&self) -> Option<TimestampMs> {
         self.round.as_ref().filter(|round| round.is_complete).map(|round| round.began_at)
     }
 }
 
-/// Reads a new round for offsets that were just read, and releases what has been copied.
+/// What a copy may commit of the offsets that were just read. Returns `None` if the mirror does
+/// not hold offsets back.
 ///
 /// # Errors
 /// The source does not list its topics, or cannot describe one that may hold output.
-pub(in crate::mirrors::offsets) async fn advance(
+pub async fn release(
+    context: &MirrorContext,
+    image_before_read: &MetadataImage,
+    config: &MirrorConfig,
+    groups: &SourceGroups,
+    began_at: TimestampMs,
+    purpose: &CopyPurpose,
+) -> Result<Option<Release>, Error> {
+    if !config.offsets_wait_for_records {
+        context.shared.syncs.standby.forget_rounds();
+        return Ok(None);
+    }
+    let release = advance(context, image_before_read, config, groups, began_at, purpose);
+    Box::pin(release).await.map(Some)
+}
+
+/// Limits the offsets that move a group forward to those of the released round. A group without
+/// any offset gets the log start, since `auto.offset.reset=latest` would skip all records. Returns
+/// the groups that have nothing better than that.
+pub fn hold_back(
+    due: &mut GroupOffsets,
+    stored: &StoredOffsets,
+    release: &Release,
+) -> BTreeMap<TopicId, BTreeSet<String>> {
+    let mut at_log_start: BTreeMap<TopicId, BTreeSet<String>> = BTreeMap::new();
+    for (group, offsets) in due {
+        offsets.retain(|id, found| {
+            let at_destination = stored.offsets[group].get(id).copied();
+            if at_destination.is_some_and(|at_destination| found.offset < at_destination) {
+                return true;
+            }
+            if let Some(released) = release.offset(group, *id) {
+                found.clone_from(released);
+                return at_destination <= Some(found.offset) && !stored.has(group, *id, found);
+            }
+            let start = release.log_starts.get(id).map_or(locate::START, |start| start.0);
+            if at_destination.is_none_or(|at_destination| at_destination <= start)
+                && start < found.offset
+            {
+                at_log_start.entry(id.topic_id).or_default().insert(group.clone());
+            }
+            (found.offset, found.metadata) = (locate::START, String::new());
+            at_destination.is_none()
+        });
+    }
+    at_log_start
+}
+
+/// Groups that could not be read this time stay on the list, so that a disaster does not clear it.
+pub fn note_groups_at_log_start(
+    context: &MirrorContext,
+    image: &MetadataImage,
+    committed: &Committed,
+    has_all_groups: bool,
+) {
+    for id in image.followed_topics(context.mirror()).map(|topic| topic.id) {
+        context.shared.syncs.edit_topic(id, |topic| {
+            if has_all_groups && committed.errors.is_empty() {
+                topic.standby.groups_at_log_start.clear();
+            }
+            topic
+                .standby
+                .groups_at_log_start
+                .extend(committed.at_log_start.get(&id).into_iter().flatten().cloned());
+        });
+    }
+}
+
+/// Reads a new round for offsets that were just read, and releases what has been copied.
+async fn advance(
     context: &MirrorContext,
     image_before_read: &MetadataImage,
     config: &MirrorConfig,
@@ -119,7 +187,7 @@ pub(in crate::mirrors::offsets) async fn advance(
         (released.or(older), pending.as_ref().map(|round| round.began_at))
     };
     if let Some(round) = round.as_ref().filter(|round| !round.offset_topic_ends.0.is_empty()) {
-        locate::raise_copy_limits(context, &round.offset_topic_ends).await;
+        locate::standby::raise_copy_limits(context, &round.offset_topic_ends).await;
         if holdup.is_none() && !matches!(purpose, CopyPurpose::Periodic) {
             holdup = await_copies(context, &round.offset_topic_ends, purpose).await.holdup;
         }
@@ -143,7 +211,7 @@ async fn await_copies(
 ) -> CopyStatus {
     let deadline = Instant::now() + RELEASE_WAIT_MAX;
     loop {
-        let copies = locate::log_bounds(context).await;
+        let copies = locate::standby::log_bounds(context).await;
         let image = context.host.image();
         let holdup = watermarks.holdup(
             |topic| purpose.covers(topic),
@@ -290,7 +358,7 @@ fn absent_partitions(
 }
 
 impl Located {
-    /// How far a partition of the source is copied. `self` must come from `locate::log_bounds`.
+    /// How far a partition of the source is copied. `self` must come from `log_bounds`.
     fn progress(
         &self,
         image: &MetadataImage,
@@ -305,7 +373,7 @@ impl Located {
             return CopyProgress::Absent;
         }
         let id = TopicIdPartition { topic_id: topic.id, partition: *partition };
-        match (self.copies.get(&id), self.offsets.get(&(id, locate::END))) {
+        match (self.copies.get(&id), self.offsets.get(&(id, locate::standby::END))) {
             (Some(copy), Some(end)) if copy.is_mirroring => CopyProgress::Mirroring {
                 last_stable: copy.last_stable,
                 high_watermark: Offset(end.offset),

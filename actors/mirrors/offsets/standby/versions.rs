@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use mirror::problem::{List, Problem};
-use protocol::ids::NodeId;
+use protocol::ids::{NodeId, TopicIdPartition};
 use protocol::messages::{ListGroupsRequest, ListGroupsResponse};
 use raft::MetadataImage;
 use tokio::time::{Instant, sleep};
@@ -17,7 +17,7 @@ use crate::host::standby::offset_owners::STALLED_STATE;
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::error::expect;
 use crate::mirrors::offsets::groups::GroupOffsets;
-use crate::mirrors::offsets::stored::coordinator;
+use crate::mirrors::offsets::stored::{StoredOffsets, coordinator};
 
 /// How long a node may take to respond and to load its coordinators, and how often it is polled.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -27,14 +27,11 @@ const LOADING_PAUSE: Duration = Duration::from_millis(100);
 const UNKNOWN: i64 = -1;
 
 /// The version of each node that has responded.
-pub(in crate::mirrors::offsets) struct LocalVersions(BTreeMap<NodeId, i64>);
+pub struct LocalVersions(BTreeMap<NodeId, i64>);
 
 impl LocalVersions {
     /// `None` if no commit can have been forwarded yet.
-    pub(in crate::mirrors::offsets) async fn query(
-        context: &MirrorContext,
-        image: &MetadataImage,
-    ) -> Option<Self> {
+    pub async fn query(context: &MirrorContext, image: &MetadataImage) -> Option<Self> {
         let topic = image.topics.by_name(raft::CONSUMER_OFFSETS);
         let topic = topic.filter(|_| image.is_forwarding(context.mirror()))?;
         let nodes = BTreeSet::from_iter(topic.partitions.values().filter_map(|it| it.leader));
@@ -46,16 +43,32 @@ impl LocalVersions {
     }
 
     /// Gives offsets that were read after the query the versions of their coordinators.
-    pub(in crate::mirrors::offsets) fn attach(
-        &self,
-        image: &MetadataImage,
-        groups: &mut GroupOffsets,
-    ) {
+    pub fn attach(&self, image: &MetadataImage, groups: &mut GroupOffsets) {
         for (group, offsets) in groups {
             let version = coordinator(image, group).and_then(|node| self.0.get(&node).copied());
             offsets.values_mut().for_each(|it| it.local_version = version.unwrap_or(UNKNOWN));
         }
     }
+}
+
+/// Leaves out the offsets that were committed through this cluster after they were read. Their
+/// coordinators would drop them too, but here they would look like resets at the source.
+pub fn without_overtaken(
+    context: &MirrorContext,
+    mut groups: GroupOffsets,
+    stored: &StoredOffsets,
+) -> GroupOffsets {
+    // Once forwarding is off, copies have no versions, and would all look older than any commit.
+    if !context.host.image().is_forwarding(context.mirror()) {
+        return groups;
+    }
+    for (group, offsets) in &mut groups {
+        let changed = |id: &TopicIdPartition| stored.versions.get(group)?.get(id).copied();
+        offsets.retain(|id, found| {
+            found.local_version < 0 || changed(id) <= Some(found.local_version)
+        });
+    }
+    groups
 }
 
 /// A coordinator accepts no version from before its load, so this waits a little for all of them.

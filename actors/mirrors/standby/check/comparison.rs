@@ -23,9 +23,9 @@ use protocol::ids::TopicName;
 use raft::{ExplicitSettings, Listing, MetadataImage, ResourceKind};
 use tokio::time::{Instant, timeout_at};
 
+use super::certificates;
 use super::settings_cache::Freshness;
 use super::watch::check_interval;
-use crate::mirrors::certificates;
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::error::{Error, join_errors};
 use crate::mirrors::offsets::group_settings::{self, SourceGroupSettings};

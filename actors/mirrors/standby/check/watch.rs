@@ -23,7 +23,8 @@ use protocol::messages::{
 };
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::host::{Host, controller_client, leader_client};
+use crate::host::{Host, leader_client};
+use crate::mirrors::history;
 use crate::mirrors::shared::MirrorShared;
 
 /// The pause between observations right after a change. It doubles up to the sync interval.
@@ -37,9 +38,6 @@ const SOURCE_TIMEOUT_MS: i32 = 10_000;
 
 /// Timeout for a description, including a check.
 const TIMEOUT: Duration = Duration::from_secs(30);
-
-/// Timeout for finding and calling the controller.
-const RECORD_TIMEOUT: Duration = Duration::from_secs(2);
 
 struct Watcher {
     host: Arc<Host>,
@@ -99,14 +97,6 @@ pub fn check_interval(host: &Host) -> Duration {
     host.config.mirror.metadata_refresh_interval.max(CHECK_INTERVAL_MIN)
 }
 
-/// Sends a mirror's status to the controller. A failure is only logged, because the next
-/// observation or check sends the status again.
-pub async fn record(host: &Arc<Host>, status: RecordMirrorStatusRequest) {
-    if let Err(error) = controller_client::call(host, status.into(), RECORD_TIMEOUT).await {
-        tracing::debug!(%error, "could not record the status of a mirror");
-    }
-}
-
 impl Watcher {
     /// Whether a backfill is running. The source is then expected to grow, and the backfill
     /// itself detects other writers.
@@ -160,7 +150,7 @@ impl Watcher {
                 source_written_ms: after.source_written_ms.unwrap_or(-1),
                 ..RecordMirrorStatusRequest::default()
             };
-            record(&self.host, status).await;
+            history::record_status(&self.host, status).await;
         }
         Some(protection)
     }

@@ -108,7 +108,7 @@ impl SourceAdmin {
     pub(crate) async fn mirror_now(&self, topics: &[TopicName]) -> Result<(), Error> {
         let mut scan = self.scan(metadata_request(Some(topics))).await?;
         scan.restrict_to(topics);
-        Box::pin(sync::add_scanned(&self.context, &scan)).await
+        Box::pin(sync::standby::add_scanned(&self.context, &scan)).await
     }
 
     /// Deletes the records below each offset. The result leaves out partitions that have no

@@ -1,8 +1,6 @@
 //! Checks whether the source would accept forwarded writes, so that the operator learns of a
 //! missing permission before a producer fails.
 
-use std::collections::BTreeSet;
-
 use mirror::problem::Problem;
 use protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use raft::acl::Operation;
@@ -47,7 +45,7 @@ pub(in crate::mirrors) async fn is_allowed_on_cluster(
     Ok(includes(response.cluster_authorized_operations, operation))
 }
 
-/// Takes the permissions from a scan that [`crate::mirrors::sync::list_source`] has made.
+/// Takes the permissions from a scan that the sync has made.
 pub(in crate::mirrors) fn of_scan(
     context: &MirrorContext,
     scan: &MetadataScan,
@@ -65,18 +63,4 @@ pub(in crate::mirrors) fn of_scan(
         return Err(Problem::PermissionsNotReported.into());
     }
     Ok(TopicPermissions(permissions))
-}
-
-/// Records in each topic's status whether the source denies writes. If the source does not report
-/// that, the status stays as it is.
-pub(in crate::mirrors) fn note(context: &MirrorContext, scan: &MetadataScan) {
-    let Ok(permissions) = of_scan(context, scan) else { return };
-    let denied: BTreeSet<&str> = permissions.denied(Operation::Write).collect();
-    for topic in context.host.image().mirror_topics(context.mirror()) {
-        let is_denied = denied.contains(topic.name.as_str());
-        context
-            .shared
-            .syncs
-            .edit_topic(topic.id, |status| status.standby.is_write_denied = is_denied);
-    }
 }

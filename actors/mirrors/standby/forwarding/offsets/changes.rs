@@ -83,7 +83,8 @@ impl SourceGroup<'_> {
             })
         };
         let in_doubt = Vec::from_iter(positions.keys().filter(is_in_doubt).copied());
-        in_doubt.is_empty() || Box::pin(locate::are_copies(&self.context, &in_doubt)).await
+        in_doubt.is_empty()
+            || Box::pin(locate::standby::are_copies(&self.context, &in_doubt)).await
     }
 
     /// The client's code for the source's. An error about membership would make the client rejoin

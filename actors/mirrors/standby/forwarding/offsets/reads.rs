@@ -24,7 +24,7 @@ use super::{SourceGroup, TIMEOUT};
 use crate::host::{Host, leader_offsets};
 use crate::limits::log_limit::Shortened;
 use crate::mirrors::context::MirrorContext;
-use crate::mirrors::locate::query_ends;
+use crate::mirrors::locate::standby::query_ends;
 use crate::mirrors::source::{self, check_cluster};
 use crate::mirrors::standby::loss;
 
