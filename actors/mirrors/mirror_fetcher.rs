@@ -35,12 +35,12 @@ use protocol::error_code::ErrorCode;
 use protocol::ids::{LeaderEpoch, TimestampMs, TopicId, TopicIdPartition};
 use ractor::{ActorRef, DerivedActorRef, RpcReplyPort};
 use storage::epochs::EpochStart;
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::shared::MirrorShared;
-use super::shared_budget::{Seat, SharedBudget};
+use super::shared_budget::SharedBudget;
 use super::source::CallError;
 use super::source::scan::SourceLeader;
 use crate::error::Error;
@@ -56,8 +56,9 @@ use crate::runtime::runtimes::AbortOnDrop;
 use crate::supervision::supervisor::ActorResult;
 use crate::supervision::worker::{Worker, WorkerActor};
 use contact::{Contact, ContactReports};
-use history_check::HistoryCheck;
+use history_check::{HistoryCheck, HistoryQueries};
 use lost_request::LostRequest;
+use pacing::Pacing;
 use parallel::Parallel;
 use parallel::plan::Backlogs;
 use request::SourceResponse;
@@ -224,20 +225,27 @@ pub struct MirrorFetcherState {
     /// The next request opens a new session. The source reports a change, such as a new log start,
     /// only once per session, and we may have ignored it.
     renew: bool,
-    /// Its shares of the mirror's and the node's memory budgets.
-    seats: [Seat; 2],
-    rate: Arc<ThrottledRate>,
-    /// The source's quota allows no request before this time.
-    quota_until: Instant,
+    link: Link,
+    pacing: Pacing,
     partitions: BTreeMap<TopicIdPartition, AssignedPartition>,
     /// Partitions whose position did not come from the source, and the first request that has it.
     unchecked: BTreeMap<TopicIdPartition, u64>,
     outstanding: BTreeMap<TopicIdPartition, Outstanding>,
     stage: Stage,
     number: u64,
+    contacts: ContactReports,
+    /// Requests other than fetches.
+    tasks: JoinSet<()>,
+    history: HistoryQueries,
+    standby: FetcherStandby,
+}
+
+/// What a fetcher knows about its connection to the source's broker.
+#[derive(Debug)]
+struct Link {
     /// Which of the two connections to use: after an abandoned wait the other one is still busy.
     second_lane: bool,
-    short_until: Instant,
+    /// The pauses after failed requests.
     retries: Retries,
     /// Whether the mirror was notified that the broker does not respond.
     failing: bool,
@@ -245,16 +253,23 @@ pub struct MirrorFetcherState {
     was_interrupted: bool,
     /// The request in flight, or during an interruption the first one that failed.
     lost_request: Option<LostRequest>,
-    contacts: ContactReports,
     last_response: SharedMoment,
+    /// When the last request was sent.
     sent_at: TimestampMs,
-    /// Requests other than fetches.
-    tasks: JoinSet<()>,
-    /// The number of the last query about a partition's history.
-    queries: u64,
-    /// Permits for comparisons of large batches that no new records wait for.
-    idle_comparisons: Arc<Semaphore>,
-    standby: FetcherStandby,
+}
+
+impl Link {
+    fn new(config: &MirrorFetchConfig) -> Link {
+        Link {
+            second_lane: false,
+            retries: pacing::link_retries(config),
+            failing: false,
+            was_interrupted: false,
+            lost_request: None,
+            last_response: SharedMoment::default(),
+            sent_at: TimestampMs::NONE,
+        }
+    }
 }
 
 /// A partition of this fetcher.
@@ -310,9 +325,8 @@ impl Worker for MirrorFetcherState {
             format!("broker-{}-fetcher-{index}-mirror-{}", host.node_id(), shared.name);
         let config = shared.fetch_config(&host);
         Ok(MirrorFetcherState {
-            seats: [shared.bytes.take_seat(), node_bytes.take_seat()],
-            rate,
-            quota_until: Instant::now(),
+            link: Link::new(&config),
+            pacing: Pacing::new([shared.bytes.take_seat(), node_bytes.take_seat()], rate),
             host,
             running,
             shared,
@@ -328,23 +342,14 @@ impl Worker for MirrorFetcherState {
             outstanding: BTreeMap::new(),
             stage: Stage::Idle,
             number: 0,
-            second_lane: false,
-            short_until: Instant::now(),
-            retries: pacing::link_retries(&config),
             config,
             sizing: Sizing::default(),
             parallel: Parallel::default(),
             backlogs: Backlogs::default(),
             local_ids: BTreeMap::new(),
-            failing: false,
-            was_interrupted: false,
-            lost_request: None,
             contacts: ContactReports::default(),
-            last_response: SharedMoment::default(),
-            sent_at: TimestampMs::NONE,
             tasks: JoinSet::new(),
-            queries: 0,
-            idle_comparisons: Arc::new(Semaphore::new(history_check::IDLE_COMPARISONS_MAX)),
+            history: HistoryQueries::new(),
             standby: FetcherStandby::default(),
         })
     }
@@ -404,13 +409,13 @@ impl MirrorFetcherState {
             standby: PartitionStandby::default(),
         };
         self.partitions.insert(id, assigned);
-        if self.failing {
+        if self.link.failing {
             // The mirror has forgotten it if nothing was fetched from this broker meanwhile.
             self.report(FetcherReport::LinkFailed(self.id, self.host.clock.now()));
         }
         self.renew |= self.session.has_sent(id);
         self.position(id);
-        self.short_until = Instant::now() + SHORT_WAITS_FOR;
+        self.pacing.short_until = Instant::now() + SHORT_WAITS_FOR;
         self.wake();
     }
 
@@ -424,7 +429,7 @@ impl MirrorFetcherState {
             self.sizing.set_behind(id, false);
             self.backlogs.remove(id);
             self.session.remove(id);
-            self.shared.offsets.release(id, &self.last_response);
+            self.shared.offsets.release(id, &self.link.last_response);
         }
         match self.outstanding.get_mut(&id) {
             Some(outstanding) => outstanding.release(reply),
@@ -473,31 +478,32 @@ impl MirrorFetcherState {
         if code != ErrorCode::None {
             tracing::debug!(mirror = %self.shared.name, fetcher = ?self.id, ?code, "new session");
             self.restart_session();
-            (self.was_interrupted, self.lost_request) = (true, None);
+            self.link.was_interrupted = true;
+            self.link.lost_request = None;
             return self.back_off();
         }
         self.unchecked.retain(|_, first| *first > self.number);
         self.session.on_response(response.body.session_id);
-        if std::mem::take(&mut self.was_interrupted) {
-            self.compare_again(self.lost_request.filter(|_| response.has_session_survived));
+        if std::mem::take(&mut self.link.was_interrupted) {
+            self.compare_again(self.link.lost_request.filter(|_| response.has_session_survived));
         }
         self.take_and_measure(response);
         self.report_contacts();
-        self.retries.reset();
+        self.link.retries.reset();
         self.send_request();
     }
 
     /// Responses in the next session confirm only the ends that it has reported itself.
     fn restart_session(&mut self) {
         self.session.restart();
-        self.last_response = SharedMoment::default();
+        self.link.last_response = SharedMoment::default();
     }
 
     fn on_broker_responded(&mut self, has_news: bool) {
         if has_news {
-            self.last_response.set(self.host.clock.now());
+            self.link.last_response.set(self.host.clock.now());
         }
-        if std::mem::take(&mut self.failing) {
+        if std::mem::take(&mut self.link.failing) {
             self.report_responded();
         }
     }
@@ -505,15 +511,15 @@ impl MirrorFetcherState {
     fn on_link_failed(&mut self, why: &str) {
         self.report_unreachable(why, self.partitions.keys().copied());
         self.restart_session();
-        self.was_interrupted = true;
-        self.report_link_failed(why, self.sent_at);
+        self.link.was_interrupted = true;
+        self.report_link_failed(why, self.link.sent_at);
         self.back_off();
     }
 
     /// Reports once that the broker did not respond to a request sent at `since`.
     fn report_link_failed(&mut self, why: &str, since: TimestampMs) {
         tracing::debug!(mirror = %self.shared.name, fetcher = ?self.id, why, "no response");
-        if !std::mem::replace(&mut self.failing, true) {
+        if !std::mem::replace(&mut self.link.failing, true) {
             self.report(FetcherReport::LinkFailed(self.id, since));
         }
     }

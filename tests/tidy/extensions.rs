@@ -16,7 +16,7 @@ const STANDBY_FILES_MAX: usize = 3;
 const LARGER_TYPES: [(&str, usize); 9] = [
     ("MetadataImage", 49),
     ("GroupMachine", 20),
-    ("MirrorFetcherState", 14),
+    ("MirrorFetcherState", 9),
     ("PartitionState", 13),
     ("Groups", 12),
     ("Admin", 11),

@@ -34,7 +34,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How many large batches of idle partitions a fetcher reads at a time. That keeps the connections
 /// busy, but leaves only a short queue in front of a partition with new records.
-pub(super) const IDLE_COMPARISONS_MAX: usize = 16;
+const IDLE_COMPARISONS_MAX: usize = 16;
 
 /// The progress of the comparison with the source's current leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,6 +45,22 @@ pub(super) enum HistoryCheck {
     Running(u64),
     /// The source's log continues ours.
     Done,
+}
+
+/// What the comparisons of one fetcher have in common.
+#[derive(Debug)]
+pub(super) struct HistoryQueries {
+    /// The number of the last query about a partition's history.
+    last_query: u64,
+    /// Permits for comparisons of large batches that no new records wait for.
+    idle_comparisons: Arc<Semaphore>,
+}
+
+impl HistoryQueries {
+    pub(super) fn new() -> HistoryQueries {
+        let idle_comparisons = Arc::new(Semaphore::new(IDLE_COMPARISONS_MAX));
+        HistoryQueries { last_query: 0, idle_comparisons }
+    }
 }
 
 impl MirrorFetcherState {
@@ -62,8 +78,8 @@ impl MirrorFetcherState {
         if assigned.history == HistoryCheck::Done {
             return true;
         }
-        self.queries += 1;
-        let query = self.queries;
+        self.history.last_query += 1;
+        let query = self.history.last_query;
         assigned.history = HistoryCheck::Running(query);
         let source = SourceLog {
             client: self.client.clone(),
@@ -74,7 +90,7 @@ impl MirrorFetcherState {
         };
         let source_epoch = assigned.source_epoch;
         let (view, myself) = (Arc::clone(view), self.myself.clone());
-        let permits = Arc::clone(&self.idle_comparisons);
+        let permits = Arc::clone(&self.history.idle_comparisons);
         let task = self.host.runtimes.spawn_data(async move {
             let message = if let Some(leader) = successor(&source, source_epoch, &view).await {
                 MirrorFetcherMsg::LeaderReplaced { partition: id, query, leader }
@@ -106,7 +122,7 @@ impl MirrorFetcherState {
                 assigned.history = HistoryCheck::Done;
                 assigned.changed_in = number;
                 self.restart_partition(id);
-                self.short_until = Instant::now() + SHORT_WAITS_FOR;
+                self.pacing.short_until = Instant::now() + SHORT_WAITS_FOR;
                 self.check_contacts_soon();
                 self.wake();
             }

@@ -14,7 +14,7 @@ impl MirrorFetcherState {
         why: &str,
         partitions: impl Iterator<Item = TopicIdPartition>,
     ) {
-        if !self.failing {
+        if !self.link.failing {
             let (mirror, broker) = (&self.shared.name, self.id.broker);
             tracing::warn!(%mirror, broker, why, "a broker of the source does not answer");
         }

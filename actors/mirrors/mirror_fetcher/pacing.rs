@@ -2,6 +2,7 @@
 //! source's quota, at this node's own rate, and within the memory budgets. Releasing a partition
 //! never waits for any of them.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use config::MirrorFetchConfig;
@@ -10,6 +11,7 @@ use tokio::time::Instant;
 
 use super::parallel::parts::record_bytes;
 use super::{MirrorFetcherMsg, MirrorFetcherState, SourceResponse, Stage};
+use crate::limits::throttled_rate::ThrottledRate;
 use crate::mirrors::shared_budget::Seat;
 use crate::replicas::fetch_session::FetchLimits;
 use crate::runtime::clock::millis;
@@ -21,6 +23,26 @@ const QUOTA_PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// The first pause after a failed request; it doubles up to `mirror.fetch.backoff.ms`.
 const LINK_BACKOFF_MIN_MS: i64 = 50;
+
+/// What delays a fetcher's requests, or limits their size and their wait.
+#[derive(Debug)]
+pub(super) struct Pacing {
+    /// Its shares of the mirror's and the node's memory budgets.
+    seats: [Seat; 2],
+    /// The rate of all throttled fetchers of the node.
+    rate: Arc<ThrottledRate>,
+    /// The source's quota allows no request before this time.
+    pub(super) quota_until: Instant,
+    /// Until this time, requests wait only briefly at the source.
+    pub(super) short_until: Instant,
+}
+
+impl Pacing {
+    pub(super) fn new(seats: [Seat; 2], rate: Arc<ThrottledRate>) -> Pacing {
+        let now = Instant::now();
+        Pacing { seats, rate, quota_until: now, short_until: now }
+    }
+}
 
 pub(super) fn link_retries(config: &MirrorFetchConfig) -> Retries {
     let longest_pause_ms = millis(config.fetch.backoff).max(LINK_BACKOFF_MIN_MS);
@@ -45,12 +67,12 @@ impl MirrorFetcherState {
         if let Ok(pause @ 1..) = u64::try_from(response.body.throttle_time_ms) {
             self.sizing.start_over();
             let pause = Duration::from_millis(pause).min(QUOTA_PAUSE_MAX);
-            self.quota_until = Instant::now() + pause;
+            self.pacing.quota_until = Instant::now() + pause;
             let now = self.host.clock.now();
             self.shared.quota_until.set(TimestampMs(now.0 + millis(pause)));
         }
         if self.id.throttled {
-            self.rate.spend(response.transferred_bytes);
+            self.pacing.rate.spend(response.transferred_bytes);
         }
     }
 
@@ -61,14 +83,14 @@ impl MirrorFetcherState {
         if config != self.config {
             // The source's session has the old limit of each partition.
             self.renew = true;
-            self.retries = link_retries(&config);
+            self.link.retries = link_retries(&config);
             self.config = config;
         }
     }
 
     /// The limits of the next request, for whose response it reserves memory.
     pub(super) fn limits(&mut self, allowance: usize) -> FetchLimits {
-        let share = self.seats.iter().map(Seat::equal_share).fold(usize::MAX, usize::min);
+        let share = self.pacing.seats.iter().map(Seat::equal_share).fold(usize::MAX, usize::min);
         let wanted = self.sizing.response_bytes(&self.config).min(self.sizing.needed_bytes(share));
         let response = self.reserve(wanted.min(allowance));
         let partition = self.sizing.partition_bytes(&self.config, response);
@@ -88,12 +110,12 @@ impl MirrorFetcherState {
 
     pub(super) fn reserve(&mut self, wanted: usize) -> usize {
         let appending = if self.outstanding.is_empty() { 0 } else { self.sizing.last_bytes() };
-        self.seats.iter_mut().fold(wanted, |wanted, seat| seat.reserve(wanted, appending))
+        self.pacing.seats.iter_mut().fold(wanted, |wanted, seat| seat.reserve(wanted, appending))
     }
 
     /// The size limit for the next request. If it has to wait, it is sent later.
     pub(super) fn allowance(&mut self) -> Option<usize> {
-        let left = self.quota_until.saturating_duration_since(Instant::now());
+        let left = self.pacing.quota_until.saturating_duration_since(Instant::now());
         if !left.is_zero() {
             self.back_off_for(left);
             return None;
@@ -101,9 +123,10 @@ impl MirrorFetcherState {
         if !self.id.throttled {
             return Some(usize::MAX);
         }
-        let allowance = self.rate.allowance();
+        let allowance = self.pacing.rate.allowance();
         if allowance.is_none() {
-            let (rate, myself, number) = (self.rate.clone(), self.myself.clone(), self.number);
+            let (rate, myself, number) =
+                (self.pacing.rate.clone(), self.myself.clone(), self.number);
             let task = self.host.runtimes.spawn_data(async move {
                 rate.ready().await;
                 if myself.cast(MirrorFetcherMsg::BackoffTimeout(number)).is_err() {
@@ -119,7 +142,7 @@ impl MirrorFetcherState {
         self.parallel.close();
         self.sizing.start_over();
         self.release_memory();
-        let pause = self.host.entropy.jitter(self.retries.next_pause());
+        let pause = self.host.entropy.jitter(self.link.retries.next_pause());
         self.back_off_for(pause);
     }
 

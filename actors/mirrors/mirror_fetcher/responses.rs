@@ -351,7 +351,13 @@ impl MirrorFetcherState {
         });
         if let Some(log_end) = log_end {
             let now = self.host.clock.now();
-            self.shared.offsets.observe(id, high_watermark, log_end, now, &self.last_response);
+            self.shared.offsets.observe(
+                id,
+                high_watermark,
+                log_end,
+                now,
+                &self.link.last_response,
+            );
         }
         let Some(assigned) = self.partitions.get_mut(&id) else {
             return;
@@ -394,7 +400,7 @@ impl MirrorFetcherState {
     fn wait_for_space(&mut self, id: TopicIdPartition, source_end: Offset) {
         if let Some(view) = self.running.get(&id).and_then(|it| it.shared().view()) {
             let offsets = &self.shared.offsets;
-            offsets.release(id, &self.last_response);
+            offsets.release(id, &self.link.last_response);
             offsets.record_queried_end(id, source_end, view.log_end(), self.host.clock.now());
         }
         self.sizing.set_behind(id, false);

@@ -22,7 +22,7 @@ impl MirrorFetcherState {
             Stage::Idle => self.send_request(),
             Stage::Fetching { short: false, .. } => {
                 // The old connection stays busy until that wait ends, and its session is lost.
-                self.second_lane = !self.second_lane;
+                self.link.second_lane = !self.link.second_lane;
                 self.restart_session();
                 self.send_request();
             }
@@ -47,31 +47,31 @@ impl MirrorFetcherState {
             self.restart_session();
         }
         let (mut limits, parts) = self.split(allowance);
-        if self.was_interrupted {
+        if self.link.was_interrupted {
             // The records would be discarded if the logs have to be compared first.
             (limits.response_max_bytes, limits.wait_max_ms) = (1, 0);
-        } else if Instant::now() < self.short_until {
+        } else if Instant::now() < self.pacing.short_until {
             limits.wait_max_ms = limits.wait_max_ms.min(SHORT_WAIT_MS);
         }
         // A source that has more records does not wait.
         let short = self.sizing.is_behind() || limits.wait_max_ms <= SHORT_WAIT_MS;
         self.number += 1;
-        self.sent_at = self.host.clock.now();
+        self.link.sent_at = self.host.clock.now();
         let number = self.number;
         let wait = Duration::from_millis(u64::try_from(limits.wait_max_ms).unwrap_or(0));
         let request = self.next_request(limits);
-        if !self.was_interrupted {
-            self.lost_request = LostRequest::of(&request, number);
+        if !self.link.was_interrupted {
+            self.link.lost_request = LostRequest::of(&request, number);
         }
         let is_watched = standby::idle_watch::watches_fetch(self);
         let fetch = request::Fetch {
             client: self.client.clone(),
             broker: self.id.broker,
-            lane: self.lane(self.second_lane),
+            lane: self.lane(self.link.second_lane),
             client_id: self.client_id.clone(),
             request,
             parts,
-            lost: self.lost_request.filter(|_| self.was_interrupted),
+            lost: self.link.lost_request.filter(|_| self.link.was_interrupted),
             is_long_poll: !short,
             unchecked: self.unchecked_positions(),
             timeout: wait + self.config.fetch.request_timeout,

@@ -16,7 +16,7 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// Whether the next fetch is given up as soon as its connection is found to be silent. Old records
 /// can take long to read, and a source that is merely slow must get its time.
 pub fn watches_fetch(fetcher: &MirrorFetcherState) -> bool {
-    fetcher.config.forwards_writes && !fetcher.was_interrupted && !fetcher.sizing.is_behind()
+    fetcher.config.forwards_writes && !fetcher.link.was_interrupted && !fetcher.sizing.is_behind()
 }
 
 /// Starts or ends the probes on the session's connections. It runs after every message.
@@ -31,7 +31,7 @@ pub(super) fn update_idle_watch(fetcher: &mut MirrorFetcherState) {
 
 fn start_idle_watch(fetcher: &MirrorFetcherState) -> AbortOnDrop {
     let client = fetcher.client.clone();
-    let quota_until = fetcher.quota_until;
+    let quota_until = fetcher.pacing.quota_until;
     let links = [false, true]
         .map(|is_second| client.reconnecting(fetcher.id.broker, fetcher.lane(is_second)));
     // A probe may have to wait behind an abandoned fetch.

@@ -87,7 +87,7 @@ pub fn apply_copy_limit(
     let valid_from = assigned.valid_from;
     let since = Instant::now();
     fetcher.session.hold(id, true);
-    fetcher.short_until = fetcher.short_until.max(since + SHORT_WAITS_FOR);
+    fetcher.pacing.short_until = fetcher.pacing.short_until.max(since + SHORT_WAITS_FOR);
     check_limit_soon(fetcher, AwaitedLimit { partition: id, valid_from, limit, since });
     records.truncate(length);
     true
@@ -103,7 +103,7 @@ pub fn on_appended(
 ) {
     if copy_limit(fetcher, id) == Some(log_end) && epoch != LeaderEpoch::NONE {
         let now = fetcher.host.clock.now();
-        fetcher.shared.offsets.observe(id, log_end, log_end, now, &fetcher.last_response);
+        fetcher.shared.offsets.observe(id, log_end, log_end, now, &fetcher.link.last_response);
     }
 }
 

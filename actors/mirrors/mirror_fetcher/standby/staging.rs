@@ -59,10 +59,11 @@ pub(super) fn is_staging(fetcher: &MirrorFetcherState, id: TopicIdPartition) -> 
 pub fn on_release(fetcher: &mut MirrorFetcherState, assigned: &AssignedPartition) {
     let AssignedPartition { partition, source_epoch, history, parked, .. } = assigned;
     let Some(staging_id) = partition.staging_id else { return };
-    let link = fetcher.client.reconnecting(fetcher.id.broker, fetcher.lane(fetcher.second_lane));
+    let link =
+        fetcher.client.reconnecting(fetcher.id.broker, fetcher.lane(fetcher.link.second_lane));
     if *history == HistoryCheck::Done
         && !parked
-        && !fetcher.was_interrupted
+        && !fetcher.link.was_interrupted
         && let Some(connection) = link.open_connection()
     {
         let checked = CheckedLog { staging_id, source_epoch: *source_epoch, connection };
