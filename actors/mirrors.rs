@@ -1,6 +1,46 @@
 //! Supervises this node's mirrors: one actor per mirror, with its connections to the source. Every
 //! node runs every mirror in the image; partition leaders decide what a mirror fetches here. Talks
 //! to no source itself.
+//!
+//! **If you have come from KIP-1279, skip everything that is named `standby`.** It serves only
+//! `heliograph standby`, which is not in the KIP.
+//!
+//! # Where the KIP's parts are
+//!
+//! These files are in `actors/mirrors/`, which has everything that talks to a source cluster.
+//!
+//! | In KIP-1279 | Here |
+//! |---|---|
+//! | MirrorFetcherThread: fetches from a source leader | `mirror_fetcher.rs` |
+//! | It hands each batch unchanged to its partition | `mirror_fetcher/responses.rs` |
+//! | MirrorFetcherManager: assigns partitions to fetchers | `mirror/fetching.rs` |
+//! | MirrorSourceSender: requests to the source | `source.rs` |
+//! | MirrorMetadataManager: the source's brokers and leaders | `mirror/scans.rs` |
+//! | It reconnects when the mirror's configuration changes | `mirror/upkeep.rs` |
+//! | It refreshes every `mirror.metadata.refresh.interval.ms` | `sync.rs` |
+//! | Topics that match `mirror.topics.include` | `sync/topics.rs` |
+//! | New partitions | `sync/partitions.rs` |
+//! | Topic configurations, `mirror.topic.properties.exclude` | `settings.rs` |
+//! | Offsets of consumer groups and share groups | `offsets.rs` |
+//! | Security Control: the ACLs in `mirror.acl.include` | `sync/acls.rs` |
+//! | Sending BumpLeaderEpochs | `services.rs`, `sync/epochs.rs` |
+//! | `mirror.replication.throttled.replicas` | `throttled.rs` |
+//! | `mirror.replication.throttled.rate`, and the source's quota | `mirror_fetcher/pacing.rs` |
+//! | DescribeMirrors: the source offset and the lag | `source_offsets.rs` |
+//!
+//! The rest of the KIP is elsewhere.
+//!
+//! | In KIP-1279 | Where |
+//! |---|---|
+//! | The states of a partition, failover and failback | `src/broker/mirror/lib.rs` has a table. |
+//! | Appending a mirrored batch | `on_mirror_append` in `actors/partition/leader.rs` |
+//! | Writing ABORT markers and MIRROR_PID_RESET | `actors/partition/mirror/stop.rs` |
+//! | Deciding on BumpLeaderEpochs | `raft/metadata/partitions.rs` |
+//! | Applying `MinLeaderEpoch` of a PartitionChangeRecord | `raft/metadata/image/topics.rs` |
+//! | MirrorCoordinator and `__mirror_state` | `src/broker/coordinator/mirror_state.rs` |
+//! | MirrorStateSender | `actors/coordinators/mirror_states.rs` |
+//! | Command Workflows: the brokers' handlers | `actors/api/mirrors.rs` |
+//! | Command Workflows: the controller's decisions | `raft/metadata/mirrors.rs` |
 
 pub(crate) mod handle;
 pub(crate) mod services;
@@ -21,12 +61,13 @@ pub(crate) mod shared;
 mod shared_budget;
 pub(crate) mod source;
 pub(crate) mod source_check;
-pub(crate) mod standby;
 pub(crate) mod start_parts;
 pub(crate) mod sync;
 pub mod sync_status;
 pub(crate) mod throttled;
 pub(crate) mod unmirrored;
+
+pub(crate) mod standby;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

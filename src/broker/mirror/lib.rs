@@ -2,7 +2,38 @@
 //! where its log and the source's agree, when a leader epoch must rise, what patterns and names
 //! mean. It never reads a clock, a file or a socket, and never runs anything.
 //!
-//! Start with [`machine`]: its transitions lead from PREPARING to STOPPED.
+//! **If you have come from the KIP, skip [`standby`].** It has the rules of `heliograph standby`,
+//! and none of them is in the KIP. Start with [`machine`], which leads a partition from PREPARING
+//! to STOPPED.
+//!
+//! # Where the KIP's rules are
+//!
+//! | In KIP-1279 | Here |
+//! |---|---|
+//! | The states of a mirror partition, and their valid transitions | `states.rs`, `machine.rs` |
+//! | MirrorCoordinator: the partition of `__mirror_state` for a key | `keys.rs` |
+//! | Mirror Metadata Records: MirrorPartitionState, LastMirrorEpochs | `stored.rs` |
+//! | StartMirrorTopics, PREPARING | `machine/preparing.rs` |
+//! | Failback: truncation to the last mirror epoch (LME) | `truncation.rs` |
+//! | BumpLeaderEpochs: choosing `MinLeaderEpoch` | `epochs.rs` |
+//! | EPOCH_FENCING | `machine/fencing.rs` |
+//! | MIRRORING | `machine/mirroring.rs` |
+//! | PauseMirrorTopics and ResumeMirrorTopics, PAUSING and PAUSED | `machine/pausing.rs` |
+//! | Failover: StopMirrorTopics, STOPPING and STOPPED | `machine/stopping.rs` |
+//! | Exactly-Once Semantics: ABORT markers for open transactions | `machine/stopping.rs` |
+//! | Idempotent Producer: the MIRROR_PID_RESET record | `machine/stopping.rs` |
+//! | FAILED, and `mirror.failed.retry.*` | `machine/failed.rs`, `retry.rs` |
+//! | DescribeMirrors: source offset, destination offset and lag | `describe.rs` |
+//! | Mirror Configuration: the patterns to include and exclude | `patterns.rs` |
+//! | CreateMirror: INVALID_MIRROR_NAME | `names.rs` |
+//!
+//! The machine only decides. `actors/partition/mirror.rs` carries out its effects on the
+//! partition's leader, and `actors/mirrors.rs` has a table like this one for the running parts.
+//!
+//! The other modules are what Heliograph adds for every mirror. [`overlap`], [`removal`] and
+//! `machine/diverged.rs` keep a truncation from losing records unnoticed, and [`producer_order`]
+//! keeps retried batches in order after a failover. [`problem`], [`sync_step`] and [`bootstrap`]
+//! define what `kafka-mirrors` reports.
 //!
 //! # Decisions
 //!
@@ -87,9 +118,7 @@
 //!
 //! **Log start.** A copy has no retention of its own. Its log start follows the source's, up to
 //! the high watermark, so that both logs hold the same offsets. Records that the source deletes
-//! before they are copied are reported as a gap, except on the first copy. A mirror can delay
-//! deletions, and settings that keep less ([`deletion`]). The records below a gap then stay, and
-//! copying continues above it.
+//! before they are copied are reported as a gap, except on the first copy.
 //!
 //! **Other commands.** Until a partition is STOPPED, only its source changes it: Produce and
 //! CreatePartitions fail with POLICY_VIOLATION. While a new leader does not know the state yet,
@@ -105,8 +134,6 @@
 pub mod bootstrap;
 pub mod describe;
 pub mod epochs;
-#[cfg(test)]
-const GOLDEN: golden::Golden = golden::Golden::of(env!("CARGO_MANIFEST_DIR"));
 mod java_regex;
 pub mod keys;
 pub mod machine;
@@ -117,11 +144,12 @@ pub mod problem;
 pub mod producer_order;
 pub mod removal;
 pub mod retry;
-pub mod standby;
 pub mod states;
 pub mod stored;
 pub mod sync_step;
 pub mod truncation;
+
+pub mod standby;
 
 pub use machine::{
     ControllerRecord, FetchEvent, LeadershipEvent, LogEvent, MirrorEffect, MirrorEvent,
@@ -130,3 +158,6 @@ pub use machine::{
 };
 pub use states::{DesiredState, MirroringState};
 pub use stored::{NEVER_COMPARED, StoredState};
+
+#[cfg(test)]
+const GOLDEN: golden::Golden = golden::Golden::of(env!("CARGO_MANIFEST_DIR"));
