@@ -24,8 +24,8 @@ use uuid::Uuid;
 
 use super::mirror::MirrorMsg;
 use super::mirror::standby::StandbyMsg;
+use super::standby::transaction_checks::TransactionChecks;
 use super::{MirrorHandle, RunningMirrors};
-use crate::coordinators::standby::unfinished;
 use crate::coordinators::{Shards, mirror_states};
 use crate::error::Error;
 use crate::host::Host;
@@ -50,9 +50,6 @@ const STOP_FETCHING_TIMEOUT: Duration = Duration::from_secs(30);
 /// Pause before checking again whether a mirror's actor runs.
 const MIRROR_RETRY: Duration = Duration::from_millis(50);
 
-/// The partition of `__transaction_state` whose coordinator a stopping partition still waits for.
-type AwaitedCoordinator = Option<PartitionIndex>;
-
 /// The services that a node's mirror partitions use.
 #[derive(Debug, Clone)]
 pub struct NodeMirrorServices {
@@ -65,7 +62,7 @@ pub struct NodeMirrorServices {
     truncations: Batcher<(), PartitionEvent, Result<(), Error>>,
     epoch_bumps: Batcher<(), BumpPartition, Result<(), Error>>,
     stops: Batcher<MirrorName, StoppedPartition, Result<(), Error>>,
-    transaction_checks: Batcher<(), (), AwaitedCoordinator, TopicPartition>,
+    standby: TransactionChecks,
 }
 
 impl NodeMirrorServices {
@@ -78,7 +75,7 @@ impl NodeMirrorServices {
             truncations: Batcher::default(),
             epoch_bumps: Batcher::default(),
             stops: Batcher::default(),
-            transaction_checks: Batcher::default(),
+            standby: TransactionChecks::default(),
         }
     }
 
@@ -217,12 +214,7 @@ impl MirrorServices for NodeMirrorServices {
         &self,
         partition: TopicPartition,
     ) -> BoxFuture<'static, Option<PartitionIndex>> {
-        let (host, checks) = (Arc::clone(&self.host), self.transaction_checks.clone());
-        Box::pin(async move {
-            let send = move |(), batch| check_transactions(Arc::clone(&host), batch);
-            // Without a result, not even the first coordinator is known to have finished.
-            checks.submit((), partition, (), send).await.unwrap_or(Some(PartitionIndex(0)))
-        })
+        Box::pin(self.standby.clone().awaited_coordinator(Arc::clone(&self.host), partition))
     }
 
     fn bump_leader_epoch(
@@ -255,18 +247,6 @@ impl MirrorServices for NodeMirrorServices {
             let send = move |mirror, batch| send_stops(Arc::clone(&host), mirror, batch);
             stops.submit(mirror, partition, stopped, send).await.ok_or(Error::ControllerSilent)?
         })
-    }
-}
-
-/// Queries all brokers for unfinished forwarded transactions in the partitions of a batch.
-async fn check_transactions(
-    host: Arc<Host>,
-    mut batch: Batch<(), AwaitedCoordinator, TopicPartition>,
-) {
-    let stopping = Vec::from_iter(batch.items().into_iter().map(|(partition, ())| partition));
-    let awaited = unfinished::check_everywhere(&host, &stopping).await.awaited_coordinators;
-    for (partition, coordinator) in stopping.into_iter().zip(awaited) {
-        batch.reply(partition, (coordinator >= 0).then_some(PartitionIndex(coordinator)));
     }
 }
 

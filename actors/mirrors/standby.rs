@@ -3,7 +3,8 @@
 //!
 //! - `check/` collects the facts for the verdict.
 //! - `loss.rs` and `delayed_settings.rs` keep the sync from copying a disaster or a mistake.
-//! - `forwarding/` sends the writes, commits and transactions of clients to the source.
+//! - `forwarding/` sends the writes, commits and transactions of clients to the source. A stop
+//!   waits for those transactions by `transaction_checks.rs`.
 //! - `automatic_failover.rs` stops the mirror when its source has failed.
 //! - `shared.rs` and `sync_status.rs` hold the state of all these, and `problems.rs` reports it.
 //!
@@ -18,3 +19,4 @@ pub(super) mod loss;
 pub(crate) mod problems;
 pub(super) mod shared;
 pub(super) mod sync_status;
+pub(super) mod transaction_checks;
