@@ -6,6 +6,7 @@ use super::*;
 const GUIDES: &str = "src/guides/";
 const SUMMARY: &str = "src/guides/SUMMARY.md";
 const EMERGENCY_PAGE: &str = "src/guides/additions/standby/kafka-is-down.md";
+const KIP_IN_THE_CODE: &str = "actors/MIRRORING.md";
 const README_COMMANDS: [&str; 2] = ["cargo run -- demo", "cargo test"];
 const README_WORDS_MAX: usize = 1_400;
 /// For all pages together, except reference pages and decision records.
@@ -213,14 +214,18 @@ fn check_mentions(path: &str, text: &str, names: &BTreeSet<&str>) -> Vec<Fault> 
         .collect()
 }
 
-/// Checks the items of the form "- `test` in `file`" in a decision record.
-fn check_named_tests(path: &str, text: &str, texts: &Texts) -> Vec<Fault> {
+/// Checks the phrases of the form "`function` in `file`".
+fn check_named_functions(path: &str, text: &str, texts: &Texts) -> Vec<Fault> {
     let mut faults = Vec::new();
-    for hit in regex(r"(?m)^- `(\w+)`\s+in\s+`([^`]+)`").captures_iter(text) {
+    for hit in regex(r"`([a-z]\w+)`\s+in\s+`([^`]+\.(?:rs|py))`").captures_iter(text) {
         let (name, file) = (&hit[1], &hit[2]);
         if !texts.get(file).is_some_and(|code| code.contains(&format!(" {name}("))) {
             let line = line_at(text, hit.get(0).map_or(0, |item| item.start()));
-            faults.push(fault(path, line, format!("{file} has no `{name}`: name another test")));
+            faults.push(fault(
+                path,
+                line,
+                format!("{file} has no `{name}`: name another function"),
+            ));
         }
     }
     faults
@@ -260,12 +265,15 @@ fn paths_in_readmes_exist() {
 }
 
 #[test]
-fn tests_in_decision_records_exist() {
+fn named_tests_and_functions_exist() {
     let files = tree();
     let texts = texts(&files);
-    assert_tidy(&each(&[".md"], |path, text| match is_decision(path) {
-        true => check_named_tests(path, text, &texts),
-        false => Vec::new(),
+    assert_tidy(&each(&[".md"], |path, text| {
+        if is_decision(path) || path == KIP_IN_THE_CODE {
+            check_named_functions(path, text, &texts)
+        } else {
+            Vec::new()
+        }
     }));
 }
 

@@ -1,5 +1,5 @@
 //! Decides about the writes of a leader whose mirror has `mirror.writes=forward`: when each is
-//! sent to the source, and when it is acknowledged. `actors/MIRRORING.md` has the design.
+//! sent to the source, and when it is acknowledged. `actors/STANDBY.md` has the design.
 //!
 //! The leader passes each [`Event`] to [`Forwarding::handle`], and then executes the [`Effect`]s
 //! that [`Forwarding::next_effect`] returns. What happens to a write depends on its stage, and on

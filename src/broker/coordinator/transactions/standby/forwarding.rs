@@ -1,6 +1,6 @@
 //! The rules for a transactional id whose transactions are forwarded to a mirror's source. The
 //! source can always abort by itself, and its answer does not always reveal the outcome, so the
-//! markers in the copy decide. `actors/MIRRORING.md` has the design.
+//! markers in the copy decide. `actors/STANDBY.md` has the design.
 //!
 //! | From | Event | To |
 //! |---|---|---|
