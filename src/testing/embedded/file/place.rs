@@ -45,11 +45,10 @@ impl Place {
 
     /// Reads a file that `importer` imports. It is beside `importer`, or in one of the directories
     /// on the path from this file to `importer`.
-    pub(crate) fn read_import(
-        &self,
-        importer: &Place,
-        name: &str,
-    ) -> Result<(Place, String), Error> {
+    ///
+    /// # Errors
+    /// The file is in none of these directories, or cannot be read.
+    pub fn read_import(&self, importer: &Place, name: &str) -> Result<(Place, String), Error> {
         let root = self.file.parent().unwrap_or(&self.file);
         let is_inside =
             |parent: &&Path| parent.starts_with(root) && parent.has_root() == root.has_root();
