@@ -12,7 +12,8 @@
 #                               tests with the release build (the step `clients`), the tests marked
 #                               long in pytest, those ignored in Rust with a reason that begins
 #                               "long:", the simulation with more seeds, Kafka's other tests, the
-#                               build of the documentation, and `cargo check` for macOS
+#                               build of the documentation, `cargo check` for macOS and for each
+#                               feature alone, and the tests of a binary without the additions
 #   scripts/check.sh STEP…      only these steps of the gate, or of --long, and their builds
 set -uo pipefail
 
@@ -30,7 +31,7 @@ case "${1:-}" in
   --rest) rest=yes; shift ;;
   --quick) quick=yes; shift ;;
   --long) long=yes; shift ;;
-  --help | -h) sed -n '2,16s/^# \{0,1\}//p' "${BASH_SOURCE[0]}"; exit 0 ;;
+  --help | -h) sed -n '2,17s/^# \{0,1\}//p' "${BASH_SOURCE[0]}"; exit 0 ;;
 esac
 only=("$@")
 logs="$root/target/gate"
@@ -65,10 +66,11 @@ prerequisites() {
   case $1 in
     setup) echo needs ;;
     ruff | shell | js) echo linters ;;
-    fmt | tidy | clippy | doc | build | simbuild | release) echo crates ;;
+    fmt | tidy | clippy | features | doc | build | simbuild | corebuild | release) echo crates ;;
     deny | macos) echo crates setup ;;
     rust | slow) echo build ;;
     sim) echo "${long:+sim}build" ;;
+    core) if [ -n "$long" ]; then echo corebuild setup; else echo crates; fi ;;
     java | kafka) echo build setup ;;
     interop | clients) echo build setup ${long:+release} ;;
   esac
@@ -111,7 +113,7 @@ start() {
 finish() {
   local name=$1 job="job_$1" cause="cause_$1" status seconds cpu
   wanted "$name" || return 0
-  printf '%-8s ' "$name"
+  printf '%-9s ' "$name"
   if [ -z "${!job:-}" ]; then
     not_run+=("$name")
     echo "not run, because ${!cause} failed"
@@ -201,6 +203,51 @@ documentation() {
   RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --locked -q
 }
 
+# lint_with FEATURES: checks the program with only these features. Without `-p`, Cargo would check
+# every crate of the workspace. Clippy is `cargo check` with more lints, and it also sees the
+# stand-ins for the additions, which the step `clippy` does not.
+lint_with() {
+  cargo clippy --locked -q -p heliograph --no-default-features --features "$1" -- -D warnings
+}
+
+# The core compiles alone, and needs no crate of an addition.
+check_core() {
+  local crates
+  crates=$(cargo tree --locked -p heliograph --no-default-features --features cli -e no-dev) ||
+    return
+  if grep -F /src/additions/ <<<"$crates"; then
+    echo 'error: the core depends on these crates of additions'
+    return 1
+  fi
+  lint_with cli
+}
+
+# Each feature compiles without the others, with the command line and in the library alone.
+check_features() {
+  local features status=0
+  for features in '' registry console cli,{standby,chaos-test,registry,console}; do
+    echo "features: $features"
+    lint_with "$features" || status=1
+  done
+  return "$status"
+}
+
+# In a directory of its own, so that the other tests never find this binary.
+build_core() {
+  cargo build --locked -q -p heliograph --no-default-features --features cli \
+    --target-dir "$binaries/core" &&
+    cargo test --locked -q -p heliograph-embedded --no-default-features --no-run \
+      --target-dir "$binaries/core"
+}
+
+# The demo, a guide and the test libraries work without the additions, and errors name features.
+run_core() {
+  cargo test --locked -p heliograph-embedded --no-default-features --target-dir "$binaries/core" \
+    additions:: &&
+    HELIOGRAPH_BIN="$binaries/core/debug/heliograph" "$root/.venv/bin/pytest" tests/interop \
+      -o "cache_dir=$root/target/gate/pytest" --core -n 3 --dist loadfile
+}
+
 # Checks the Rust code for macOS on arm64, with its tests. C code would need Apple's SDK, and a
 # check links nothing, so `true` stands in for the C compiler. What the build scripts leave behind
 # is then useless for a real build, and has a directory of its own.
@@ -248,6 +295,7 @@ deny() {
 }
 
 export -f build tidy sources ignored documentation macos kafka interop deny
+export -f lint_with check_core check_features build_core run_core
 export root binaries quick long rest SKIPPED TIMEOUT
 trap 'kill $(jobs -p) 2>/dev/null' EXIT
 
@@ -265,6 +313,9 @@ if [ -n "$long" ]; then
   step build $NO_TIMEOUT bash -c build
   step rust $LONG_TIMEOUT bash -c 'ignored long'
   step macos $NO_TIMEOUT nice -n 19 bash -c macos
+  step features $NO_TIMEOUT bash -c check_features
+  step corebuild $NO_TIMEOUT bash -c build_core
+  step core $LONG_TIMEOUT bash -c run_core
   finish release
   start simbuild $NO_TIMEOUT nice -n 19 "${simulation[@]}" -q --no-run
   step clients $LONG_TIMEOUT bash -c interop
@@ -283,6 +334,7 @@ else
   step shell $TIMEOUT bash -c "sources '*.sh' .ci/run | xargs shellcheck --format gcc"
   step js $TIMEOUT target/linters/node_modules/.bin/biome lint --error-on-warnings --colors off
   step clippy $NO_TIMEOUT cargo clippy --all-targets --all-features --locked -q -- -D warnings
+  step core $NO_TIMEOUT bash -c check_core
   finish setup
   step deny $TIMEOUT bash -c deny
   step build $NO_TIMEOUT bash -c build

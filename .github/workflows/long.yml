@@ -18,7 +18,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        steps: [sim, setup interop, setup doc rust macos clients kafka]
+        steps: [sim, setup interop, setup doc rust macos clients kafka, setup features core]
     env:
       STEPS: ${{ matrix.steps }}
       # No test takes 10,000 seeds, so the ranges of two runs do not overlap.

@@ -71,6 +71,8 @@ class Outcomes:
 def pytest_addoption(parser):
     parser.addoption("--long", action="store_true",
                      help="run only the tests marked long")
+    parser.addoption("--core", action="store_true",
+                     help="the binary has no additions: run the tests marked core or only_core")
 
 
 def pytest_configure(config):
@@ -81,6 +83,9 @@ def pytest_configure(config):
     config.addinivalue_line("markers", "mirroring: needs Heliograph as the cluster under test")
     config.addinivalue_line("markers", "quick: runs in scripts/check.sh --quick too")
     config.addinivalue_line("markers", "long: too slow for the gate; runs with --long only")
+    config.addinivalue_line("markers", "core: needs no addition; runs with --core too")
+    config.addinivalue_line("markers", "only_core: needs a binary without the additions; runs "
+                            "with --core only")
     if not is_worker(config):
         config.pluginmanager.register(Outcomes())
         harness.compile_java()
@@ -92,9 +97,15 @@ def is_worker(config):
     return hasattr(config, "workerinput")
 
 
+def is_selected(config, item):
+    marks = {mark.name for mark in item.iter_markers()}
+    if config.getoption("core"):
+        return "core" in marks or "only_core" in marks
+    return "only_core" not in marks and ("long" in marks) == config.getoption("long")
+
+
 def pytest_collection_modifyitems(config, items):
-    long = config.getoption("long")
-    left_out = [item for item in items if bool(item.get_closest_marker("long")) != long]
+    left_out = [item for item in items if not is_selected(config, item)]
     if left_out:
         config.hook.pytest_deselected(items=left_out)
         items[:] = [item for item in items if item not in left_out]

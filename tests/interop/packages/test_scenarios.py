@@ -77,7 +77,13 @@ def commands(document):
     return generate.parse_commands(document)
 
 
-@pytest.mark.parametrize("scenario", SCENARIOS)
+def marked(scenario):
+    """Only the scenarios with a schema registry need an addition."""
+    has_registry = any("schema_registry" in line for line in SCENARIOS[scenario])
+    return pytest.param(scenario, marks=[] if has_registry else [pytest.mark.core])
+
+
+@pytest.mark.parametrize("scenario", [marked(scenario) for scenario in SCENARIOS])
 def test_package_passes_the_scenario(runner, scenario):
     previous = None
     for line in SCENARIOS[scenario]:

@@ -19,6 +19,7 @@ call="${0##*/} $*"
 echo "$call" >>target/calls
 [[ $call != pytest* ]] || echo "${HELIOGRAPH_BIN#"$PWD/"} $call" >>target/clients
 [[ $call != *--list ]] || printf 'a::%s: test\\n' {java,long,slow}_{unit,sim}{,_and_more}
+[[ $call != "cargo tree"* ]] || echo "heliograph-x v1 ($PWD/src/$GROUP/x)"
 [[ $call != "$WRITING" ]] || touch written
 [[ ! $call =~ $FAILING ]] || { echo "error: planted in $call"; exit 1; }
 """
@@ -27,7 +28,8 @@ echo "$call" >>target/calls
 class Run:
     """A run of the gate in a repository that holds nothing else."""
 
-    def __init__(self, root, *arguments, failing="^$", writing="", program="scripts/check.sh"):
+    def __init__(self, root, *arguments, failing="^$", writing="", group="broker",
+                 program="scripts/check.sh"):
         for name in PROGRAMS:
             (root / name).parent.mkdir(parents=True, exist_ok=True)
             (root / name).write_text(STAND_IN)
@@ -42,7 +44,7 @@ class Run:
         (root / ".gitignore").write_text("target\n")
         subprocess.run(["git", "init", "-q"], cwd=root, check=True)
         environment = {"PATH": f"{root}/path:{os.environ['PATH']}", "FAILING": failing,
-                       "WRITING": writing, "HOME": str(root)}
+                       "WRITING": writing, "GROUP": group, "HOME": str(root)}
         done = subprocess.run(["bash", program, *arguments], cwd=root, env=environment,
                               capture_output=True, text=True)
         self.code, self.output = done.returncode, done.stdout
@@ -76,6 +78,8 @@ def test_one_run_names_the_failures_of_different_steps(tmp_path):
     ([], "setup.sh linters", ["ruff", "shell", "js"]),
     (["--long"], "--locked -q --no-run", ["rust", "clients", "interop", "kafka"]),
     (["--long"], "sim -q --no-run", ["sim"]),
+    (["--long"], "cargo build .*--features cli", ["core"]),
+    (["--long"], "clippy .*cli,registry", []),
     (["--long"], "--release", ["clients", "interop"]),
     (["--long"], "cargo check .*--target aarch64-apple-darwin", []),
 ])
@@ -85,6 +89,11 @@ def test_only_steps_that_depend_on_a_failed_one_are_left_out(tmp_path, arguments
     [failed] = run.steps("FAILED")
     assert run.code == 1 and run.steps("not run") == not_run
     assert run.output.count(f"not run, because {failed} failed") == len(not_run)
+
+
+def test_core_that_depends_on_an_addition_fails(tmp_path):
+    run = Run(tmp_path, "core", group="additions")
+    assert run.steps("FAILED") == ["core"] and "src/additions/x" in run.output
 
 
 def test_named_steps_run_alone_and_unknown_names_fail(tmp_path):
@@ -107,7 +116,8 @@ def test_long_run_repeats_the_gates_clients_with_the_release_build(tmp_path):
         return [line.split(" ", 1) for line in text.splitlines()]
     [(debug, clients)] = binaries_and_commands("gate")
     assert debug == "target/gate/heliograph-failpoints" and "--long" not in clients
-    repeated, (binary, command) = binaries_and_commands("long", "--long")
+    core, repeated, (binary, command) = binaries_and_commands("long", "--long")
+    assert core[0] == "target/core/debug/heliograph" and "--core" in core[1]
     assert repeated == ["target/release/heliograph", clients]
     assert binary == repeated[0] and "--long" in command
 

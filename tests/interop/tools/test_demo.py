@@ -30,6 +30,7 @@ def demo(tmp_path, *arguments):
     return text
 
 
+@pytest.mark.core
 def test_demo_tells_its_story_in_30_lines_of_80_columns(tmp_path):
     text = demo(tmp_path)
     assert len(text.strip().splitlines()) <= 30, text

@@ -64,6 +64,7 @@ class Reader:
         self.destination.mirrors().wait_state(mirror, topic, state, lag=lag)
 
 
+@pytest.mark.core
 def test_examples_of_the_kip_print_what_it_shows(tmp_path):
     with (harness.Heliograph(nodes=1) as source,
           harness.Heliograph(nodes=4, overrides=DESTINATION) as destination):

@@ -115,6 +115,7 @@ def test_failover_by_hand_works_when_pasted_in_order(paste):
 
 
 @pytest.mark.long
+@pytest.mark.core
 def test_mirror_guide_works_when_pasted_in_order(paste, ports):
     for block in blocks("sh", page("mirror-a-cluster")):
         output = paste(block)
