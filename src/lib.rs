@@ -32,7 +32,7 @@
 //! | Feature    | What it adds                                                                   |
 //! |------------|--------------------------------------------------------------------------------|
 //! | `registry` | the schema registry: [`ClusterBuilder::schema_registry`], and a file's schemas |
-//! | `console`  | the web console at [`Cluster::http_url`]                                       |
+//! | `console`  | the web console at [`Cluster::http_url`]; it implies `registry`                |
 //!
 //! The other default features, `cli`, `standby`, `chaos-test` and `mimalloc`, only change the
 //! binary.

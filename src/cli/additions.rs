@@ -6,6 +6,11 @@
 #[cfg(not(feature = "chaos-test"))]
 #[path = "additions/without_chaos_test.rs"]
 pub mod chaos_test;
+#[cfg(not(feature = "standby"))]
+#[path = "additions/without_standby.rs"]
+pub mod standby_cli;
 
 #[cfg(feature = "chaos-test")]
 pub use chaos_test;
+#[cfg(feature = "standby")]
+pub use standby_cli;

@@ -33,6 +33,8 @@ use tools::{
     metadata_quorum, mirrors, rebalance, repair_partition, topics,
 };
 
+use self::additions::standby_cli;
+
 /// A Kafka-compatible broker cluster in one binary, built for cluster mirroring (KIP-1279).
 #[derive(Parser)]
 #[command(name = "heliograph", version, mut_subcommands = with_version)]

@@ -5,10 +5,10 @@ use std::process::ExitCode;
 
 use embedded::additions::NotBuilt;
 
-/// Accepts anything, so that no error about usage hides the one about the feature.
 #[derive(clap::Args, Debug)]
 #[command(disable_help_flag = true)]
 pub struct Options {
+    // Anything is accepted, so that no error about usage hides the one about the feature.
     #[arg(trailing_var_arg = true, allow_hyphen_values = true, hide = true)]
     arguments: Vec<OsString>,
 }
