@@ -9,11 +9,11 @@ use axum::extract::rejection::JsonRejection;
 use chaos_api::{Error, ErrorKind};
 use mirror::problem::Clusters;
 use operations::admin::MirrorAdmin;
-use operations::notice::Notice;
 use operations::standby::check::{self, Verdict};
 use operations::stop::{self, Stopped};
 use operations::wait::WaitOptions;
 use serde::{Deserialize, Serialize};
+use standby::codes::StandbyNotice;
 use standby::failover::{Assessment, Standby, allows_switchover};
 use utoipa::ToSchema;
 use wording::line::lay_out;
@@ -177,7 +177,7 @@ impl Takeover {
         let headline = if is_allowed {
             standby::wording::failover::headline(assessment, Clusters::MIRROR)
         } else {
-            Notice::KafkaStillWorks.text(Clusters::MIRROR)
+            StandbyNotice::KafkaStillWorks.text(Clusters::MIRROR)
         };
         StandbyOutcome {
             ok: is_allowed,

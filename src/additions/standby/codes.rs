@@ -1,7 +1,9 @@
-//! The codes of a failback's refusals, failures and notes. `codes/sentences.txt` has a sentence
-//! for each. Scripts decide by the codes and their fields, so those never change after a release.
+//! The codes of the standby's refusals, failures and notes. This file has those of a failback.
+//! `codes/sentences.txt` has a sentence for each. Scripts decide by the codes and their fields, so
+//! those never change after a release.
 
 mod blocker;
+mod notice;
 
 use std::time::Duration;
 
@@ -13,6 +15,7 @@ use protocol::ids::TopicPartition;
 use serde_json::Value;
 
 pub use self::blocker::{Blocker, FailbackPermission};
+pub use self::notice::StandbyNotice;
 
 /// The sentences of these codes.
 pub static SENTENCES: Table = Table::new(include_str!("codes/sentences.txt"));

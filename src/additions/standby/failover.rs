@@ -11,7 +11,6 @@ use mirror::bootstrap::BootstrapTarget;
 use mirror::problem::Problem;
 use mirror::standby::loss::TopicLoss;
 use operations::admin::MirrorAdmin;
-use operations::notice::Notice;
 use operations::request::{TopicRequest, TopicSelector};
 use operations::rows::PartitionRow;
 use operations::standby::check::Verdict;
@@ -19,6 +18,8 @@ use operations::stop::report::Report;
 use operations::stop::{self, Stopped, source};
 use protocol::ids::TopicPartition;
 use tokio::time::timeout;
+
+use crate::codes::StandbyNotice;
 
 /// How long the mirror's own fetches are watched for a sign of a slow source.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(3);
@@ -120,9 +121,9 @@ impl Standby {
     }
 
     /// The error of a failover, if the standby has lost its own quorum.
-    pub fn lost_quorum(&self) -> Option<Notice> {
+    pub fn lost_quorum(&self) -> Option<StandbyNotice> {
         let cause = self.problems().find(|it| matches!(it, Problem::QuorumLost { .. }))?;
-        Some(Notice::FailoverLacksQuorum { cause: cause.clone().into() })
+        Some(StandbyNotice::FailoverLacksQuorum { cause: cause.clone().into() })
     }
 
     fn problems(&self) -> impl Iterator<Item = &Problem> {

@@ -7,7 +7,6 @@ use client::Result;
 use mirror::MirroringState;
 use mirror::problem::Problem;
 use operations::admin::MirrorAdmin;
-use operations::notice::Notice;
 use operations::outcome::OperationError;
 use operations::request::{TopicRequest, TopicSelector};
 use operations::rows::PartitionRow;
@@ -16,6 +15,7 @@ use operations::stop::removals::Removals;
 use operations::wait::{WaitOptions, WaitStatus};
 
 use super::writers::Writers;
+use crate::codes::StandbyNotice;
 use crate::settings::{StoredSettings, alter};
 
 /// Whether a copy has records that the source lacks. A topic gets the first of these that applies
@@ -121,14 +121,14 @@ impl Plan {
     }
 
     /// All reasons to refuse a removal that is not forced.
-    pub fn refusals(&self) -> Vec<Notice> {
+    pub fn refusals(&self) -> Vec<StandbyNotice> {
         let mut topics =
             [Surplus::LostAtSource, Surplus::Unknown].map(|it| self.topics(it)).concat();
         topics.retain(|topic| self.expiring.contains(topic));
         let reasons = [
-            self.bootstrap_port.map(|port| Notice::RemovalClosesPort { port: port.into() }),
-            self.is_failing_back.then_some(Notice::RemovalEndsFailback),
-            (!topics.is_empty()).then_some(Notice::RemovalExpiresLastCopy { topics }),
+            self.bootstrap_port.map(|port| StandbyNotice::RemovalClosesPort { port: port.into() }),
+            self.is_failing_back.then_some(StandbyNotice::RemovalEndsFailback),
+            (!topics.is_empty()).then_some(StandbyNotice::RemovalExpiresLastCopy { topics }),
         ];
         self.writers.refusals().into_iter().chain(reasons.into_iter().flatten()).collect()
     }

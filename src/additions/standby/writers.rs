@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use client::Result;
 use operations::admin::MirrorAdmin;
-use operations::notice::Notice;
 
 use super::consumers::committing_groups;
+use crate::codes::StandbyNotice;
 
 /// A topic is in use for this long after its last write.
 const IN_USE_FOR_MS: i64 = 60_000;
@@ -54,21 +54,22 @@ impl Writers {
     }
 
     /// The reasons to refuse the change, if some topics are in use.
-    pub fn refusals(&self) -> Vec<Notice> {
+    pub fn refusals(&self) -> Vec<StandbyNotice> {
         let mut refusals = Vec::new();
         if let Some((topics, age_ms)) = self.select(|age_ms| age_ms < IN_USE_FOR_MS) {
-            refusals.push(Notice::ApplicationsStillWrite { topics, seconds: age_ms / 1_000 });
+            refusals
+                .push(StandbyNotice::ApplicationsStillWrite { topics, seconds: age_ms / 1_000 });
         }
         if !self.groups.is_empty() {
-            refusals.push(Notice::GroupsStillCommit { groups: self.groups.clone() });
+            refusals.push(StandbyNotice::GroupsStillCommit { groups: self.groups.clone() });
         }
         refusals
     }
 
     /// A warning about the other topics, whose producers may merely be idle.
-    pub fn warning(&self) -> Option<Notice> {
+    pub fn warning(&self) -> Option<StandbyNotice> {
         let (topics, age_ms) = self.select(|age_ms| age_ms >= IN_USE_FOR_MS)?;
-        Some(Notice::ApplicationsWroteEarlier { topics, minutes: age_ms / 60_000 })
+        Some(StandbyNotice::ApplicationsWroteEarlier { topics, minutes: age_ms / 60_000 })
     }
 
     /// Some of the topics, with the age of the latest write to them.

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use operations::notice::Notice;
+use standby::codes::StandbyNotice;
 use standby::settings::{StoredSettings, set_disarmed};
 
 use super::connection;
@@ -52,7 +52,7 @@ async fn suspend(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
     let connection = arguments.connection.connect(dialog.machine()).await?;
     let settings = StoredSettings::of(&connection.admin, &connection.mirror).await?.readable();
     if config::standby::failover_after_ms(&settings).is_none() {
-        return Err(Halt::Skipped(Notice::NothingToDisarm.into()));
+        return Err(Halt::Skipped(StandbyNotice::NothingToDisarm.into()));
     }
     dialog.confirm(&format!("Disarm the standby at {}?", connection.servers)).await?;
     set_disarmed(&connection.admin, &connection.mirror, true).await?;
@@ -68,7 +68,7 @@ async fn allow(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
     let connection = arguments.connection.connect(dialog.machine()).await?;
     let settings = StoredSettings::of(&connection.admin, &connection.mirror).await?.readable();
     if config::standby::failover_after_ms(&settings).is_none() {
-        let refusal = dialog.record_errors(&[Notice::NoAutomaticFailover]);
+        let refusal = dialog.record_errors([StandbyNotice::NoAutomaticFailover]);
         let advice = "Read `heliograph guide lose-nothing`, and then run:";
         let create = connection.command("create --forward --failover-after 30s");
         return Err(Halt::Refused(format!("{refusal} {advice}\n{create}")));

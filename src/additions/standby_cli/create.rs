@@ -14,11 +14,11 @@ use config::{Properties, StartPosition};
 use indicatif::DecimalBytes;
 use mirror::problem::Clusters;
 use operations::catch_up;
-use operations::notice::Notice;
 use operations::outcome::Change;
 use operations::request::TopicSelector;
 use operations::source::OtherCluster;
 use operations::stop::INCLUDE;
+use standby::codes::StandbyNotice;
 use standby::create::{self, Applied, Error, Exposure, Plan, Request};
 use standby::inventory::Inventory;
 use standby::settings::{ACL_INCLUDE, Difference, EXCLUDE, INTERNAL_TOPICS};
@@ -29,7 +29,7 @@ use wording::notes::Mode;
 use wording::text::some_of;
 
 use super::connection::{self, Connection, Kafka};
-use super::dialog::{self, Dialog, DialogResult, Halt};
+use super::dialog::{self, CodedError, Dialog, DialogResult, Halt};
 use super::endpoint::Endpoint;
 use super::machine::Machine;
 use super::status::{CHECK_TIMEOUT, Status};
@@ -198,7 +198,7 @@ async fn apply(
     }
     refuse_exposure(dialog, plan, arguments.force)?;
     let warnings = writers::check(dialog, connection, plan, arguments).await?;
-    dialog.say_all(wording::line::printed(&warnings, Clusters::STANDBY));
+    dialog.say_all(warnings.iter().map(StandbyNotice::line));
     dialog.confirm(&question(plan, connection)).await?;
     // The answer may have taken a long time.
     if dialog.is_interactive() {
@@ -255,32 +255,34 @@ fn explain(dialog: &Dialog, error: Error, connection: &Connection, kafka: &Kafka
     let servers = kafka.servers.clone();
     let is_refusal = matches!(error, Error::WouldStopAll);
     let notice = match error {
-        Error::Source(cause) => Notice::KafkaUnusable { servers, message: cause.to_string() },
-        Error::Standby(cause) => Notice::StandbyUnusable { message: cause.to_string() },
+        Error::Source(cause) => {
+            StandbyNotice::KafkaUnusable { servers, message: cause.to_string() }
+        }
+        Error::Standby(cause) => StandbyNotice::StandbyUnusable { message: cause.to_string() },
         Error::Settings(cause) => {
             // Each faulty setting has a line of its own.
             let message = Vec::from_iter(cause.to_string().lines().map(str::trim)).join(" ");
-            Notice::KafkaSettingsInvalid { message }
+            StandbyNotice::KafkaSettingsInvalid { message }
         }
-        Error::Pattern(cause) => Notice::PatternInvalid { message: cause.to_string() },
-        Error::SameCluster => Notice::SameCluster,
+        Error::Pattern(cause) => StandbyNotice::PatternInvalid { message: cause.to_string() },
+        Error::SameCluster => StandbyNotice::SameCluster,
         Error::OtherCluster(OtherCluster { mirror, expected, found }) => {
-            Notice::CopiesOtherCluster { mirror, expected, servers, found }
+            StandbyNotice::CopiesOtherCluster { mirror, expected, servers, found }
         }
         Error::NothingMatches { available } if available.is_empty() => {
-            Notice::KafkaHasNoTopics { servers }
+            StandbyNotice::KafkaHasNoTopics { servers }
         }
-        Error::NothingMatches { available } => Notice::NothingMatches { topics: available },
-        Error::UnknownTopics(topics) => Notice::KafkaLacksTopics { topics },
-        Error::WouldStopAll => Notice::ExclusionLeavesNothing,
+        Error::NothingMatches { available } => StandbyNotice::NothingMatches { topics: available },
+        Error::UnknownTopics(topics) => StandbyNotice::KafkaLacksTopics { topics },
+        Error::WouldStopAll => StandbyNotice::ExclusionLeavesNothing,
         Error::Denied(missing) => {
             let mut lines =
-                vec![dialog.record_errors(&[Notice::PermissionsMissing { fatal: true }])];
+                vec![dialog.record_errors([StandbyNotice::PermissionsMissing { fatal: true }])];
             lines.extend(permissions::lines(dialog, connection, kafka, &missing));
             return Halt::failed(&lines);
         }
     };
-    let text = dialog.record_errors(&[notice]);
+    let text = dialog.record_errors([notice]);
     if is_refusal { Halt::Refused(text) } else { Halt::failed(&[text]) }
 }
 
@@ -348,7 +350,7 @@ async fn show_plan(dialog: &Dialog, plan: &Plan, kafka: &Kafka) {
 
 fn show_missing_permissions(dialog: &Dialog, connection: &Connection, kafka: &Kafka, plan: &Plan) {
     if !plan.missing_permissions.operations.is_empty() {
-        dialog.say(&Notice::PermissionsMissing { fatal: false }.text(Clusters::STANDBY));
+        dialog.say(&StandbyNotice::PermissionsMissing { fatal: false }.text(Clusters::STANDBY));
         dialog.say_all(permissions::lines(dialog, connection, kafka, &plan.missing_permissions));
     }
     if plan.are_source_acls_unknown {
@@ -439,7 +441,7 @@ fn refuse_exposure(dialog: &Dialog, plan: &Plan, is_forced: bool) -> DialogResul
     if plan.exposures.is_empty() || !plan.widens_access() || is_forced {
         return Ok(());
     }
-    Err(Halt::Refused(dialog.record_errors(&[Notice::StandbyUnprotected {
+    Err(Halt::Refused(dialog.record_errors([StandbyNotice::StandbyUnprotected {
         logins: plan.exposures.contains(&Exposure::NoLogins),
         acls: plan.exposures.contains(&Exposure::NoAcls),
         forwards: config::standby::forwards_writes(&plan.settings),
@@ -460,12 +462,17 @@ fn show_start(
     applied: Applied,
 ) -> DialogResult<Vec<String>> {
     let Applied { remark, outcome, is_undone } = applied;
-    let error = outcome.as_ref().err().map(ToString::to_string);
-    let mut failures = Vec::from_iter(error.map(|message| Notice::StartRequestFailed { message }));
+    let mut failures: Vec<CodedError> = Vec::new();
+    if let Err(error) = &outcome {
+        failures.push(StandbyNotice::StartRequestFailed { message: error.to_string() }.into());
+    }
     let outcome = outcome.unwrap_or_default();
-    failures.extend(wording::outcome::failures(&outcome.failures, &connection.mirror));
-    failures.extend(is_undone.then_some(Notice::CreationUndone));
-    let failures = (!failures.is_empty()).then(|| dialog.record_errors(&failures));
+    let refusals = wording::outcome::failures(&outcome.failures, &connection.mirror);
+    failures.extend(refusals.into_iter().map(CodedError::from));
+    if is_undone {
+        failures.push(StandbyNotice::CreationUndone.into());
+    }
+    let failures = (!failures.is_empty()).then(|| dialog.record_errors(failures));
     let notes = wording::notes::notices(&outcome.notes, Mode::Real);
     dialog.set("notes", serde_json::to_value(&notes)?);
     let notes = wording::line::printed(&notes, Clusters::STANDBY);

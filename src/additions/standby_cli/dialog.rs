@@ -10,9 +10,11 @@ use mirror::problem::{Clusters, Problem};
 use operations::notice::Notice;
 use operations::wait::WaitOptions;
 use serde_json::{Map, Value, json};
+use standby::codes::StandbyNotice;
 use tools::layout::fit;
 use tools::terminal_width;
 use tools::waiting::until_received;
+use wording::line::{lay_out, texts};
 
 use super::machine::Machine;
 
@@ -43,7 +45,7 @@ pub enum Halt {
     /// `status` has found another verdict than READY.
     NotReady,
     /// An unattended command leaves everything as it is, for this reason. That is no failure.
-    Skipped(Box<Notice>),
+    Skipped(Box<StandbyNotice>),
     /// The command is unsafe or was not confirmed. The text says what to do instead.
     Refused(String),
     Failed(anyhow::Error),
@@ -59,6 +61,25 @@ impl Halt {
     /// A failure with one message on each line.
     pub fn failed(lines: &[String]) -> Halt {
         Halt::Failed(anyhow::Error::msg(lines.join("\n")))
+    }
+}
+
+/// One of the `errors` that `--json` prints.
+pub enum CodedError {
+    /// An operation on the mirror has failed.
+    Mirror(Notice),
+    Standby(StandbyNotice),
+}
+
+impl From<Notice> for CodedError {
+    fn from(notice: Notice) -> CodedError {
+        CodedError::Mirror(notice)
+    }
+}
+
+impl From<StandbyNotice> for CodedError {
+    fn from(notice: StandbyNotice) -> CodedError {
+        CodedError::Standby(notice)
     }
 }
 
@@ -138,9 +159,26 @@ impl Dialog {
     }
 
     /// Makes these the `errors` that `--json` prints, and returns their text for a [`Halt`].
-    pub fn record_errors(&self, errors: &[Notice]) -> String {
-        self.set("errors", json!(errors));
-        wording::line::printed(errors, Clusters::STANDBY).join("\n")
+    pub fn record_errors(
+        &self,
+        errors: impl IntoIterator<Item = impl Into<CodedError>>,
+    ) -> String {
+        let mut objects = Vec::new();
+        let mut lines = Vec::new();
+        for error in errors {
+            match error.into() {
+                CodedError::Mirror(notice) => {
+                    objects.push(json!(notice));
+                    lines.extend(lay_out(&[notice], Clusters::STANDBY));
+                }
+                CodedError::Standby(notice) => {
+                    objects.push(json!(notice));
+                    lines.push(notice.line());
+                }
+            }
+        }
+        self.set("errors", objects);
+        texts(&lines).join("\n")
     }
 
     /// With `--json`, prints the fields that were set so far, and forgets them.
@@ -164,7 +202,7 @@ impl Dialog {
             return Ok(());
         }
         if !self.is_interactive() {
-            let refusal = self.record_errors(&[Notice::ConfirmationNeeded]);
+            let refusal = self.record_errors([StandbyNotice::ConfirmationNeeded]);
             return Err(Halt::Refused(format!("{question}\n{refusal}")));
         }
         eprint!("{} ", fit_text(&format!("{question} [y/N]")).trim_end());
@@ -173,7 +211,7 @@ impl Dialog {
         if ["y", "yes"].contains(&answer.trim().to_lowercase().as_str()) {
             return Ok(());
         }
-        Err(Halt::Refused(self.record_errors(&[Notice::NotConfirmed])))
+        Err(Halt::Refused(self.record_errors([StandbyNotice::NotConfirmed])))
     }
 }
 

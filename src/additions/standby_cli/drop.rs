@@ -6,14 +6,14 @@ use std::sync::Arc;
 use clap::builder::NonEmptyStringValueParser;
 use client::text::plural;
 use operations::count::Count;
-use operations::notice::Notice;
 use operations::request::TopicSelector;
+use standby::codes::StandbyNotice;
+use standby::drop::DropPlan;
 use tools::progress::with_spinner;
 
 use super::connection::{self, Connection};
 use super::dialog::{self, Dialog, DialogResult, Halt};
 use super::machine::Machine;
-use standby::drop::DropPlan;
 
 const HELP: &str = "\
 Examples:
@@ -59,8 +59,8 @@ async fn drop_lost(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
     let topics = TopicSelector::parse(&arguments.topics);
     let plan = with_spinner("Checking", Box::pin(DropPlan::read(admin, mirror, &topics))).await?;
     let see_status = format!("To see the status, run:\n{}", connection.command("status"));
-    let refuse = |reason: Notice| {
-        Halt::Refused(format!("{} {see_status}", dialog.record_errors(&[reason])))
+    let refuse = |reason: StandbyNotice| {
+        Halt::Refused(format!("{} {see_status}", dialog.record_errors([reason])))
     };
     if let Some(reason) = refusal(&plan) {
         return Err(refuse(reason));
@@ -70,16 +70,16 @@ async fn drop_lost(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
     if dialog.is_interactive()
         && !with_spinner("Checking", Box::pin(plan.is_current(admin, mirror, &topics))).await?
     {
-        return Err(refuse(Notice::DropOutdated));
+        return Err(refuse(StandbyNotice::DropOutdated));
     }
     let outcome = Box::pin(plan.apply(admin, mirror)).await?;
-    let mut failures = wording::outcome::failures(&outcome.failures, mirror);
-    if failures.is_empty() && !with_spinner("Dropping", Box::pin(plan.wait(admin, mirror))).await?
-    {
-        failures.push(Notice::DropPending);
-    }
+    let failures = wording::outcome::failures(&outcome.failures, mirror);
     if !failures.is_empty() {
-        return Err(Halt::failed(&[dialog.record_errors(&failures), see_status]));
+        return Err(Halt::failed(&[dialog.record_errors(failures), see_status]));
+    }
+    if !with_spinner("Dropping", Box::pin(plan.wait(admin, mirror))).await? {
+        let error = dialog.record_errors([StandbyNotice::DropPending]);
+        return Err(Halt::failed(&[error, see_status]));
     }
     dialog.say("The standby has dropped the data.");
     if plan.has_recreated_topics {
@@ -92,12 +92,12 @@ async fn drop_lost(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
     Ok(())
 }
 
-fn refusal(plan: &DropPlan) -> Option<Notice> {
+fn refusal(plan: &DropPlan) -> Option<StandbyNotice> {
     if !plan.unmatched.is_empty() {
-        return Some(Notice::NothingToDrop { topics: plan.unmatched.clone() });
+        return Some(StandbyNotice::NothingToDrop { topics: plan.unmatched.clone() });
     }
     let topics = plan.writable.clone();
-    (!topics.is_empty()).then_some(Notice::DropOfWritableTopics { topics })
+    (!topics.is_empty()).then_some(StandbyNotice::DropOfWritableTopics { topics })
 }
 
 fn show(dialog: &Dialog, plan: &DropPlan) {

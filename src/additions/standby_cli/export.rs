@@ -8,12 +8,11 @@ use anyhow::anyhow;
 use clap::builder::NonEmptyStringValueParser;
 use mirror::problem::Clusters;
 use operations::export::file::ExportFile;
-use operations::notice::Notice;
 use operations::request::TopicSelector;
 use operations::source::OtherCluster;
 use serde_json::json;
 use standby::backfill::{DivergedLogs, Error};
-use standby::codes::FailbackFailure;
+use standby::codes::{FailbackFailure, StandbyNotice};
 use tools::cluster::warn;
 use tools::export::saved_line;
 use tools::progress::with_spinner;
@@ -84,7 +83,7 @@ async fn export(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
         result.map_err(|error| explain(error, mirror, &kafka.endpoint))?;
     dialog.set("recordsExported", records);
     dialog.say(&saved_line(records, &arguments.file));
-    let note = open_transaction.map(|id| Notice::ExportedOpenTransaction {
+    let note = open_transaction.map(|id| StandbyNotice::ExportedOpenTransaction {
         topic: id.topic.to_string(),
         partition: id.partition.0,
     });

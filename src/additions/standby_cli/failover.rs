@@ -7,9 +7,12 @@ use std::time::Duration;
 use client::wait::Wait;
 use mirror::problem::Clusters;
 use operations::admin::MirrorAdmin;
-use operations::notice::Notice;
 use operations::standby::check::{Finding, Subject, Verdict};
 use operations::stop::{self, Stopped};
+use standby::codes::StandbyNotice;
+use standby::failover::{Assessment, Standby};
+use standby::wording::failover::{REQUESTED_EARLIER, question};
+use standby::wording::remedy::{Command, Side};
 use tokio::time::{sleep, timeout};
 use tools::progress::with_spinner;
 use tools::waiting::with_progress;
@@ -20,9 +23,6 @@ use super::machine::Machine;
 use super::paste::Paste;
 use super::report;
 use super::status::Status;
-use standby::failover::{Assessment, Standby};
-use standby::wording::failover::{REQUESTED_EARLIER, question};
-use standby::wording::remedy::{Command, Side};
 
 /// Time limit for the stored result of the last check, which is only advice.
 const ADVICE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -100,12 +100,12 @@ pub(super) async fn describe(dialog: &Dialog, connection: &Connection) -> Dialog
     let standby = Standby::describe(&connection.admin, &connection.mirror).await?;
     if standby.rows.is_empty() {
         let create = connection.command("create");
-        let error = dialog.record_errors(&[Notice::StandbyEmpty]);
+        let error = dialog.record_errors([StandbyNotice::StandbyEmpty]);
         return Err(Halt::failed(&[format!("{error} Run:"), create]));
     }
     match standby.lost_quorum() {
         Some(error) if standby.changed_by_stop().next().is_some() => {
-            Err(Halt::failed(&[dialog.record_errors(&[error])]))
+            Err(Halt::failed(&[dialog.record_errors([error])]))
         }
         Some(_) | None => Ok(standby),
     }
@@ -117,7 +117,7 @@ fn refusal(dialog: &Dialog, connection: &Connection, standby: &Standby) -> Strin
         true => ("A failback has begun. To finish it, run:", "failback"),
         false => ("For a planned move, which loses nothing, run:", "switchover"),
     };
-    let refusal = dialog.record_errors(&[Notice::KafkaStillWorks]);
+    let refusal = dialog.record_errors([StandbyNotice::KafkaStillWorks]);
     format!(
         "{refusal} Nothing was changed.\n{advice}\n{}\nTo fail over all the same, add --force.",
         connection.command(command)
@@ -185,16 +185,16 @@ pub(super) async fn unless_blocked(
         biased;
         stopped = Box::pin(stop) => return Ok(stopped?),
         error = Box::pin(wait_for_lost_quorum(connection)) => {
-            return Err(Halt::failed(&[dialog.record_errors(&[error])]));
+            return Err(Halt::failed(&[dialog.record_errors([error])]));
         }
         () = Box::pin(blocked) => {}
     }
     show_problems(dialog, connection, Finding::is_missing_coordinator).await;
-    Err(Halt::failed(&[dialog.record_errors(&[Notice::FailoverAwaitsCoordinator])]))
+    Err(Halt::failed(&[dialog.record_errors([StandbyNotice::FailoverAwaitsCoordinator])]))
 }
 
 /// Returns once two descriptions in a row have found no quorum. Nodes may only be restarting.
-async fn wait_for_lost_quorum(connection: &Connection) -> Notice {
+async fn wait_for_lost_quorum(connection: &Connection) -> StandbyNotice {
     // On the stop's connection, a request would wait behind the stop.
     let admin = MirrorAdmin::new(connection.admin.client().with_own_connections());
     let mut was_lost = false;
@@ -230,7 +230,7 @@ pub(super) async fn conclude(
     stopped: &Stopped,
 ) -> DialogResult {
     let failures = wording::outcome::failures(&stopped.outcome.failures, &connection.mirror);
-    let errors = dialog.record_errors(&failures);
+    let errors = dialog.record_errors(failures.clone());
     let Some(report) = &stopped.report else { return Err(Halt::failed(&[errors])) };
     report::save(dialog, connection, stopped);
     if !failures.is_empty() {

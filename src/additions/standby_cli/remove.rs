@@ -6,20 +6,19 @@ use std::time::Duration;
 
 use client::text::plural;
 use mirror::problem::Clusters;
-use operations::notice::Notice;
 use serde_json::{Map, json};
+use standby::codes::StandbyNotice;
+use standby::remove::{Plan, Surplus};
+use standby::settings::exact_pattern;
+use standby::wording::remedy::{Command, Side};
 use tools::progress::with_spinner;
 use tools::waiting::with_progress;
-use wording::line::printed;
 use wording::text::some_of;
 
 use super::connection::{self, Connection};
 use super::dialog::{self, Dialog, DialogResult, Halt};
 use super::machine::Machine;
 use super::paste::Paste;
-use standby::remove::{Plan, Surplus};
-use standby::settings::exact_pattern;
-use standby::wording::remedy::{Command, Side};
 
 /// A command that deletes copies names at most this many.
 const NAMED_TOPICS_MAX: usize = 20;
@@ -104,7 +103,7 @@ async fn remove(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
     let options = dialog.cancellable(with_progress("Stopping", Duration::MAX));
     let failures = Box::pin(plan.apply(admin, options)).await?;
     if !failures.is_empty() {
-        let errors = dialog.record_errors(&wording::outcome::failures(&failures, mirror));
+        let errors = dialog.record_errors(wording::outcome::failures(&failures, mirror));
         let advice = "The standby is not removed yet, so run this command again.".to_owned();
         return Err(Halt::failed(&[errors, advice]));
     }
@@ -128,7 +127,7 @@ async fn allowed_plan(
         return Ok(plan);
     }
     dialog.set("errors", json!(refusals));
-    let line = |refusal: &Notice| {
+    let line = |refusal: &StandbyNotice| {
         let advice = refusal.advice(Clusters::STANDBY).unwrap_or_default();
         format!("{} {advice}\n", refusal.text(Clusters::STANDBY))
     };
@@ -148,7 +147,7 @@ fn show_plan(dialog: &Dialog, connection: &Connection, plan: &Plan) {
     ));
     let warnings = Vec::from_iter(plan.refusals().into_iter().chain(plan.writers.warning()));
     dialog.set("notes", json!(warnings));
-    dialog.say_all(printed(&warnings, Clusters::STANDBY));
+    dialog.say_all(warnings.iter().map(StandbyNotice::line));
     show_copies(dialog, plan);
 }
 

@@ -5,10 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mirror::problem::Clusters;
-use operations::notice::Notice;
 use operations::outcome::OperationError;
 use operations::stop;
 use operations::stop::drain::DrainProgress;
+use standby::codes::StandbyNotice;
+use standby::failover::allows_switchover;
+use standby::settings::StoredSettings;
+use standby::wording::direct_clients::{CANCEL_TO_EXCLUDE, EXCLUDE_TOOLS, exclusions};
+use standby::wording::switchover::{ABANDONED, FORWARDING, STOP_APPLICATIONS};
 use tools::layout::paragraph;
 use tools::terminal_width;
 use tools::waiting::{interruptible, with_progress};
@@ -19,10 +23,6 @@ use super::failover;
 use super::machine::Machine;
 use super::paste::Paste;
 use super::status::{CHECK_TIMEOUT, Status};
-use standby::failover::allows_switchover;
-use standby::settings::StoredSettings;
-use standby::wording::direct_clients::{CANCEL_TO_EXCLUDE, EXCLUDE_TOOLS, exclusions};
-use standby::wording::switchover::{ABANDONED, FORWARDING, STOP_APPLICATIONS};
 
 const HELP: &str = "\
 Examples:
@@ -89,7 +89,7 @@ async fn switch_over(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
     let stopped = Box::pin(failover::unless_blocked(dialog, connection, stop)).await?;
     if stopped.is_drain_abandoned() {
         let failures = wording::outcome::failures(&stopped.outcome.failures, &connection.mirror);
-        let mut lines = vec![dialog.record_errors(&failures)];
+        let mut lines = vec![dialog.record_errors(failures)];
         lines.extend(exclusion_lines(connection, &stopped.outcome.failures).await);
         lines.push(format!(
             "{} To move without waiting, and lose what was not copied, run:\n{}",
@@ -124,10 +124,10 @@ async fn refuse_unless_ready(
     }
     status.show(dialog, false)?;
     let refusal = match status.verdict().is_source_failure() {
-        true => Notice::SwitchoverNeedsKafka,
-        false => Notice::StandbyNotReady { failback: status.verdict().is_stopped() },
+        true => StandbyNotice::SwitchoverNeedsKafka,
+        false => StandbyNotice::StandbyNotReady { failback: status.verdict().is_stopped() },
     };
-    Err(Halt::Refused(format!("\n{}", dialog.record_errors(&[refusal]))))
+    Err(Halt::Refused(format!("\n{}", dialog.record_errors([refusal]))))
 }
 
 fn show_drain(progress: DrainProgress) {

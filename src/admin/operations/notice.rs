@@ -198,59 +198,11 @@ codes! {
         RedirectedToReadOnly { topics: Vec<String> } = "redirected-to-read-only",
         WritableInBothClusters { topics: Vec<String> } = "writable-in-both-clusters",
 
-        // Comparisons and exports.
+        // Comparisons.
         PartitionNotVerified { topic: String, partition: i32, message: String }
             = "partition-not-verified",
         CopyStartsLater { topic: String, partition: i32, first: i64, last: Option<i64> }
             = "copy-starts-later",
-        ExportedOpenTransaction { topic: String, partition: i32 } = "exported-open-transaction",
-
-        // Why a standby command changes nothing.
-        ConfirmationNeeded = "confirmation-needed",
-        NotConfirmed = "not-confirmed",
-        KafkaUnusable { servers: String, message: String } = "kafka-unusable",
-        StandbyUnusable { message: String } = "standby-unusable",
-        KafkaSettingsInvalid { message: String } = "kafka-settings-invalid",
-        PatternInvalid { message: String } = "pattern-invalid",
-        SameCluster = "same-cluster",
-        CopiesOtherCluster { mirror: String, expected: String, servers: String, found: String }
-            = "copies-other-cluster",
-        KafkaHasNoTopics { servers: String } = "kafka-has-no-topics",
-        NothingMatches { topics: Vec<String> } = "nothing-matches",
-        KafkaLacksTopics { topics: Vec<String> } = "kafka-lacks-topics",
-        ExclusionLeavesNothing = "exclusion-leaves-nothing",
-        ExclusionWouldStop { topics: Vec<String> } = "exclusion-would-stop",
-        /// `fatal`: nothing was changed, because the topics could not be copied.
-        PermissionsMissing { fatal: bool } = "permissions-missing",
-        ApplicationsStillWrite { topics: Vec<String>, seconds: i64 } = "applications-still-write",
-        ApplicationsWroteEarlier { topics: Vec<String>, minutes: i64 }
-            = "applications-wrote-earlier",
-        GroupsStillCommit { groups: Vec<String> } = "groups-still-commit",
-        RemovalClosesPort { port: i32 } = "removal-closes-port",
-        RemovalEndsFailback = "removal-ends-failback",
-        RemovalExpiresLastCopy { topics: Vec<String> } = "removal-expires-last-copy",
-        /// `logins` and `acls` are set if only Kafka has that protection.
-        StandbyUnprotected { logins: bool, acls: bool, forwards: bool } = "standby-unprotected",
-        StartRequestFailed { message: String } = "start-request-failed",
-        CreationUndone = "creation-undone",
-        SkippedExistingTopics { topics: Vec<String> } = "skipped-existing-topics",
-        SkippedDuringFailback = "skipped-during-failback",
-        SkippedAfterFailover = "skipped-after-failover",
-        SkippedWhilePaused = "skipped-while-paused",
-        SkippedDuringOutage { message: String } = "skipped-during-outage",
-        StandbyEmpty = "standby-empty",
-        KafkaStillWorks = "kafka-still-works",
-        FailoverLacksQuorum { cause: Box<Problem> } = "failover-lacks-quorum",
-        FailoverAwaitsCoordinator = "failover-awaits-coordinator",
-        /// `failback`: a failback has begun.
-        SwitchoverNeedsKafka = "switchover-needs-kafka",
-        StandbyNotReady { failback: bool } = "standby-not-ready",
-        NothingToDrop { topics: Vec<String> } = "nothing-to-drop",
-        DropOfWritableTopics { topics: Vec<String> } = "drop-of-writable-topics",
-        DropOutdated = "drop-outdated",
-        DropPending = "drop-pending",
-        NothingToDisarm = "nothing-to-disarm",
-        NoAutomaticFailover = "no-automatic-failover",
     }
 }
 
@@ -263,7 +215,6 @@ impl Notice {
             Notice::GroupsRewound { .. }
                 | Notice::RewindsUnknown { .. }
                 | Notice::RareWrites { .. }
-                | Notice::ApplicationsWroteEarlier { .. }
                 | Notice::RunningTopicsExcluded { .. }
                 | Notice::SourceLeftRunning
                 | Notice::SourceStillWritten { .. }

@@ -9,7 +9,7 @@ use mirror::problem::{Clusters, Item, Problem};
 use operations::notice::Notice;
 use serde_json::{Value, json};
 
-use super::{Blocker, FailbackDetail, FailbackFailure, FailbackNote};
+use super::{Blocker, FailbackDetail, FailbackFailure, FailbackNote, StandbyNotice};
 
 const GOLDEN: Golden = Golden::of(env!("CARGO_MANIFEST_DIR"));
 
@@ -30,6 +30,7 @@ fn all_codes() -> impl Iterator<Item = (&'static str, &'static [&'static str])> 
         Problem::ALL,
         Item::ALL,
         Notice::ALL,
+        StandbyNotice::ALL,
         FailbackFailure::ALL,
         FailbackNote::ALL,
         FailbackDetail::ALL,
@@ -107,6 +108,7 @@ fn released_codes_stay_readable() {
         let (code, fields) = line.split_once(' ').unwrap();
         let json = json!({"code": code, "fields": fields.parse::<Value>().unwrap()});
         let is_unknown = [
+            matches!(StandbyNotice::from_json(&json).unwrap(), StandbyNotice::Unknown(_)),
             matches!(FailbackFailure::from_json(&json).unwrap(), FailbackFailure::Unknown(_)),
             matches!(FailbackNote::from_json(&json).unwrap(), FailbackNote::Unknown(_)),
             matches!(FailbackDetail::from_json(&json).unwrap(), FailbackDetail::Unknown(_)),

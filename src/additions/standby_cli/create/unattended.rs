@@ -4,8 +4,8 @@
 use config::schema::split_list;
 use mirror::MirroringState;
 use mirror::patterns::PatternSet;
-use operations::notice::Notice;
 use operations::rows::PartitionRow;
+use standby::codes::StandbyNotice;
 use standby::create::{self, Error, Request};
 use standby::settings::{EXCLUDE, StoredSettings};
 
@@ -46,11 +46,15 @@ pub(super) async fn create(
     // An operator who stays on the standby for good may have deleted the mirror.
     let writable = Vec::from_iter(topics.into_iter().filter(|it| plan.new_topics.contains(it)));
     if !writable.is_empty() {
-        return Err(Halt::Skipped(Notice::SkippedExistingTopics { topics: writable }.into()));
+        return Err(Halt::Skipped(
+            StandbyNotice::SkippedExistingTopics { topics: writable }.into(),
+        ));
     }
     if !plan.leaving_topics.is_empty() {
         let topics = Vec::from_iter(plan.leaving_topics);
-        return Err(Halt::Refused(dialog.record_errors(&[Notice::ExclusionWouldStop { topics }])));
+        return Err(Halt::Refused(
+            dialog.record_errors([StandbyNotice::ExclusionWouldStop { topics }]),
+        ));
     }
     Box::pin(show_plan(dialog, &plan, &kafka)).await;
     show_missing_permissions(dialog, connection, &kafka, &plan);
@@ -69,11 +73,11 @@ fn skip_after_intervention(rows: &[PartitionRow]) -> DialogResult {
     let is_paused =
         |row: &PartitionRow| row.is(MirroringState::Pausing) || row.is(MirroringState::Paused);
     let reason = if rows.iter().any(PartitionRow::is_failing_back) {
-        Notice::SkippedDuringFailback
+        StandbyNotice::SkippedDuringFailback
     } else if has_stopped && (!is_running || has_stopped_patterns) {
-        Notice::SkippedAfterFailover
+        StandbyNotice::SkippedAfterFailover
     } else if rows.iter().any(is_paused) {
-        Notice::SkippedWhilePaused
+        StandbyNotice::SkippedWhilePaused
     } else {
         return Ok(());
     };
@@ -86,7 +90,7 @@ fn is_outage(error: &anyhow::Error) -> bool {
 }
 
 fn skip_outage(error: &anyhow::Error) -> Halt {
-    Halt::Skipped(Notice::SkippedDuringOutage { message: format!("{error:#}") }.into())
+    Halt::Skipped(StandbyNotice::SkippedDuringOutage { message: format!("{error:#}") }.into())
 }
 
 /// Keeps the exclusions that match `topics` of the standby, such as those that a failback has left

@@ -1,13 +1,13 @@
 //! Refuses a change that would break the applications that write or commit through the standby.
 
-use operations::notice::Notice;
+use standby::codes::StandbyNotice;
+use standby::create::Plan;
+use standby::writers::Writers;
 use tools::progress::with_spinner;
 
 use super::Arguments;
 use crate::connection::Connection;
 use crate::dialog::{Dialog, DialogResult, Halt};
-use standby::create::Plan;
-use standby::writers::Writers;
 
 /// Returns the warnings about a change that may go ahead.
 pub(super) async fn check(
@@ -15,7 +15,7 @@ pub(super) async fn check(
     connection: &Connection,
     plan: &Plan,
     arguments: &Arguments,
-) -> DialogResult<Vec<Notice>> {
+) -> DialogResult<Vec<StandbyNotice>> {
     let ends_forwarding = plan.ends_forwarding();
     if !ends_forwarding && plan.leaving_topics.is_empty() {
         return Ok(Vec::new());
@@ -37,6 +37,6 @@ pub(super) async fn check(
     Err(Halt::Refused(format!(
         "{} Nothing was changed.\nMove these applications to Kafka, wait a minute, and run this \
          command again. To go ahead now, add --force{by_hand}. {consequence}",
-        dialog.record_errors(&refusals)
+        dialog.record_errors(refusals)
     )))
 }

@@ -2,15 +2,15 @@
 
 use mirror::problem::escape;
 use serde_json::Map;
+use standby::failback::Plan;
+use standby::failback::changes::{Change, Changes};
+use standby::failback::scope::Scope;
 use tools::acls::binding::summary;
 use tools::configs::quotas;
 use tools::progress::with_spinner;
 
 use crate::connection::{Connection, Kafka};
 use crate::dialog::Dialog;
-use standby::failback::Plan;
-use standby::failback::changes::{Change, Changes};
-use standby::failback::scope::Scope;
 
 /// How many entries of each list are printed. `--json` has all of them.
 const SHOWN_MAX: usize = 10;

@@ -3,15 +3,15 @@
 use std::time::{Duration, Instant};
 
 use mirror::problem::{Clusters, escape};
+use standby::backfill::{self, Event, ProgressStep};
+use standby::codes::{Blocker, FailbackDetail};
+use standby::failback::phases::Phase;
+use standby::wording::failback::{drain_advice, short_list};
 use tools::layout::fit;
 use tools::progress::{Progress, Spinner};
 use tools::terminal_width;
 
 use crate::dialog::Dialog;
-use standby::backfill::{self, Event, ProgressStep};
-use standby::codes::{Blocker, FailbackDetail};
-use standby::failback::phases::Phase;
-use standby::wording::failback::{drain_advice, short_list};
 
 /// Interval between lines of progress.
 const LINE_PERIOD: Duration = Duration::from_secs(5);

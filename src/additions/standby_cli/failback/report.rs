@@ -4,13 +4,13 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+use standby::backfill::Report;
+use standby::codes::FailbackNote;
+use standby::wording::failback::{is_detail, plan, state_advice};
 use tools::layout::fit;
 
 use super::tables::{self, REPORT_COLUMNS};
 use crate::dialog::Dialog;
-use standby::backfill::Report;
-use standby::codes::FailbackNote;
-use standby::wording::failback::{is_detail, plan, state_advice};
 
 /// Prints each note of a run at most once.
 pub struct Notes<'a> {

@@ -1,11 +1,10 @@
 //! The tables of a failback: what it copies of each topic, and which offsets change.
 
 use protocol::ids::TopicPartition;
-use tools::layout::{columns, fit};
-use tools::terminal_width;
-
 use standby::backfill::{MappedRange, PartitionReport, Report};
 use standby::wording::failback::MAPPING_ADVICE;
+use tools::layout::{columns, fit};
+use tools::terminal_width;
 
 const HEADER: [&str; 5] = ["TOPIC", "RECORDS", "BYTES", "ONLY-ON-KAFKA", "OFFSETS"];
 const MAPPING_HEADER: [&str; 3] = ["PARTITION", "OFFSET-ON-STANDBY", "ON-KAFKA"];

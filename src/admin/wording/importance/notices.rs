@@ -154,47 +154,6 @@ pub fn of_notice(notice: &Notice) -> Importance {
         | Notice::WritableInBothClusters { .. }
         | Notice::PartitionNotVerified { .. }
         | Notice::CopyStartsLater { .. }
-        | Notice::ExportedOpenTransaction { .. }
-        | Notice::ConfirmationNeeded
-        | Notice::NotConfirmed
-        | Notice::KafkaUnusable { .. }
-        | Notice::StandbyUnusable { .. }
-        | Notice::KafkaSettingsInvalid { .. }
-        | Notice::PatternInvalid { .. }
-        | Notice::SameCluster
-        | Notice::CopiesOtherCluster { .. }
-        | Notice::KafkaHasNoTopics { .. }
-        | Notice::NothingMatches { .. }
-        | Notice::KafkaLacksTopics { .. }
-        | Notice::ExclusionLeavesNothing
-        | Notice::ExclusionWouldStop { .. }
-        | Notice::PermissionsMissing { .. }
-        | Notice::ApplicationsStillWrite { .. }
-        | Notice::ApplicationsWroteEarlier { .. }
-        | Notice::GroupsStillCommit { .. }
-        | Notice::RemovalClosesPort { .. }
-        | Notice::RemovalEndsFailback
-        | Notice::RemovalExpiresLastCopy { .. }
-        | Notice::StandbyUnprotected { .. }
-        | Notice::StartRequestFailed { .. }
-        | Notice::CreationUndone
-        | Notice::SkippedExistingTopics { .. }
-        | Notice::SkippedDuringFailback
-        | Notice::SkippedAfterFailover
-        | Notice::SkippedWhilePaused
-        | Notice::SkippedDuringOutage { .. }
-        | Notice::StandbyEmpty
-        | Notice::KafkaStillWorks
-        | Notice::FailoverLacksQuorum { .. }
-        | Notice::FailoverAwaitsCoordinator
-        | Notice::SwitchoverNeedsKafka
-        | Notice::StandbyNotReady { .. }
-        | Notice::NothingToDrop { .. }
-        | Notice::DropOfWritableTopics { .. }
-        | Notice::DropOutdated
-        | Notice::DropPending
-        | Notice::NothingToDisarm
-        | Notice::NoAutomaticFailover
         | Notice::Unknown(_) => Importance::Warning,
     }
 }
