@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use chaos_api::{Command, Effect, ErrorKind, PartitionEntry, Report, RequestEntry, Rule};
-use client::admin::Admin;
+use client::admin::{Admin, transactions};
 use client::settings::ClientSettings;
 use client::wait::Wait;
 use embedded::cluster::Cluster;
@@ -238,7 +238,7 @@ impl<'a> Stage<'a> {
     /// The open transactions, each with its id and the time at which it began.
     pub async fn open_transactions(&self) -> Result<BTreeSet<(String, i64)>> {
         let admin = self.admin.with_timeout(RECOVERY_TIMEOUT);
-        let open = Box::pin(admin.transactions_in("Ongoing")).await?.into_iter();
+        let open = Box::pin(transactions::in_state(&admin, "Ongoing")).await?.into_iter();
         Ok(open.map(|state| (state.transactional_id, state.transaction_start_time_ms)).collect())
     }
 

@@ -93,7 +93,7 @@ pub async fn describe(
     let (scan, admin) = ClusterScan::of_mirrors(&console).await?;
     check_mirror_exists(&scan.image, &name)?;
     let (report, port, check) = tokio::join!(
-        scan.require("the report", Box::pin(stop::review(&admin, &name))),
+        scan.require("the report", Box::pin(stop::standby::review(&admin, &name))),
         scan.query("the bootstrap port", Box::pin(bootstrap::port(&admin, &name))),
         scan.query("the check", Box::pin(admin.check(&name, Duration::ZERO))),
     );

@@ -93,7 +93,7 @@ pub async fn latest_check(
 impl From<Protection> for MirrorProtection {
     fn from(protection: Protection) -> MirrorProtection {
         let headline =
-            wording::standby::check::headline(&protection, crate::now_ms(), Clusters::MIRROR);
+            standby::wording::status::headline(&protection, crate::now_ms(), Clusters::MIRROR);
         let recovery_point =
             wording::standby::check::recovery_point(&protection, Clusters::MIRROR);
         let zero_recovery_point =

@@ -38,14 +38,15 @@ mod rules;
 pub(crate) mod settings;
 pub(crate) mod staging;
 pub(crate) mod staying_topics;
+mod tail;
 pub(crate) mod topics;
 
 use std::cell::RefCell;
 use std::time::Duration;
 
 use client::admin::Admin;
-use client::admin::group::GroupHandles;
-use client::admin::transactions::OpenTransaction;
+use client::admin::group::standby::GroupHandles;
+use client::admin::transactions::standby::OpenTransaction;
 use operations::admin::MirrorAdmin;
 use operations::source::check_cluster;
 use protocol::api::ApiKey;

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use client::Result;
+use client::admin::transactions;
 use operations::admin::MirrorAdmin;
 
 /// The filter with which Heliograph lists the forwarded commits that await their outcome.
@@ -20,7 +21,7 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
 pub async fn affected_topics(admin: &MirrorAdmin) -> Result<BTreeSet<String>> {
     let standby = admin.patient();
     let list = async || -> Result<BTreeMap<_, _>> {
-        let found = Box::pin(standby.transactions_in(AWAITING_SOURCE)).await?.into_iter();
+        let found = Box::pin(transactions::in_state(&standby, AWAITING_SOURCE)).await?.into_iter();
         Ok(found.map(|it| ((it.producer_id, it.producer_epoch), it.topics)).collect())
     };
     let earlier = list().await?;

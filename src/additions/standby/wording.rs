@@ -7,4 +7,5 @@ pub mod direct_clients;
 pub mod failback;
 pub mod failover;
 pub mod remedy;
+pub mod status;
 pub mod switchover;

@@ -3,6 +3,7 @@
 
 mod groups;
 mod page;
+mod records;
 mod rehearsal;
 mod report;
 

@@ -142,7 +142,7 @@ pub(super) async fn continue_stop(
     dialog.say(REQUESTED_EARLIER);
     let is_stopped = standby.changed_by_stop().next().is_none();
     if is_stopped && !standby.port_leads_to_source() {
-        let report = stop::review(&connection.admin, &connection.mirror).await?;
+        let report = stop::standby::review(&connection.admin, &connection.mirror).await?;
         return Ok(Stopped { report: Some(report), ..Stopped::default() });
     }
     let question = match is_stopped {

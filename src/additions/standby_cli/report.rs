@@ -45,7 +45,7 @@ pub fn save(dialog: &Dialog, connection: &Connection, stopped: &Stopped) {
 /// The saved report of the last failover. On another machine, it is what the cluster has recorded.
 /// Returns `None` if no topic is stopped.
 pub async fn load(connection: &Connection) -> Result<Option<String>> {
-    let report = stop::review(&connection.admin, &connection.mirror).await?;
+    let report = stop::standby::review(&connection.admin, &connection.mirror).await?;
     if report.description.rows.is_empty() {
         return Ok(None);
     }

@@ -176,7 +176,7 @@ impl Status<'_> {
         let Readiness { checked_ms, age_ms, protection, .. } = &self.readiness;
         let now_ms = checked_ms.zip(*age_ms).map(|(checked_ms, age_ms)| checked_ms + age_ms);
         let now_ms = now_ms.unwrap_or_else(|| self.paste.connection.machine.now().0);
-        summary.extend(wording::standby::check::headline(protection, now_ms, Clusters::STANDBY));
+        summary.extend(standby::wording::status::headline(protection, now_ms, Clusters::STANDBY));
         // As a warning, it could be left out for lack of space.
         if self.readiness.lacks_source_controllers() {
             summary.push("Kafka's controllers do not respond.".to_owned());
@@ -435,7 +435,9 @@ impl Status<'_> {
             Verdict::NotReady if !is_down && cause == Some(Cause::SourceSilent) => {
                 Some(format!("Wait 20 seconds, and check again:\n{}", command("status")))
             }
-            Verdict::NotReady if wording::standby::check::is_refused_by_kafka(&self.readiness) => {
+            Verdict::NotReady
+                if standby::wording::status::is_refused_by_kafka(&self.readiness) =>
+            {
                 Some(format!(
                     "If the login has changed, correct Kafka's properties file, and run:\n{}\n\
                      If Kafka is lost, make the standby writable:\n{}",

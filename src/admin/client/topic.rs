@@ -3,13 +3,11 @@
 
 mod deletion;
 mod leaders;
-pub(crate) mod markers;
 mod reader;
 mod slots;
 pub mod standby;
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,13 +20,7 @@ use protocol::error_code::ErrorCode;
 use protocol::ids::{TopicId, TopicPartition};
 use protocol::messages::create_topics_request::CreatableTopic;
 use protocol::messages::fetch_response::PartitionData;
-use protocol::messages::offset_for_leader_epoch_request::{
-    OffsetForLeaderPartition, OffsetForLeaderTopic,
-};
-use protocol::messages::{
-    FetchResponse, ListOffsetsResponse, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
-    ProduceRequest, ProduceResponse,
-};
+use protocol::messages::{FetchResponse, ListOffsetsResponse, ProduceRequest, ProduceResponse};
 use tokio::sync::{Semaphore, watch};
 
 use crate::admin::fetch::{self, FetchOptions, Position};
@@ -38,8 +30,9 @@ use crate::admin::{Admin, ResponseBody, TIMEOUT};
 use crate::wait::Wait;
 use crate::{Error, Result, check, only};
 
-pub use self::reader::{LogMark, PartitionReader, UnstableTail};
+pub use self::reader::{LogMark, PartitionReader};
 pub use self::slots::ReadSlot;
+use self::standby::UnstableTail;
 pub use crate::admin::fetch::Isolation;
 
 /// How long a write or a request for metadata may take.
@@ -131,23 +124,6 @@ impl Topic {
         }
     }
 
-    /// Stands in for a topic that the cluster does not have. It has no partitions.
-    pub fn absent(client: &Client, name: &str) -> Topic {
-        let (name, id) = (name.to_owned(), TopicId::ZERO);
-        let topic = TopicDescription { name, id, is_internal: false, partitions: Vec::new() };
-        Topic::new(Admin::new(client.clone(), TIMEOUT), &topic)
-    }
-
-    /// Lets readers of committed records go on behind transactions that will never end.
-    pub fn set_unstable_tails(&mut self, tails: BTreeMap<i32, UnstableTail>) {
-        self.unstable_tails = Arc::new(tails);
-    }
-
-    /// What [`Topic::set_unstable_tails`] has set for a partition.
-    pub fn unstable_tail(&self, partition: i32) -> Option<&UnstableTail> {
-        self.unstable_tails.get(&partition)
-    }
-
     /// A slot for readers. That of a topic that was opened alone is always free.
     pub fn read_slot(&self) -> ReadSlot {
         ReadSlot::new(self.shared.as_ref().map_or_else(slots::pool, |it| Arc::clone(&it.0)))
@@ -171,11 +147,6 @@ impl Topic {
     /// Its partitions with a known leader, in order.
     pub fn partitions(&self) -> Vec<i32> {
         self.leaders.borrow().keys().copied().collect()
-    }
-
-    /// Whether a leader of the partition is known, or has been.
-    pub fn has_leader(&self, partition: i32) -> bool {
-        self.leaders.borrow().contains_key(&partition)
     }
 
     /// Updates the leaders from the cluster. Partitions without a leader keep the last known one.
@@ -203,42 +174,6 @@ impl Topic {
         self.offset(partition, OffsetSpec::Latest(isolation)).await
     }
 
-    /// The high watermark, queried on the connection that carries the partition's writes. The
-    /// leader has then dealt with those writes, even if they have timed out here.
-    pub async fn end_after_writes(&self, partition: i32) -> Result<i64> {
-        let in_order = Topic { merges_queries: false, ..self.clone() };
-        in_order.end(partition, Isolation::Uncommitted).await
-    }
-
-    /// The newest leader epoch of a partition that is not above `leader_epoch`, and the offset
-    /// where it ends. `None` if the leader does not know.
-    pub async fn epoch_end(
-        &self,
-        partition: i32,
-        leader_epoch: i32,
-    ) -> Result<Option<(i32, i64)>> {
-        let partitions =
-            vec![OffsetForLeaderPartition { partition, leader_epoch, ..Default::default() }];
-        let topics = vec![OffsetForLeaderTopic { topic: self.name.to_string(), partitions }];
-        let request = OffsetForLeaderEpochRequest { replica_id: -1, topics };
-        let result = |response: OffsetForLeaderEpochResponse| {
-            let it = response.topics.into_iter().next()?.partitions.into_iter().next()?;
-            Some((it.error_code, (it.end_offset >= 0).then_some((it.leader_epoch, it.end_offset))))
-        };
-        self.query_leader(partition, request.into(), result).await
-    }
-
-    /// Whether the partition's log still continues from `mark`. After a power cut or an unclean
-    /// election it may end earlier, or have other records at the same offsets.
-    pub async fn has_kept(&self, partition: i32, mark: LogMark) -> Result<bool> {
-        let found = self.epoch_end(partition, mark.leader_epoch).await?;
-        Ok(match found {
-            Some((epoch, end)) if epoch == mark.leader_epoch => end >= mark.end,
-            // Retention deletes the epochs together with their records.
-            Some(_) | None => self.start(partition).await? >= mark.end,
-        })
-    }
-
     /// All batches of a partition below `end`. Fails if the log ends earlier.
     pub async fn read(&self, partition: i32, end: i64) -> Result<Vec<RecordBatch>> {
         let mut reader = PartitionReader::new(self, partition, 0..end, Isolation::Uncommitted);
@@ -252,16 +187,6 @@ impl Topic {
             return Err(Error::Failed(format!("{at} has nothing at offset {next}, below {end}")));
         }
         Ok(batches)
-    }
-
-    /// The first batch that has one of these offsets, even if it is aborted or a marker.
-    pub async fn first_batch(
-        &self,
-        partition: i32,
-        offsets: Range<i64>,
-    ) -> Result<Option<RecordBatch>> {
-        let reader = PartitionReader::new(self, partition, offsets, Isolation::Uncommitted);
-        Box::pin(reader.with_fetch_bytes(1).next()).await
     }
 
     fn partition(&self, index: i32) -> TopicPartition {

@@ -1,12 +1,14 @@
 //! The requests about mirrors, repeated while the cluster elects leaders or loads state.
 
+mod standby;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use client::admin::topics::{check_metadata, metadata_request};
-use client::admin::{Admin, ResponseBody, TIMEOUT};
+use client::admin::{Admin, ResponseBody};
 use client::wait::Wait;
 use client::{Error, Result, check_mirror, upper_snake_case};
 use mirror::problem::Problem;
@@ -217,22 +219,6 @@ impl MirrorAdmin {
         self.send_start(request).await
     }
 
-    /// A start that keeps all records and undoes no failover, however late it arrives. It is
-    /// fenced if one of the named topics has been stopped.
-    pub async fn start_unless_stopped(
-        &self,
-        request: &TopicRequest<'_>,
-    ) -> Result<Vec<TopicOutcome>> {
-        let running_topics = request.topics.literals.clone();
-        let request = start_request(request);
-        self.send_start(StartMirroringRequest {
-            keep_local_records: true,
-            running_topics,
-            ..request
-        })
-        .await
-    }
-
     async fn send_start(&self, request: StartMirroringRequest) -> Result<Vec<TopicOutcome>> {
         let topics = match request.to_standard() {
             Some(request) => self.send::<StartMirrorTopicsResponse>(request.into()).await?.topics,
@@ -349,15 +335,6 @@ impl MirrorAdmin {
         let options =
             DescribeMirrorDetailsRequest { include_bootstrap_ports: true, ..Default::default() };
         self.describe_with(mirror, options).await
-    }
-
-    /// The patterns that stops have removed from a mirror, and that a failback restores.
-    ///
-    /// # Errors
-    /// The mirror does not exist, or cannot be described.
-    pub async fn stopped_patterns(&self, mirror: &str) -> Result<Vec<String>> {
-        let status = self.statuses(Some(mirror)).await?.remove(mirror);
-        Ok(status.map(|status| status.stopped_patterns.clone()).unwrap_or_default())
     }
 
     /// The states of one mirror or of all, without their partitions.
@@ -477,16 +454,6 @@ impl MirrorAdmin {
             self.admin.call_any(metadata_request(topics)).await.map_err(with_remedy)?;
         check_metadata(&response)?;
         Ok(response)
-    }
-
-    /// The same connections, for calls that are also repeated when they get no response.
-    pub fn patient(&self) -> Admin {
-        Admin::new(self.client().clone(), TIMEOUT)
-    }
-
-    /// Sends a request that is safe to repeat, even if its response is lost.
-    pub async fn send_patiently<R: ResponseBody>(&self, request: Request) -> Result<R> {
-        self.patient().retry(|| self.send(request.clone())).await
     }
 
     /// Sends a request until the response is not a retriable error.

@@ -14,7 +14,6 @@ pub mod lost;
 mod rollback;
 mod saver;
 pub mod sink;
-pub mod tail;
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -2,6 +2,7 @@
 //! offset or a time is `None` if the cluster does not know it.
 
 mod json;
+mod standby;
 mod wire;
 
 use std::fmt;
@@ -175,16 +176,6 @@ pub struct Gaps {
 }
 
 impl PartitionRow {
-    /// Whether a backfill has begun, and was not abandoned.
-    pub fn is_failing_back(&self) -> bool {
-        self.backfill.is_some_and(BackfillPhase::is_failing_back)
-    }
-
-    /// Whether the copy is being restored to its source, or such a restore was interrupted.
-    pub fn is_frozen(&self) -> bool {
-        self.backfill.is_some() && !self.has_left_source()
-    }
-
     /// Whether the topic was deleted at the source, and is neither stopped nor being restored.
     pub fn is_deleted_copy(&self) -> bool {
         self.loss.is_some_and(TopicLoss::is_deletion)

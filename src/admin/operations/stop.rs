@@ -9,6 +9,7 @@ mod quiet_periods;
 pub mod removals;
 pub mod report;
 pub mod source;
+pub mod standby;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -53,16 +54,6 @@ pub struct Stopped {
     pub readiness: Option<Readiness>,
     /// Why a preview has no `readiness`.
     pub check_error: Option<Error>,
-}
-
-impl Stopped {
-    /// Whether a drain was cancelled or gave up, so that nothing was stopped.
-    pub fn is_drain_abandoned(&self) -> bool {
-        matches!(
-            self.outcome.failures[..],
-            [OperationError::DrainAbandoned { .. } | OperationError::BelowMinIsr(_)]
-        )
-    }
 }
 
 /// Stops topics at once, whether or not the source is alive.
@@ -225,17 +216,6 @@ pub async fn preview_losses(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> 
         report: Some(report),
         ..Stopped::default()
     })
-}
-
-/// The report on a mirror's stopped partitions, from what the cluster has recorded. It ignores the
-/// source and the syncs, whose present state says nothing about the stop.
-pub async fn review(admin: &MirrorAdmin, mirror: &str) -> Result<Report> {
-    let mut rows = admin.describe(Some(mirror)).await?;
-    rows.retain(|row| row.is(MirroringState::Stopped));
-    let topics = rows.iter().map(|row| row.topic.as_str()).collect();
-    let removals = Removals::count(admin, mirror, &topics, &BTreeSet::new()).await;
-    let description = Description { rows, ..Description::default() };
-    Ok(Report::new(description, source::Observation::default(), removals))
 }
 
 /// The topics that this request stops. For those stopped earlier, the source's end no longer says

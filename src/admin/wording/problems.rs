@@ -6,8 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use client::text::plural;
 use mirror::MirroringState;
 use mirror::problem::{List, Problem, escape};
-use mirror::standby::backfill::BackfillPhase;
-use mirror::standby::verdict::direct_writers;
 use operations::admin::{STATE_TOPIC, StateReplication};
 use operations::description::{Description, MirrorProblems};
 use operations::notice::Notice;
@@ -16,7 +14,7 @@ use operations::rows::{MinIsr, PartitionRow, Retries};
 use crate::importance::{Remark, of_notice, of_problem};
 use crate::text::{partitions_of, places_of};
 use crate::timestamp::utc;
-use crate::{gaps, syncs};
+use crate::{gaps, standby, syncs};
 
 /// With fewer replicas than this, the mirrors' state is worth a warning.
 const STATE_REPLICAS_MIN: usize = 3;
@@ -40,12 +38,7 @@ pub fn all(description: &Description) -> Vec<Remark> {
         for Remark { importance, text } in of_copy(rows) {
             all.push(Remark { importance, text: format!("Mirror {mirror}, {text}") });
         }
-        let protection = rows[0].mirror_status.protection.as_ref();
-        let forwarding = protection.and_then(|protection| protection.forwarding.as_ref());
-        if let Some(finding) = forwarding.and_then(direct_writers) {
-            let text = format!("Mirror {mirror}: {finding}");
-            all.push(Remark { importance: of_problem(&finding.problem), text });
-        }
+        all.extend(standby::direct_writes(&rows[0]));
     }
     all
 }
@@ -56,7 +49,7 @@ fn of_copy(rows: &[PartitionRow]) -> Vec<Remark> {
     remarks.extend(delayed_deletions(rows).map(Remark::detail));
     remarks.extend(gaps::notices(rows).iter().map(remark));
     remarks.extend(source_growth(rows).map(Remark::warning));
-    remarks.extend(backfills(rows).map(Remark::warning));
+    remarks.extend(standby::backfills(rows).map(Remark::warning));
     let stale = rows.iter().filter(|row| row.is_silent() || row.has_left_source());
     let stale: Vec<&PartitionRow> = stale.filter(|row| row.backfill.is_none()).collect();
     if !stale.is_empty() {
@@ -163,23 +156,6 @@ fn source_growth(rows: &[PartitionRow]) -> Option<String> {
         places_of(&grown),
         plural(records, "record")
     ))
-}
-
-/// A line for each phase of a backfill that some partitions are in.
-fn backfills(rows: &[PartitionRow]) -> impl Iterator<Item = String> {
-    let texts = [
-        (BackfillPhase::Writable, "a backfill has begun; `standby failback` completes it"),
-        (BackfillPhase::Abandoned, "a backfill was abandoned; `standby failback` completes it"),
-        (
-            BackfillPhase::ReadOnly,
-            "read-only for a backfill that is not complete; `standby failback` completes it, \
-             and --stop makes the topics writable again",
-        ),
-    ];
-    texts.into_iter().filter_map(|(phase, text)| {
-        let affected = Vec::from_iter(rows.iter().filter(|row| row.backfill == Some(phase)));
-        (!affected.is_empty()).then(|| format!("{}: {text}", places_of(&affected)))
-    })
 }
 
 /// A warning for each problem of a STOPPED topic, such as too few replicas for acks=all. Unlike

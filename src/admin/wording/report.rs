@@ -16,7 +16,7 @@ use operations::stop::source::is_timeout;
 
 use crate::text::partitions_of;
 use crate::timestamp::utc;
-use crate::{gaps, min_isr, problems, syncs};
+use crate::{gaps, min_isr, problems, standby, syncs};
 
 /// A header, and a row per partition with the end of its copy.
 pub fn table(report: &Report) -> Vec<[String; 5]> {
@@ -55,7 +55,7 @@ pub fn forecast(report: &Report) -> Vec<String> {
 pub fn details(report: &Report) -> Vec<Notice> {
     let mut details = source_details(report);
     details.extend(uncompared(report));
-    details.extend(forwarded_writes(report));
+    details.extend(standby::forwarded_writes(report));
     for (topic, _, losses) in report.topics() {
         let records: i64 = rows_of(losses).map(|row| row.destination.records_truncated).sum();
         if records > 0 {
@@ -104,12 +104,6 @@ fn uncompared(report: &Report) -> Option<Notice> {
     let offsets = rows.iter().map(|row| past_copy(row, &report.source)).sum();
     let partitions = partitions_of(&rows).non_empty()?;
     Some(Notice::StoppedBeforeComparison { partitions, offsets })
-}
-
-fn forwarded_writes(report: &Report) -> Option<Notice> {
-    report.description.rows.first()?.mirror_status.protection.as_ref()?.forwarding.as_ref()?;
-    let may_lack_records = report.losses.iter().any(|loss| loss.uncopied != Count::Exact(0));
-    may_lack_records.then_some(Notice::ForwardedWritesKept)
 }
 
 fn rewinds(report: &Report) -> Option<Notice> {

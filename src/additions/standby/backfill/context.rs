@@ -4,8 +4,9 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use client::admin::configs::{MIRROR, Resource};
+use client::admin::group::Group as GroupClient;
 use client::admin::group::commits::Commits;
-use client::admin::group::{Group as GroupClient, GroupHandles};
+use client::admin::group::standby::GroupHandles;
 use client::admin::offsets::OffsetSpec;
 use client::admin::{Admin, RETRY_PAUSE, TIMEOUT};
 use client::topic::Isolation;

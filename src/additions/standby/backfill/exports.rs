@@ -2,12 +2,11 @@
 //! repeated run can recognize the file of an earlier one.
 
 use client::admin::Admin;
-use client::admin::transactions::OpenTransaction;
+use client::admin::transactions::standby::OpenTransaction;
 use client::topic::{Isolation, Topic};
 use mirror::MirroringState;
 use operations::admin::MirrorAdmin;
-use operations::export::sink::{OpenSink, Sink};
-use operations::export::tail::{Tail, save_batch};
+use operations::export::sink::{OpenSink, Sink, save_batch};
 use operations::request::TopicSelector;
 use operations::rows::PartitionRow;
 use protocol::batch::BatchHeader;
@@ -16,6 +15,7 @@ use protocol::ids::{TimestampMs, TopicPartition};
 use super::Backfill;
 use super::comparison::transactions::{SourceEnds, source_ends};
 use super::comparison::{compare_logs, scan};
+use super::tail::Tail;
 use crate::backfill::concurrency::{CONCURRENCY, concurrently};
 use crate::backfill::context::Context;
 use crate::backfill::error::Result;

@@ -24,7 +24,6 @@ use protocol::batch::BatchBuilder;
 use protocol::ids::TopicPartition;
 use storage::disk::Disk;
 use tools::cluster::read_settings;
-use tools::comparison::equal_offsets;
 use tools::now;
 use tools::progress::{LINE_PERIOD, Progress};
 use tools::properties::Properties;
@@ -34,6 +33,7 @@ use wording::timestamp::utc;
 
 use super::Arguments;
 use super::groups::{self, GroupOffsets};
+use super::records::equal_offsets;
 use super::report::{self, DrillStep, Report, TopicResult, span};
 use crate::connection::Connection;
 

@@ -2,10 +2,9 @@
 
 pub mod commits;
 pub mod description;
-pub mod origins;
+pub mod standby;
 mod start_offsets;
 
-use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -65,25 +64,6 @@ pub struct Group {
     coordinator: Arc<AtomicI32>,
     /// The topics in which it had offsets when they were last read.
     topic_names: Arc<Mutex<BTreeMap<TopicId, String>>>,
-}
-
-/// Keeps the handles of a cluster's groups, for a caller that reads them repeatedly. A new handle
-/// takes five round trips to read its group's offsets, and a kept one takes one.
-pub struct GroupHandles {
-    admin: Admin,
-    handles: RefCell<BTreeMap<String, Group>>,
-}
-
-impl GroupHandles {
-    pub fn new(admin: &Admin) -> GroupHandles {
-        GroupHandles { admin: admin.clone(), handles: RefCell::default() }
-    }
-
-    pub fn get(&self, id: &str, group_type: &str) -> Group {
-        let mut handles = self.handles.borrow_mut();
-        let handle = handles.entry(id.to_owned()).or_insert_with(|| self.admin.group(id));
-        handle.clone().of_type(group_type)
-    }
 }
 
 impl Admin {

@@ -1,16 +1,17 @@
 //! Reads the batches of one partition in order, one Fetch at a time to bound memory use. The
 //! position survives a leader change.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::fmt::Display;
 use std::ops::Range;
 use std::time::Duration;
 
-use protocol::batch::{BatchHeader, RecordBatch};
+use protocol::batch::RecordBatch;
 use protocol::messages::fetch_response::PartitionData;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use super::standby::UnstableTail;
 use super::{ReadSlot, Topic};
 use crate::admin::fetch::{Isolation, committed, whole_batches};
 use crate::{Error, Result};
@@ -28,25 +29,6 @@ const HELD_BACK_MAX: Duration = Duration::from_secs(60);
 pub struct LogMark {
     pub leader_epoch: i32,
     pub end: i64,
-}
-
-/// The end of a log that no longer grows, from its first open transaction on. The broker serves
-/// none of it as committed, so readers have to know the transactions' outcomes themselves.
-#[derive(Debug, Default)]
-pub struct UnstableTail {
-    /// The last stable offset.
-    pub start: i64,
-    /// The base offsets of the batches whose transaction was aborted.
-    pub aborted: BTreeSet<i64>,
-    /// The base offsets of the batches whose transaction has not ended.
-    pub open: BTreeSet<i64>,
-}
-
-impl UnstableTail {
-    fn is_committed(&self, batch: &BatchHeader) -> bool {
-        let base = batch.base_offset.0;
-        !batch.is_control() && !self.aborted.contains(&base) && !self.open.contains(&base)
-    }
 }
 
 /// A position in a partition, and the batches fetched ahead of it.

@@ -8,8 +8,7 @@ use net::Client;
 
 use super::error::Result;
 use super::lost::LostRecords;
-use super::sink::Sink;
-use super::tail::save_batch;
+use super::sink::{Sink, save_batch};
 use crate::admin::TopicPreview;
 use crate::rows::PartitionRow;
 

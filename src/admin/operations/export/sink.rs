@@ -3,7 +3,10 @@
 use std::io;
 use std::path::PathBuf;
 
+use protocol::batch::RecordBatch;
 use protocol::record::Record;
+
+use super::error::Error;
 
 /// Receives the records of one export. A sink that is dropped unfinished has saved nothing.
 pub trait Sink: 'static {
@@ -45,4 +48,24 @@ impl Sink for Discard {
     fn finish(self: Box<Self>) -> Result<(), SinkError> {
         Ok(())
     }
+}
+
+/// Saves the records whose offsets `is_saved` accepts, and returns their number.
+pub fn save_batch(
+    sink: &mut dyn Sink,
+    topic: &str,
+    partition: i32,
+    batch: &RecordBatch,
+    is_saved: impl Fn(i64) -> bool,
+) -> Result<u64, Error> {
+    batch.verify_crc()?;
+    let mut count = 0;
+    for record in batch.records()? {
+        let record = record?;
+        if is_saved(record.offset.0) {
+            sink.write(topic, partition, &record)?;
+            count += 1;
+        }
+    }
+    Ok(count)
 }

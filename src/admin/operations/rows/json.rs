@@ -2,13 +2,10 @@
 //!
 //! The fields of KIP-1279 come first, and are -1 if unknown. Our own fields are null then.
 
-use mirror::problem::Problem;
-use protocol::messages::describe_mirror_details_response::ForwardingStatus;
 use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
-use serde_json::{Value, json};
 
-use super::{MinIsr, PartitionRow, Retries};
+use super::{MinIsr, PartitionRow, Retries, standby};
 use crate::description::OffsetsCopy;
 
 impl Serialize for PartitionRow {
@@ -57,7 +54,8 @@ impl Serialize for PartitionRow {
         add_if_present(&mut map, "backfill", self.backfill)?;
         add_if_present(&mut map, "sourceGrowth", source.growth)?;
         add_if_present(&mut map, "bootstrap", mirror_status.bootstrap.as_ref())?;
-        add_if_present(&mut map, "forwarding", self.forwarding.as_ref().map(forwarding))?;
+        let forwarding = self.forwarding.as_ref().map(standby::forwarding_json);
+        add_if_present(&mut map, "forwarding", forwarding)?;
         add_if_present(&mut map, "protection", mirror_status.protection.as_ref())?;
         map.end()
     }
@@ -71,22 +69,11 @@ fn add_if_present<M: SerializeMap>(
     value.map_or(Ok(()), |value| map.serialize_entry(key, &value))
 }
 
-/// Leaves out what only a drain needs.
-fn forwarding(status: &ForwardingStatus) -> Value {
-    let producer_ids = status.direct_producers.iter().map(|producer| producer.producer_id);
-    json!({
-        "forwardedRecords": status.forwarded_records,
-        "directRecords": status.direct_records,
-        "directProducerIds": Vec::from_iter(producer_ids),
-        "observedMs": status.observed_ms,
-        "problem": status.problem.as_ref().map(Problem::decode),
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use mirror::MirroringState;
     use protocol::messages::describe_mirror_details_response::DescribedMirrorPartition;
+    use serde_json::{Value, json};
 
     use super::*;
 

@@ -1,5 +1,7 @@
 //! Waits until the source's clients have left and everything is copied. Whatever is unknown counts
-//! as active. Forwarded writes do not count: they are held once nothing else is left to wait for.
+//! as active.
+
+mod standby;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -43,13 +45,6 @@ const COPY_TIMEOUT_MS: i32 = 30_000;
 /// Intervals between reports of what is active: if that has changed, and if not.
 const REPORT_PERIOD_MIN: Duration = Duration::from_secs(1);
 const REPORT_PERIOD_MAX: Duration = Duration::from_secs(10);
-/// How long forwarded writes are held for the copy to become complete, and how long they then flow
-/// again if it does not.
-const HOLD_MAX: Duration = Duration::from_secs(5);
-/// Pause between two checks while they are held.
-const HOLD_PAUSE: Duration = Duration::from_millis(10);
-/// They are not held while the copy is further behind than this.
-const HOLD_LAG_MAX_MS: i64 = 1_000;
 
 /// The progress of a drain.
 pub enum DrainProgress {
@@ -141,7 +136,7 @@ async fn poll(
             *active = vec![Activity::LastForwardedWrites];
             hold_writes.send_replace(true);
             let held_at = Instant::now();
-            found = Box::pin(settle(admin, request, &mut drain)).await;
+            found = Box::pin(standby::settle(admin, request, &mut drain)).await;
             if !found.is_empty() {
                 hold_writes.send_replace(false);
                 active.clone_from(&found);
@@ -168,32 +163,6 @@ async fn poll(
         }
         let pause = if status.errors.is_empty() { sent.elapsed() } else { RETRY_PAUSE };
         tokio::time::sleep(pause.clamp(PAUSE, RETRY_PAUSE)).await;
-    }
-}
-
-/// Waits, while forwarded writes are held, until both clusters end at the same offsets. Returns
-/// what prevents that.
-async fn settle(
-    admin: &MirrorAdmin,
-    request: &TopicRequest<'_>,
-    drain: &mut Drain,
-) -> Vec<Activity> {
-    let began = Instant::now();
-    loop {
-        tokio::time::sleep(HOLD_PAUSE).await;
-        let sent = Instant::now();
-        let (status, rows) = match sample(admin, request, Vec::new(), false).await {
-            Ok(sample) => sample,
-            Err(error) => return vec![Activity::StepFailed(Problem::other(error))],
-        };
-        let active = drain.update(&status, &rows, sent, Instant::now());
-        if !active.is_empty() {
-            return active;
-        }
-        let unsettled = active_partitions(&status, &rows, held_activity);
-        if unsettled.is_empty() || sent - began >= HOLD_MAX {
-            return unsettled;
-        }
     }
 }
 
@@ -268,7 +237,7 @@ impl Drain {
         self.used.retain(|_, at| is_recent(*at, periods.shortest()));
         let period = |row: &PartitionRow| periods.of(&row.topic, row.partition);
         let is_written = |row: &PartitionRow| match row.forwarding {
-            Some(_) => direct_writers(row, period(row)).next().is_some(),
+            Some(_) => standby::direct_writers(row, period(row)).next().is_some(),
             None => {
                 let at = self.written.get(&(row.topic.clone(), row.partition));
                 at.is_some_and(|at| is_recent(*at, period(row)))
@@ -280,14 +249,14 @@ impl Drain {
                 Some(forwarding) if is_within(forwarding.observed_ms, period(at_destination)) => {
                     Some(PartitionActivity::NewLeader)
                 }
-                Some(_) => forwarding_activity(at_source, at_destination),
+                Some(_) => standby::forwarding_activity(at_source, at_destination),
                 None if is_written(at_destination) => Some(PartitionActivity::Written),
                 // The last copy of offsets lets it catch up, and waits for that.
                 None if at_destination.is_offset_topic => source_activity(at_source),
                 None => copy_activity(at_source, at_destination),
             }
         });
-        let writers = running().flat_map(|row| direct_writers(row, period(row)));
+        let writers = running().flat_map(|row| standby::direct_writers(row, period(row)));
         let writers = BTreeSet::from_iter(writers);
         active.extend((!writers.is_empty()).then_some(Activity::DirectProducers(writers)));
         active.extend(self.used_groups(status));
@@ -378,12 +347,6 @@ fn is_within(age_ms: i64, period: Duration) -> bool {
     u128::from(age_ms.unsigned_abs()) < period.as_millis()
 }
 
-/// The producers that have bypassed a forwarding partition within `period`.
-fn direct_writers(row: &PartitionRow, period: Duration) -> impl Iterator<Item = i64> {
-    let writers = row.forwarding.iter().flat_map(|forwarding| &forwarding.direct_producers);
-    writers.filter(move |writer| is_within(writer.age_ms, period)).map(|writer| writer.producer_id)
-}
-
 /// `judge` says why a partition is active that is MIRRORING, and whose end the source reported.
 fn active_partitions(
     status: &SourceStatus,
@@ -436,37 +399,6 @@ fn source_activity(at_source: &SourcePartitionStatus) -> Option<PartitionActivit
     } else {
         (at_source.last_stable_offset < at_source.high_watermark)
             .then_some(PartitionActivity::OpenTransaction)
-    }
-}
-
-/// Why holding a partition's writes would be in vain. Its offsets keep rising, so the source's can
-/// only be compared with ours, which were read before them.
-fn forwarding_activity(
-    at_source: &SourcePartitionStatus,
-    at_destination: &PartitionRow,
-) -> Option<PartitionActivity> {
-    // Forwarded transactions follow each other without a pause until the hold begins.
-    let has_transactions =
-        at_destination.forwarding.as_ref().is_some_and(|status| status.has_transactions);
-    let copied = at_destination.destination.high_watermark;
-    if copied.is_some_and(|copied| at_source.last_stable_offset < copied) && !has_transactions {
-        return Some(PartitionActivity::OpenTransaction);
-    }
-    at_destination
-        .lag_ms
-        .is_none_or(|lag_ms| lag_ms > HOLD_LAG_MAX_MS)
-        .then_some(PartitionActivity::Behind)
-}
-
-fn held_activity(
-    at_source: &SourcePartitionStatus,
-    at_destination: &PartitionRow,
-) -> Option<PartitionActivity> {
-    match &at_destination.forwarding {
-        Some(forwarding) if !forwarding.is_held || forwarding.pending_writes > 0 => {
-            Some(PartitionActivity::StillForwarding)
-        }
-        Some(_) | None => copy_activity(at_source, at_destination),
     }
 }
 

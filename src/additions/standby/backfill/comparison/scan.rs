@@ -1,15 +1,15 @@
 //! Finds what the source's log has beyond a checkpoint. Nothing here writes to either cluster.
 
-use client::admin::transactions::OpenTransaction;
+use client::admin::transactions::standby::OpenTransaction;
 use client::topic::Isolation;
 use operations::export::lost::LostRecords;
 use operations::export::sink::{Discard, Sink};
-use operations::export::tail::Tail;
 use protocol::batch::{BatchHeader, RecordBatch};
 
 use crate::backfill::checkpoint::Checkpoint;
 use crate::backfill::error::{Error, Result};
 use crate::backfill::offsets::{SourceOffset, untyped};
+use crate::backfill::tail::Tail;
 use crate::backfill::topics::partition::Partition;
 use crate::backfill::{losses, padding};
 

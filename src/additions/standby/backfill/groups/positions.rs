@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use client::admin::group::commits::Commits;
-use client::admin::group::origins::StoredOffsets;
+use client::admin::group::standby::origins::StoredOffsets;
 use mirror::standby::positions::{Point, Translation};
 use protocol::ids::TopicPartition;
 

@@ -2,7 +2,7 @@
 
 use client::admin::group::GroupListing;
 use client::admin::group::commits::Commits;
-use client::admin::group::origins::Origins;
+use client::admin::group::standby::origins::Origins;
 
 use super::conflicts::{self, Reader};
 use super::{Group, Obstacle, source_offset_in};

@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use operations::export::lost::LostRecords;
 use operations::export::sink::Discard;
-use operations::export::tail::Tail;
 use operations::rows::PartitionRow;
 use protocol::batch::BatchHeader;
 use protocol::ids::{ProducerEpoch, TopicPartition};
@@ -23,6 +22,7 @@ use crate::backfill::groups::conflicts::{Reader, committed_since};
 use crate::backfill::groups::search::{PendingOffsets, find_groups};
 use crate::backfill::offsets::{SourceOffset, untyped};
 use crate::backfill::rereading::despite_deletions;
+use crate::backfill::tail::Tail;
 use crate::backfill::topics::partition::Partition;
 use crate::usage::completed_commits;
 

@@ -6,12 +6,10 @@ use std::ops::Range;
 
 use client::admin::offsets::OffsetSpec;
 use client::topic::Isolation;
-use operations::export::sink::{Discard, Sink};
-use operations::export::tail::save_batch;
+use operations::export::sink::{Discard, Sink, save_batch};
 use protocol::ids::TopicPartition;
 
 use super::describe;
-use crate::backfill::Backfill;
 use crate::backfill::checkpoint::Checkpoint;
 use crate::backfill::concurrency::concurrently;
 use crate::backfill::error::{Error, Result};
@@ -20,8 +18,8 @@ use crate::backfill::groups::retries;
 use crate::backfill::groups::search::{PendingOffsets, find_groups};
 use crate::backfill::offsets::{SourceOffset, SourceOffsets, StandbyOffset};
 use crate::backfill::rereading::despite_deletions;
-use crate::backfill::topics;
 use crate::backfill::topics::partition::Partition;
+use crate::backfill::{Backfill, topics};
 
 /// Records that the standby may give up only with the operator's consent.
 #[derive(Debug, Default)]

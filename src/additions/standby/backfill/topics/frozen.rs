@@ -3,7 +3,8 @@
 
 use std::ops::Range;
 
-use client::topic::{Isolation, Topic, UnstableTail};
+use client::topic::standby::UnstableTail;
+use client::topic::{Isolation, Topic};
 use operations::export::lost::LostRecords;
 use operations::rows::{Failover, LastStop, PartitionRow};
 use protocol::batch::RecordBatch;

@@ -12,7 +12,8 @@ use futures_util::future::{LocalBoxFuture, MaybeDone, maybe_done};
 use net::{Connection, Dialect};
 use protocol::api::{Request, Response};
 
-use crate::topic::{Topic, base_offset, markers};
+use super::markers;
+use crate::topic::{Topic, base_offset};
 use crate::{Error, Result};
 
 /// The time for each byte of a large batch: that of 16 partitions which share a link of 1 MB/s.

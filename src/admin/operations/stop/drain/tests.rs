@@ -1,15 +1,14 @@
 //! Tests of what a drain counts as activity.
 
 use protocol::messages::check_mirror_source_response::UnmirroredTopic;
-use protocol::messages::describe_mirror_details_response::{DirectProducer, ForwardingStatus};
 
 use super::*;
 use crate::rows::row;
 use crate::stop::activity::QuietPeriod;
 
-type Change = fn(&mut SourceStatus, &mut PartitionRow);
+pub(super) type Change = fn(&mut SourceStatus, &mut PartitionRow);
 
-fn partition(index: i32, why: PartitionActivity) -> Activity {
+pub(super) fn partition(index: i32, why: PartitionActivity) -> Activity {
     Activity::Partitions(why, vec![TopicPartition::new("a", index)])
 }
 
@@ -22,13 +21,13 @@ fn group(why: GroupActivity) -> Activity {
     Activity::Groups(why, vec!["g".to_owned()])
 }
 
-fn quiet(seconds: u64, slowest: &[i32]) -> Activity {
+pub(super) fn quiet(seconds: u64, slowest: &[i32]) -> Activity {
     let slowest = slowest.iter().map(|index| TopicPartition::new("a", *index)).collect();
     Activity::QuietPeriod(QuietPeriod { length: Duration::from_secs(seconds), slowest })
 }
 
 /// What is active 0.5, 1.4 and 1.5 s after an idle first response, with a change after that.
-fn active_after(change: Change) -> [Vec<Activity>; 3] {
+pub(super) fn active_after(change: Change) -> [Vec<Activity>; 3] {
     let partitions = vec![SourcePartitionStatus {
         topic_name: "a".to_owned(),
         partition_index: 0,
@@ -60,73 +59,6 @@ fn writes_and_commits_restart_the_quiet_period() {
     );
     let committed = active_after(|status, _| status.groups[0].offset_sum = 1);
     assert_eq!(committed[1..], [vec![group(GroupActivity::RecentlyUsed)], vec![]]);
-}
-
-/// Lets the source run ahead by a forwarded record.
-fn forward<'a>(
-    status: &mut SourceStatus,
-    at_destination: &'a mut PartitionRow,
-) -> &'a mut ForwardingStatus {
-    status.partitions[0].high_watermark = 101;
-    let (forwarded_records, observed_ms) = (1, 60_000);
-    at_destination.forwarding.insert(ForwardingStatus {
-        forwarded_records,
-        observed_ms,
-        ..Default::default()
-    })
-}
-
-#[test]
-fn forwarded_writes_are_no_activity_but_whatever_may_hide_a_direct_one_is() {
-    assert_eq!(
-        active_after(|status, at_destination| forward(status, at_destination).pending_writes = 1)
-            [1],
-        []
-    );
-    let direct: Change = |status, at_destination| {
-        let seen = forward(status, at_destination);
-        seen.direct_gap_ms = 3_000;
-        seen.direct_producers = [(7, 5_999), (8, 6_000)]
-            .map(|(producer_id, age_ms)| DirectProducer { producer_id, records: 1, age_ms })
-            .into();
-    };
-    let expected = [
-        partition(0, PartitionActivity::WrittenDirectly),
-        Activity::DirectProducers([7].into()),
-        quiet(6, &[0]),
-    ];
-    assert_eq!(active_after(direct)[2], expected);
-    let cases: [(Change, Activity); 2] = [
-        (
-            |status, at_destination| forward(status, at_destination).observed_ms = 10,
-            partition(0, PartitionActivity::NewLeader),
-        ),
-        (
-            |status, at_destination| {
-                at_destination.lag_ms = Some(forward(status, at_destination).observed_ms)
-            },
-            partition(0, PartitionActivity::Behind),
-        ),
-    ];
-    for (change, expected) in cases {
-        let [.., active] = active_after(change);
-        assert!(active.contains(&expected), "{expected:?}: {active:?}");
-    }
-}
-
-#[test]
-fn held_partition_settles_only_without_pending_writes_and_at_the_sources_end() {
-    let is_settled = |(is_held, pending_writes, end)| {
-        let forwarding = Some(ForwardingStatus { is_held, pending_writes, ..Default::default() });
-        let source = SourcePartitionStatus {
-            high_watermark: end,
-            last_stable_offset: end,
-            ..Default::default()
-        };
-        held_activity(&source, &PartitionRow { forwarding, ..row("a", 0, 0) }).is_none()
-    };
-    let cases = [(true, 0, 100), (false, 0, 100), (true, 1, 100), (true, 0, 101)];
-    assert_eq!(cases.map(is_settled), [true, false, false, false]);
 }
 
 #[test]

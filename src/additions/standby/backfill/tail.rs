@@ -3,11 +3,10 @@
 use std::ops::Range;
 
 use client::topic::{Isolation, PartitionReader, Topic};
-use protocol::batch::{BatchHeader, RecordBatch};
-
-use super::error::Result;
-use super::lost::LostRecords;
-use super::sink::Sink;
+use operations::export::Error;
+use operations::export::lost::LostRecords;
+use operations::export::sink::{Sink, save_batch};
+use protocol::batch::BatchHeader;
 
 /// The records in a range of offsets that are not aborted, and the earlier records of transactions
 /// that end in it. An open tail holds no read slot, so many tails can be opened at once, and then
@@ -27,7 +26,11 @@ struct Content {
 }
 
 impl<'a> Tail<'a> {
-    pub async fn open(topic: &'a Topic, partition: i32, offsets: Range<i64>) -> Result<Tail<'a>> {
+    pub async fn open(
+        topic: &'a Topic,
+        partition: i32,
+        offsets: Range<i64>,
+    ) -> Result<Tail<'a>, Error> {
         let mut tail = Tail {
             topic: topic.name(),
             partition,
@@ -66,7 +69,7 @@ impl<'a> Tail<'a> {
         self,
         mut is_wanted: impl FnMut(&LostRecords, &BatchHeader) -> bool,
         sink: &mut dyn Sink,
-    ) -> Result<u64> {
+    ) -> Result<u64, Error> {
         let Some(Content { lost, mut reader }) = self.content else { return Ok(0) };
         let is_left_out = |offset| self.left_out.iter().any(|range| range.contains(&offset));
         let mut count = 0;
@@ -81,24 +84,4 @@ impl<'a> Tail<'a> {
         }
         Ok(count)
     }
-}
-
-/// Saves the records whose offsets `is_saved` accepts, and returns their number.
-pub fn save_batch(
-    sink: &mut dyn Sink,
-    topic: &str,
-    partition: i32,
-    batch: &RecordBatch,
-    is_saved: impl Fn(i64) -> bool,
-) -> Result<u64> {
-    batch.verify_crc()?;
-    let mut count = 0;
-    for record in batch.records()? {
-        let record = record?;
-        if is_saved(record.offset.0) {
-            sink.write(topic, partition, &record)?;
-            count += 1;
-        }
-    }
-    Ok(count)
 }

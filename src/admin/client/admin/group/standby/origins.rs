@@ -7,7 +7,7 @@ use protocol::ids::{TopicId, TopicPartition};
 use protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
 use protocol::offset_origin::OffsetOrigin;
 
-use super::Group;
+use crate::admin::group::Group;
 use crate::{Result, only};
 
 /// The origins of a group's offsets, by partition.

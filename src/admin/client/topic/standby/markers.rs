@@ -5,7 +5,7 @@ use protocol::error_code::ErrorCode;
 use protocol::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
 use protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 
-use super::Topic;
+use crate::topic::Topic;
 use crate::{Error, Result, check};
 
 impl Topic {
