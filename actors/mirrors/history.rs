@@ -13,7 +13,7 @@ use crate::host::controller_client;
 /// Timeout for finding and calling the controller.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The same for a status, which an operator may be waiting for.
+/// The timeout for a status is shorter, because an operator may be waiting.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Events per request.
@@ -30,8 +30,8 @@ pub(super) async fn report(host: Arc<Host>, events: Vec<PartitionEvent>) {
     }
 }
 
-/// Sends a mirror's status to the controller. A failure is only logged, because callers send
-/// the status again until the image shows it.
+/// Sends a mirror's status to the controller. A failure is only logged, because the next
+/// sync or check sends the status again.
 pub(crate) async fn record_status(host: &Arc<Host>, status: RecordMirrorStatusRequest) {
     if let Err(error) = controller_client::call(host, status.into(), STATUS_TIMEOUT).await {
         tracing::debug!(%error, "could not record the status of a mirror");

@@ -92,13 +92,9 @@ async fn copy(
     let as_of = release.as_ref().map_or(Some(began_at), Release::offsets_read_at);
     let committed =
         commit(context, image, &source.offsets, &source.shares, release.as_ref()).await;
-    standby::rounds::note_groups_at_log_start(
-        context,
-        image,
-        &committed,
-        source.errors.is_empty(),
-    );
-    if source.errors.is_empty() {
+    let has_all_groups = source.errors.is_empty();
+    standby::rounds::note_groups_at_log_start(context, image, &committed, has_all_groups);
+    if has_all_groups {
         note_vanished(context, &source, &partitions).await;
         Box::pin(super::behind_start::note(context, image, &source.offsets)).await;
         partitions.retain(|id| !committed.incomplete.contains(id));

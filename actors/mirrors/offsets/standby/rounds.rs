@@ -87,8 +87,9 @@ pub async fn release(
         context.shared.syncs.standby.forget_rounds();
         return Ok(None);
     }
-    let release = advance(context, image_before_read, config, groups, began_at, purpose);
-    Box::pin(release).await.map(Some)
+    Box::pin(advance(context, image_before_read, config, groups, began_at, purpose))
+        .await
+        .map(Some)
 }
 
 /// Limits the offsets that move a group forward to those of the released round. A group without
