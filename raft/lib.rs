@@ -25,7 +25,7 @@ pub use metadata::internal_topics::{
     CONSUMER_OFFSETS, MIRROR_STATE, SHARE_GROUP_STATE, TRANSACTION_STATE, is_internal,
 };
 pub use metadata::mirror_name::MirrorName;
-pub use metadata::mirrors::{MirrorEventKind, StagedTopic, StartArgs, is_staging_name};
+pub use metadata::mirrors::{MirrorEventKind, StartArgs};
 pub use metadata::partitions::{ELECTIONS_MAX, SurvivorProposal};
 pub use metadata::producer_ids::PRODUCER_IDS_BLOCK;
 pub use metadata::quotas::{
@@ -35,6 +35,7 @@ pub use metadata::quotas::{
 pub use metadata::rebuild::{RebuildArgs, Recovery};
 pub use metadata::records::*;
 pub use metadata::scram::ScramImage;
+pub use metadata::standby;
 pub use metadata::topics::{
     Authority, CreationArgs, InternalTopic, NEW_PARTITIONS_MAX, TopicDefaults,
 };

@@ -3,6 +3,7 @@
 
 pub mod acl;
 pub mod generation;
+pub mod standby;
 
 pub(crate) mod cluster;
 pub(crate) mod configs;
@@ -22,7 +23,6 @@ pub(crate) mod quotas;
 pub(crate) mod rebuild;
 pub(crate) mod records;
 pub(crate) mod scram;
-pub(crate) mod standby;
 pub(crate) mod topics;
 pub(crate) mod working_image;
 

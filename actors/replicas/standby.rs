@@ -49,7 +49,7 @@ impl ReplicasState {
                 delete_log(&log_dir, log);
             }
         };
-        log_dir.list(raft::is_staging_name, Box::new(listed));
+        log_dir.list(raft::standby::staging::is_staging_name, Box::new(listed));
     }
 }
 
@@ -77,7 +77,7 @@ fn dropped(image: &MetadataImage, mut logs: Vec<LogId>, me: NodeId) -> Vec<LogId
 /// the takeover of one deals with it. After a power cut in a takeover, the directory with the live
 /// name may still record the id of the staging topic.
 pub(super) fn is_left_to_swap(image: &MetadataImage, log: &LogId, me: NodeId) -> bool {
-    if raft::is_staging_name(&log.topic) {
+    if raft::standby::staging::is_staging_name(&log.topic) {
         return true;
     }
     let Some(topic) = image.topics.by_name(&log.topic) else { return false };

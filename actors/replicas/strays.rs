@@ -19,7 +19,11 @@ impl ReplicasState {
             return;
         }
         self.delete_dropped_staging_logs();
-        for gone in log_dir.missing().iter().filter(|log| !raft::is_staging_name(&log.topic)) {
+        for gone in log_dir
+            .missing()
+            .iter()
+            .filter(|log| !raft::standby::staging::is_staging_name(&log.topic))
+        {
             let topic = image.topics.by_name(&gone.topic);
             let known = topic.and_then(|topic| topic.partitions.get(&gone.partition));
             if known.is_none_or(|partition| !partition.is_replica(me)) {

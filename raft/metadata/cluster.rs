@@ -6,9 +6,8 @@
 //! fenced, and leads again only after it is unfenced.
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet};
 
-use protocol::ids::{BrokerEpoch, DirectoryId, NodeId, PartitionIndex, TopicId, TopicIdPartition};
+use protocol::ids::{BrokerEpoch, DirectoryId, NodeId};
 use protocol::messages::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest,
     BrokerRegistrationResponse, UnregisterBrokerRequest, UnregisterBrokerResponse,
@@ -22,6 +21,7 @@ use crate::metadata::records::{
     AdvertisedListener, BrokerChanged, BrokerRegistration, MetadataRecord, SupportedFeature,
     UnregisterBroker,
 };
+use crate::metadata::standby;
 
 /// What the controller knows about a registering broker beyond its request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,7 +64,7 @@ impl MetadataImage {
             known.directory_id == args.directory_id
                 && [BrokerEpoch::NONE.0, known.epoch.0].contains(&request.previous_broker_epoch)
         });
-        let complete = complete_replicas(self, request);
+        let complete = standby::replicas::complete_replicas(self, request);
         let mut records = self.updates_for(id, |at| {
             if is_same_directory && complete.contains(&at) {
                 BrokerStatus::Restarted(id)
@@ -226,9 +226,7 @@ impl MetadataImage {
 
     /// Whether the broker leads any partition.
     pub fn leads_anything(&self, broker: NodeId) -> bool {
-        self.topics
-            .partitions_with_staging()
-            .any(|(_, partition)| partition.leader == Some(broker))
+        self.topics.replicas_on(broker).any(|(_, partition)| partition.leader == Some(broker))
     }
 
     fn fence_records(&self, broker: &BrokerRegistration) -> Vec<MetadataRecord> {
@@ -268,28 +266,6 @@ fn changed(
 
 fn registered_at(epoch: BrokerEpoch) -> BrokerRegistrationResponse {
     BrokerRegistrationResponse { broker_epoch: epoch.0, ..BrokerRegistrationResponse::default() }
-}
-
-/// The replicas whose logs a broker vouches for. If it has missed a swap, its staging log counts
-/// for the live topic, and the log that the swap has replaced does not.
-fn complete_replicas(
-    image: &MetadataImage,
-    request: &BrokerRegistrationRequest,
-) -> BTreeSet<TopicIdPartition> {
-    let swaps = image.topics.iter().filter_map(|it| Some((it.swap.as_ref()?.staging_id, it.id)));
-    let live_ids: BTreeMap<TopicId, TopicId> = swaps.collect();
-    let current = request.complete_replicas.iter().filter(|reported| {
-        let known = image.topics.by_id(TopicId(reported.topic_id));
-        known
-            .is_none_or(|it| it.swap.is_none() || it.log_incarnation.0 == reported.log_incarnation)
-    });
-    let replicas = current.flat_map(|topic| {
-        let reported = TopicId(topic.topic_id);
-        let topic_id = live_ids.get(&reported).copied().unwrap_or(reported);
-        let partitions = topic.partitions.iter().copied().map(PartitionIndex);
-        partitions.map(move |partition| TopicIdPartition { topic_id, partition })
-    });
-    replicas.collect()
 }
 
 fn new_registration(

@@ -7,6 +7,7 @@ use protocol::ids::{
 };
 
 use crate::metadata::mirror_name::MirrorName;
+use crate::metadata::standby::error::StandbyError;
 
 /// Why a request is refused. The client gets the text as its error message; nothing is retried
 /// here, and the node goes on.
@@ -109,26 +110,6 @@ pub enum Error {
         state: &'static str,
         command: &'static str,
     },
-    /// The deletion of a topic whose writes are forwarded.
-    #[error(
-        "Topic '{topic}' was not deleted, because the source of mirror '{mirror}' has not \
-         confirmed that it is gone there. To delete both copies, send the request to the source \
-         first, and then repeat it on this cluster. To delete only this cluster's copy, see \
-         `heliograph guide requests`."
-    )]
-    TopicAtSource { topic: TopicName, mirror: MirrorName },
-    /// A change that a forwarding mirror does not pass on to its source.
-    #[error(
-        "Mirror '{mirror}' copies {what} from its source. Send this request to the source \
-         instead."
-    )]
-    CopiedFromSource { what: &'static str, mirror: MirrorName },
-    /// The deletion of an ACL that a forwarding mirror would copy again.
-    #[error(
-        "Mirror '{mirror}' has copied a matching ACL from its source, and would copy it again. \
-         Delete that ACL at the source. To block a user at once, add a DENY ACL on this cluster."
-    )]
-    CopiedAcl { mirror: MirrorName },
     /// An internal topic that the cluster still needs.
     #[error("Topic '{topic}' is needed while mirrors exist.")]
     TopicNeeded { topic: TopicName },
@@ -189,12 +170,6 @@ pub enum Error {
     /// Only a paused topic can be resumed.
     #[error("Topic '{topic}' is stopped, not paused: start it to mirror it again.")]
     MirrorTopicNotPaused { topic: TopicName },
-    /// A resume or a start names a frozen topic.
-    #[error(
-        "Topic '{topic}' is being restored to its source. Finish that with `heliograph standby \
-         restore`, or give it up with `heliograph standby drop`."
-    )]
-    MirrorTopicFrozen { topic: TopicName },
     /// A partition is in a state that does not allow the command.
     #[error("Partition {partition} of topic '{topic}' is {state}: {remedy}.")]
     InvalidMirrorStates {
@@ -203,21 +178,9 @@ pub enum Error {
         state: &'static str,
         remedy: &'static str,
     },
-    /// A run's checkpoints, staging topics or seal are no longer what it knows.
-    #[error(
-        "This failback has been overtaken by a failover, another failback or a change of its \
-         topics, or it was interrupted for too long. Run it again."
-    )]
-    StagingFenced,
-    /// The staging replicas were not verified, or have changed since.
-    #[error("The new copy of partition {partition} of topic '{topic}' has to be verified again.")]
-    StagingNotVerified { topic: TopicName, partition: PartitionIndex },
-    /// A request about staging topics that our tool never sends.
-    #[error("A failback's request has an unknown action, a repeated topic or impossible offsets.")]
-    MalformedStaging,
-    /// A swap would not fit into one log entry.
-    #[error("These topics have too many partitions for one failback. Select fewer of them.")]
-    SwapTooLarge,
+    /// A refusal that only a standby can cause.
+    #[error(transparent)]
+    Standby(#[from] StandbyError),
     /// All producer ids have been allocated.
     #[error("no producer ids are left after {last}")]
     ProducerIdsExhausted { last: i64 },
@@ -254,22 +217,15 @@ impl Error {
             Self::InvalidReplicationFactor { .. } => ErrorCode::InvalidReplicationFactor.code(),
             Self::InvalidReplicaAssignment { .. } => ErrorCode::InvalidReplicaAssignment.code(),
             Self::InvalidConfig { .. } => ErrorCode::InvalidConfig.code(),
-            Self::InvalidRequest { .. } | Self::MalformedStaging | Self::SwapTooLarge => {
-                ErrorCode::InvalidRequest.code()
-            }
+            Self::InvalidRequest { .. } => ErrorCode::InvalidRequest.code(),
             Self::MirrorTopic { .. }
-            | Self::TopicAtSource { .. }
-            | Self::CopiedFromSource { .. }
-            | Self::CopiedAcl { .. }
             | Self::TopicNeeded { .. }
             | Self::TooManyPartitions { .. } => ErrorCode::PolicyViolation.code(),
             Self::AheadOfController { .. } => ErrorCode::NotController.code(),
-            Self::FencedLeaderEpoch { .. } | Self::StagingNotVerified { .. } => {
-                ErrorCode::FencedLeaderEpoch.code()
+            Self::FencedLeaderEpoch { .. } => ErrorCode::FencedLeaderEpoch.code(),
+            Self::InvalidUpdateVersion { .. } | Self::FeatureUpdate { .. } => {
+                ErrorCode::InvalidUpdateVersion.code()
             }
-            Self::InvalidUpdateVersion { .. }
-            | Self::FeatureUpdate { .. }
-            | Self::StagingFenced => ErrorCode::InvalidUpdateVersion.code(),
             Self::IneligibleReplica { .. } => ErrorCode::IneligibleReplica.code(),
             Self::FeatureLevel { .. } | Self::UnsupportedFeature { .. } => {
                 ErrorCode::UnsupportedVersion.code()
@@ -284,9 +240,8 @@ impl Error {
             Self::MirrorNotEmpty { .. } => MirrorErrorCode::MirrorNotEmpty.code(),
             Self::TopicAlreadyInMirror { .. } => MirrorErrorCode::TopicAlreadyInMirror.code(),
             Self::TopicNotInMirror { .. } => MirrorErrorCode::TopicNotInMirror.code(),
-            Self::InvalidMirrorStates { .. } | Self::MirrorTopicFrozen { .. } => {
-                MirrorErrorCode::InvalidMirrorStates.code()
-            }
+            Self::InvalidMirrorStates { .. } => MirrorErrorCode::InvalidMirrorStates.code(),
+            Self::Standby(error) => error.code(),
             Self::ProducerIdsExhausted { .. } => ErrorCode::UnknownServerError.code(),
         }
     }

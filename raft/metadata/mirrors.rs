@@ -1,14 +1,21 @@
-//! Creates and deletes mirrors and records their source's cluster id; the commands for topics have
-//! their own files. The controller checks only desired states, not actual ones, and never connects
-//! to a source.
+//! The controller's part of cluster mirroring (KIP-1279). It checks only desired states, not
+//! actual ones, and never connects to a source.
+//!
+//! | Request | Decided in |
+//! |---|---|
+//! | CreateMirror, DeleteMirror | this file, which also records a source's cluster id |
+//! | StartMirrorTopics | `mirrors/start.rs` |
+//! | StopMirrorTopics, PauseMirrorTopics, ResumeMirrorTopics | `mirrors/stop.rs` |
+//! | BumpLeaderEpochs, with its `MinLeaderEpoch` | `mirrors/bump_leader_epochs.rs` |
 
 mod bootstrap;
-mod history;
+mod bump_leader_epochs;
+pub(crate) mod history;
 mod hold;
 pub(crate) mod loss;
 pub(crate) mod patterns;
 pub(crate) mod source_ids;
-mod start;
+pub(crate) mod start;
 mod status;
 pub(crate) mod stop;
 mod stopped;
@@ -20,8 +27,6 @@ use protocol::messages::{
     RecordSourceClusterIdRequest, RecordSourceClusterIdResponse,
 };
 
-pub use super::standby::staging::is_staging_name;
-pub use super::standby::swap::StagedTopic;
 pub use history::MirrorEventKind;
 pub use start::StartArgs;
 

@@ -1,23 +1,21 @@
-//! Changes to partitions' leaders and in-sync replicas, including every reason for a new leader
-//! epoch. The rules of an election are in `partitions/leadership.rs`.
+//! Changes to partitions' leaders and in-sync replicas. The rules of an election are in
+//! `partitions/leadership.rs`, and a mirror's `MinLeaderEpoch` in `mirrors/bump_leader_epochs.rs`.
 
 mod elections;
 mod leadership;
-mod reassignments;
+pub(crate) mod reassignments;
 mod survivors;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mirror::epochs;
 use protocol::ids::{
     BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch, PartitionIndex, TopicId,
     TopicIdPartition,
 };
 use protocol::messages::broker_heartbeat_request::{IncompleteLeader, ReplicaReport};
 use protocol::messages::{
-    AlterPartitionRequest, AlterPartitionResponse, BumpLeaderEpochsRequest,
-    BumpLeaderEpochsResponse, alter_partition_request, alter_partition_response,
-    bump_leader_epochs_request, bump_leader_epochs_response,
+    AlterPartitionRequest, AlterPartitionResponse, alter_partition_request,
+    alter_partition_response,
 };
 
 use crate::metadata::decision::Decision;
@@ -40,9 +38,7 @@ impl MetadataImage {
         broker: NodeId,
         status: impl Fn(TopicIdPartition) -> BrokerStatus,
     ) -> Vec<MetadataRecord> {
-        let own =
-            self.topics.partitions_with_staging().filter(|(_, image)| image.is_replica(broker));
-        let changes = own.filter_map(|(at, _)| {
+        let changes = self.topics.replicas_on(broker).filter_map(|(at, _)| {
             self.settle(PartitionChange::new(at.topic_id, at.partition), Some(status(at)))
         });
         changes.map(MetadataRecord::PartitionChange).collect()
@@ -217,62 +213,6 @@ impl MetadataImage {
             return Err(Error::IneligibleReplica { replicas });
         }
         Ok(isr)
-    }
-
-    /// Raises leader epochs above what their partitions' logs hold. One that is high enough
-    /// already succeeds unchanged.
-    pub fn decide_bump_leader_epochs(
-        &self,
-        request: &BumpLeaderEpochsRequest,
-    ) -> Decision<BumpLeaderEpochsResponse> {
-        let mut records = Vec::new();
-        let mut response = BumpLeaderEpochsResponse::default();
-        for topic in &request.topics {
-            let topic_id = TopicId(topic.topic_id);
-            let partitions = topic.partitions.iter().map(|requested| {
-                let bump = self.bump(topic_id, requested);
-                let error_code = bump.as_ref().map_or_else(Error::code, |_| 0);
-                records.extend(bump.ok().flatten());
-                bump_leader_epochs_response::BumpPartitionResult {
-                    partition_index: requested.partition_index,
-                    error_code,
-                }
-            });
-            let topic_name = self.topics.name_of(topic_id).map(ToString::to_string);
-            response.topics.push(bump_leader_epochs_response::BumpTopicResult {
-                partitions: partitions.collect(),
-                topic_name: topic_name.unwrap_or_default(),
-            });
-        }
-        Decision::new(records, response)
-    }
-
-    fn bump(
-        &self,
-        topic_id: TopicId,
-        requested: &bump_leader_epochs_request::BumpPartition,
-    ) -> Result<Option<MetadataRecord>, Error> {
-        let topic = self.topics.by_id(topic_id).ok_or(Error::UnknownTopicId { topic_id })?;
-        let partition = PartitionIndex(requested.partition_index);
-        let image = topic.partition(partition)?;
-        let (current, min) = (image.leader_epoch, LeaderEpoch(requested.min_leader_epoch));
-        if current > min {
-            return Ok(None);
-        }
-        if !epochs::may_bump(current, min) {
-            return Err(Error::InvalidRequest {
-                reason: format!(
-                    "leader epoch {current} cannot be raised above {min}: a step is at most {}, \
-                     the new epoch at most {}",
-                    epochs::JUMP_MAX,
-                    epochs::BUMP_MAX
-                ),
-            });
-        }
-        Ok(Some(MetadataRecord::PartitionChange(PartitionChange {
-            min_leader_epoch: Some(min),
-            ..PartitionChange::new(topic_id, partition)
-        })))
     }
 }
 

@@ -12,15 +12,14 @@ mod mirror_status;
 mod mirror_stop;
 mod numbers;
 
-pub use super::standby::records::{Staging, StagingRecord, StagingStart, Swap, SwapRecord};
 pub use eligibility::{
     Eligibility, LastKnownReplica, LogEnd, ReplicaFault, SurvivorElection, TruncationCause,
 };
-pub use mirror_history::{LogSwap, MirrorHistory, MirrorPartitionHistory, Truncation};
+pub use mirror_history::{MirrorHistory, MirrorPartitionHistory, Truncation};
 pub use mirror_status::{
     MirrorHold, MirrorSourceTopicId, MirrorStatus, MirrorStoppedPatterns, MirrorTopicLoss,
 };
-pub use mirror_stop::{Backfill, Failover, MirrorPartitionRestore, MirrorStop};
+pub use mirror_stop::{Failover, MirrorStop};
 
 #[cfg(test)]
 pub(crate) mod tests;
@@ -38,6 +37,7 @@ use uuid::Uuid;
 use crate::metadata::acl::{Acl, MirrorAcl, TopicAwaitsAcls};
 use crate::metadata::mirror_name::MirrorName;
 use crate::metadata::quotas::{ClientQuota, MirrorQuota};
+use crate::metadata::standby::records::{MirrorPartitionRestore, StagingRecord, SwapRecord};
 
 /// One fact the cluster agreed on. A Raft entry carries a batch of these, applied as one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -283,7 +283,8 @@ pub struct Reassignment {
 /// A change of a partition; `None` leaves a field as it is. The partition epoch grows by one.
 ///
 /// The new leader epoch is the current one, plus one if `leader` is set, but at least
-/// `min_leader_epoch + 1`, as in version 3 of Kafka's record.
+/// `min_leader_epoch + 1`. That is the `MinLeaderEpoch` of KIP-1279, in version 3 of Kafka's
+/// PartitionChangeRecord; `mirrors/bump_leader_epochs.rs` applies it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionChange {
     /// The topic.

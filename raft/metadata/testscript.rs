@@ -49,10 +49,7 @@ impl Script {
         self.delta.merge(before.replay_batch(&records).expect("a decided batch replays"));
         self.log.extend(records);
         self.image.check_invariants();
-        // Staging topics are gone by the end of a script.
-        if self.image.topics.staging_topics().next().is_some() {
-            assert_eq!(MetadataImage::try_from(self.image.to_records()).as_ref(), Ok(&self.image));
-        }
+        standby::check_snapshot(&self.image);
         lines
     }
 
@@ -187,7 +184,7 @@ fn random_command(kind: u8, broker: u8, topic: u8, number: u8, step: usize) -> S
 
 /// A leader's change of its ISR: to all replicas, or to itself alone.
 fn random_isr_change(script: &Script, name: &str, expands: bool) -> Option<String> {
-    let topic = script.image.topics.by_name_with_staging(name)?;
+    let topic = script.image.topics.by_id(commands::topic_id(script, name))?;
     let partition = topic.partitions.values().next()?;
     let leader = partition.leader?;
     let isr = partition.replicas.iter().filter(|id| expands || **id == leader);
@@ -195,41 +192,8 @@ fn random_isr_change(script: &Script, name: &str, expands: bool) -> Option<Strin
     Some(format!("isr {name} 0 by={leader} isr={}", isr.join(",")))
 }
 
-/// A step of a failback of topic `a`.
-fn random_failback_step(script: &Script, number: u8) -> Option<String> {
-    let live = script.image.topics.by_name("a")?;
-    let backfill = live.partitions.values().next()?.stop.last()?.backfill.as_ref();
-    Some(match number % 8 {
-        0 => format!("backfill m a phase=2 version={}", backfill.map_or(1, |it| it.version + 1)),
-        1 => format!("staging stage m a offset={number}"),
-        2 | 3 => "staging seal m".to_owned(),
-        4 => "swap m a isr=1,2".to_owned(),
-        5 => "swap m a".to_owned(),
-        _ => random_isr_change(script, &script.image.topics.staging_of(live.id)?.name, true)?,
-    })
-}
-
 proptest::proptest! {
     #![proptest_config(proptest::prelude::ProptestConfig::with_cases(64))]
-
-    #[test]
-    fn any_commands_during_a_failback_keep_the_image_sound(
-        steps in proptest::collection::vec(proptest::prelude::any::<(u8, u8, bool, u8)>(), 0..60)
-    ) {
-        let mut script = Script::new();
-        for line in ["boot", "brokers 1 2 3", "mirror m bootstrap.servers=h:1", "start m a:500:1",
-            "stop m a", "stopped m a 0", "backfill m a version=1 phase=2", "staging stage m a"]
-        {
-            commands::run(&mut script, line);
-        }
-        assert!(script.image.staged_topic("a").is_some());
-        for (step, (kind, broker, is_failback, number)) in steps.into_iter().enumerate() {
-            let failback = random_failback_step(&script, number).filter(|_| is_failback);
-            let command = || random_command(kind, broker, 0, number, step);
-            commands::run(&mut script, &failback.unwrap_or_else(command));
-        }
-        script.check_replays();
-    }
 
     /// For any commands in any order: each decision replays, the invariants hold after each, and
     /// the log gives the same image again.

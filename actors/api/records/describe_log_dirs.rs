@@ -53,7 +53,7 @@ fn logs(
             requested.get(&topic).is_some_and(|all| all.binary_search(&partition_index).is_ok())
         });
         if is_requested
-            && !raft::is_staging_name(&topic)
+            && !raft::standby::staging::is_staging_name(&topic)
             && let Some(log) = shared.view()
         {
             // Only a log that is moving to another directory has an offset lag.

@@ -146,7 +146,8 @@ fn collect_partitions(broker: &Broker, families: &mut Families) {
     let mut reassigning = 0_u32;
     let mut damaged = 0_u32;
     let mut running = broker.partitions.all();
-    running.retain(|partition| !raft::is_staging_name(&partition.shared().topic));
+    running
+        .retain(|partition| !raft::standby::staging::is_staging_name(&partition.shared().topic));
     for partition in &running {
         let shared = partition.shared();
         let Some(agreed) = image.topics.partition(shared.id()) else { continue };

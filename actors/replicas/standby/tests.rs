@@ -36,18 +36,21 @@ fn new_incarnation(topic_id: TopicId) -> MetadataRecord {
 
 fn stage(nodes: &TestNodes, live: TopicIdPartition) -> Vec<MetadataRecord> {
     let topic_id = STAGING_ID;
-    let staging = raft::Staging {
+    let staging = raft::standby::records::Staging {
         live_id: live.topic_id,
         live_name: "t".into(),
         source_id: live.topic_id,
         run_id: 1,
         is_sealed: false,
         seal_number: 0,
-        partitions: vec![raft::StagingStart { divergence: END, first_offset: Offset::ZERO }],
+        partitions: vec![raft::standby::records::StagingStart {
+            divergence: END,
+            first_offset: Offset::ZERO,
+        }],
     };
     let mut records = vec![
         MetadataRecord::Topic(raft::TopicRecord { name: "t+2".into(), topic_id }),
-        MetadataRecord::Staging(raft::StagingRecord { topic_id, staging }),
+        MetadataRecord::Staging(raft::standby::records::StagingRecord { topic_id, staging }),
         new_incarnation(topic_id),
     ];
     for record in nodes.node(1).host.image().to_records() {
@@ -72,7 +75,7 @@ fn drop_staging() -> MetadataRecord {
 }
 
 fn swap(TopicIdPartition { topic_id, partition }: TopicIdPartition) -> Vec<MetadataRecord> {
-    let swap = raft::Swap {
+    let swap = raft::standby::records::Swap {
         staging_id: STAGING_ID,
         staging_name: "t+2".into(),
         first_incarnation: MirrorIncarnation::NONE,
@@ -81,7 +84,7 @@ fn swap(TopicIdPartition { topic_id, partition }: TopicIdPartition) -> Vec<Metad
     let history = MirrorHistory { verified_end: END, is_swapped: true, ..Default::default() };
     vec![
         drop_staging(),
-        MetadataRecord::Swap(raft::SwapRecord { topic_id, swap }),
+        MetadataRecord::Swap(raft::standby::records::SwapRecord { topic_id, swap }),
         new_incarnation(topic_id),
         MetadataRecord::MirrorPartitionHistory(raft::MirrorPartitionHistory {
             topic_id,

@@ -120,7 +120,10 @@ impl MetadataImage {
     }
 
     /// The topics whose ACLs belong to this cluster, and those whose ACLs follow the source.
-    fn topics_by_stop<'a>(&'a self, mirror: &'a str) -> (BTreeSet<&'a str>, BTreeSet<&'a str>) {
+    pub(crate) fn topics_by_stop<'a>(
+        &'a self,
+        mirror: &'a str,
+    ) -> (BTreeSet<&'a str>, BTreeSet<&'a str>) {
         let (mut stopped, mut mirrored) = (BTreeSet::new(), BTreeSet::new());
         for topic in self.protected_topics(mirror) {
             let desired = topic.mirror.as_ref().map(|membership| membership.desired);
@@ -131,24 +134,6 @@ impl MetadataImage {
             };
         }
         (stopped, mirrored)
-    }
-
-    /// Returns a check that refuses to delete the ACLs that follow the source of a forwarding
-    /// mirror. Such a deletion would succeed, and the next sync would undo it.
-    pub(super) fn acl_deletion_check(&self) -> impl Fn(&[&Acl]) -> Result<(), Error> {
-        let forwarding = self.acls.copies.iter().filter(|(mirror, _)| self.is_forwarding(mirror));
-        let mirrors = Vec::from_iter(
-            forwarding.map(|(mirror, copies)| (mirror, copies, self.topics_by_stop(mirror).0)),
-        );
-        move |acls: &[&Acl]| {
-            for (mirror, copies, stopped) in &mirrors {
-                // No sync deletes an ACL of a stopped topic, so a client must be able to.
-                if acls.iter().any(|acl| copies.contains(*acl) && !applies_to_any(acl, stopped)) {
-                    return Err(Error::CopiedAcl { mirror: MirrorName::clone(mirror) });
-                }
-            }
-            Ok(())
-        }
     }
 
     /// Brings a mirror's copies up to date with its source's ACLs, and makes new topics readable.

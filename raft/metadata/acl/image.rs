@@ -32,7 +32,7 @@ type Entries = OrdMap<Arc<str>, BTreeMap<Arc<Acl>, Option<IpNet>>>;
 pub struct AclsImage {
     patterns: BTreeMap<(ResourceType, PatternType), OrdMap<Arc<str>, Entries>>,
     /// Those of the ACLs that mirrors have copied.
-    pub(super) copies: BTreeMap<MirrorName, OrdSet<Acl>>,
+    pub(crate) copies: BTreeMap<MirrorName, OrdSet<Acl>>,
     /// New topics, each with the mirror that has yet to copy its ACLs.
     pub(super) pending_topics: OrdMap<TopicName, MirrorName>,
 }

@@ -19,6 +19,7 @@ use crate::metadata::decision::Decision;
 use crate::metadata::error::Error;
 use crate::metadata::image::MetadataImage;
 use crate::metadata::records::MetadataRecord;
+use crate::metadata::standby;
 
 /// As in Kafka, one request creates or deletes at most this many ACLs.
 pub(super) const CHANGES_MAX: usize = 10_000;
@@ -79,7 +80,7 @@ impl MetadataImage {
     pub fn decide_delete_acls(&self, request: &DeleteAclsRequest) -> Decision<DeleteAclsResponse> {
         let (mut deleted, mut count, mut examined) = (BTreeSet::new(), 0, 0);
         let mut response = DeleteAclsResponse::default();
-        let check_not_copied = self.acl_deletion_check();
+        let check_not_copied = standby::refusals::acl_deletion_check(self);
         for filter in &request.filters {
             let found = check_count(request.filters.len())
                 .and_then(|()| check_examined(examined))

@@ -10,6 +10,7 @@ use imbl::OrdMap;
 use super::MetadataImage;
 use crate::metadata::acl::ACL_INCLUDE;
 use crate::metadata::records::{ConfigRecord, MirrorClientsRedirected, ResourceKind};
+use crate::metadata::standby;
 
 /// Explicitly set keys and values, in the form the config crate takes.
 pub type ExplicitSettings = BTreeMap<String, String>;
@@ -120,10 +121,7 @@ impl MetadataImage {
         if record.resource == ResourceKind::Mirror && record.key == config::QUOTAS_INCLUDE {
             self.on_quota_patterns_changed(&record.name);
         }
-        if record.resource == ResourceKind::Mirror && record.key == config::standby::MIRROR_WRITES
-        {
-            self.forget_survivors_of_forwarding();
-        }
+        standby::image::on_config_replayed(self, record);
         // A port that is set later begins by leading to the source.
         let is_port = record.resource == ResourceKind::Mirror && record.key == BOOTSTRAP_PORT;
         if is_port

@@ -5,7 +5,8 @@ use mirror::epochs;
 use protocol::ids::{NodeId, PartitionIndex};
 
 use super::{MetadataImage, MirrorRole, PartitionImage, TopicImage};
-use crate::metadata::records::{MetadataRecord, MirrorDesired, ResourceKind};
+use crate::metadata::records::{MetadataRecord, ResourceKind};
+use crate::metadata::standby;
 
 impl MetadataImage {
     /// Checks the whole image:
@@ -15,8 +16,7 @@ impl MetadataImage {
     /// - eligible replicas are outside the ISR, and exist only while nothing can be committed;
     /// - a reassignment names only replicas, and leaves some whether it completes or not;
     /// - a mirror topic's mirror exists;
-    /// - a staging topic has a stopped or frozen live topic in the same mirror, with as many
-    ///   partitions.
+    /// - those of `standby/invariants.rs` hold.
     ///
     /// # Panics
     /// If any of them is violated.
@@ -68,15 +68,7 @@ impl MetadataImage {
         let name = &topic.name;
         let by_name = self.topics.by_name_with_staging(name);
         assert_eq!(by_name.map(|found| found.id), Some(topic.id), "names and ids agree");
-        if let Some(staged) = self.topics.staging_of(topic.live_id()) {
-            let live = self.topics.by_id(topic.live_id()).expect("a live topic exists");
-            assert!(
-                (!live.is_read_only() || live.is_frozen())
-                    && live.mirror.as_ref().is_some_and(|it| staged.is_active_in(&it.mirror))
-                    && live.partitions.len() == staged.partitions.len(),
-                "{name}: a staging topic matches a stopped or frozen topic of its mirror"
-            );
-        }
+        standby::invariants::check_topic(self, topic);
         if let Some(membership) = &topic.mirror {
             assert!(self.mirror_exists(&membership.mirror), "{name}: a topic's mirror exists");
         }
@@ -104,12 +96,7 @@ impl MetadataImage {
             elr.is_empty() || !self.may_commit(topic, partition),
             "{at}: replicas are eligible only while the high watermark stands still"
         );
-        assert!(
-            partition.restore.is_none()
-                || matches!(topic.mirror_role(partition), MirrorRole::Mirroring { desired, .. }
-                    if desired != MirrorDesired::Active),
-            "{at}: a partition that is being restored neither copies nor accepts records"
-        );
+        standby::invariants::check_partition(topic, index, partition);
         if let Some(reassignment) = &partition.reassignment {
             let mut moving = reassignment.adding.iter().chain(&reassignment.removing);
             assert!(moving.all(is_replica), "{at}: a reassignment moves only replicas");
@@ -150,12 +137,7 @@ impl MetadataImage {
             new.isr.iter().all(|id| old.is_in_sync(*id) || self.cluster.is_active(*id)),
             "{at}: only active brokers join the ISR"
         );
-        if topic.swap != old_topic.swap && topic.swap.is_some() {
-            assert!(
-                new.leader.is_some() && !new.tracks_elr() && new.eligibility.survivors.is_empty(),
-                "{at}: only verified replicas can lead after a swap"
-            );
-        }
+        standby::invariants::check_swap(old_topic, topic, index);
         if old_topic.mirror_role(old).is_read_only()
             && matches!(topic.mirror_role(new), MirrorRole::Stopped { .. })
         {

@@ -1,8 +1,6 @@
 //! The effective minimum ISR, which the controller and the leaders must agree on: a replica is
 //! eligible only for as long as the high watermark stands still.
 
-use protocol::ids::TopicId;
-
 use super::{MetadataImage, PartitionImage, TopicImage};
 use crate::metadata::error::ReplayError;
 use crate::metadata::internal_topics::MIRROR_STATE;
@@ -25,17 +23,6 @@ pub fn default_min_isr_record(replicas: usize) -> MetadataRecord {
 }
 
 impl MetadataImage {
-    /// Whether writes to a topic go to its mirror's source. That ends when a stop is requested.
-    pub fn forwards_writes(&self, topic: TopicId) -> bool {
-        let membership = self.topics.visible_by_id(topic).and_then(|topic| topic.mirror.as_ref());
-        membership.is_some_and(|member| {
-            member.desired != MirrorDesired::Stopped
-                && config::standby::forwards_writes(
-                    self.configs.settings(ResourceKind::Mirror, &member.mirror),
-                )
-        })
-    }
-
     /// The `configured` minimum, capped by the number of replicas as in Kafka. A failover must
     /// work with one replica left, so it is 1 for `__mirror_state`, and for a mirror partition
     /// until it is STOPPED, except while it forwards writes.
@@ -105,17 +92,6 @@ impl MetadataImage {
         } else {
             matches!(record, MetadataRecord::FeatureLevel(feature)
                 if feature.name == ELR_VERSION && feature.level == 0)
-        }
-    }
-
-    /// Replicas outside the ISR miss acknowledged writes once a mirror forwards them.
-    pub(super) fn forget_survivors_of_forwarding(&mut self) {
-        for (at, partition) in self.topics.clone().partitions() {
-            if !partition.eligibility.survivors.is_empty() && self.forwards_writes(at.topic_id) {
-                let forget = |image: &mut PartitionImage| image.eligibility.survivors.clear();
-                let edited = self.topics.edit_partition(at.topic_id, at.partition, forget);
-                edited.expect("the partition was just listed");
-            }
         }
     }
 

@@ -1,5 +1,7 @@
 //! Converts the image into the records that rebuild it, each after those it depends on.
 
+use protocol::ids::{BrokerEpoch, MirrorIncarnation, NodeId};
+
 use super::{MetadataImage, StopState, TopicImage};
 use crate::metadata::error::ReplayError;
 use crate::metadata::records::{
@@ -7,9 +9,9 @@ use crate::metadata::records::{
     MirrorClientsRedirected, MirrorHistory, MirrorHold, MirrorPartitionStarted,
     MirrorPartitionStopped, MirrorSourceClusterId, MirrorStatus, MirrorStoppedPatterns,
     MirrorTopicListing, MirrorTopicRemoved, MirrorTopicState, PartitionRecord, ProducerIds,
-    StagingRecord, SwapRecord, TopicRecord,
+    TopicRecord,
 };
-use protocol::ids::{BrokerEpoch, MirrorIncarnation, NodeId};
+use crate::metadata::standby;
 
 impl MetadataImage {
     /// The shortest log whose replay gives this image.
@@ -112,12 +114,7 @@ impl MetadataImage {
 fn push_topic(records: &mut Vec<MetadataRecord>, topic: &TopicImage) {
     let topic_id = topic.id;
     records.push(MetadataRecord::Topic(TopicRecord { name: topic.name.clone(), topic_id }));
-    if let Some(staging) = topic.staging.as_deref().cloned() {
-        records.push(MetadataRecord::Staging(StagingRecord { topic_id, staging }));
-    }
-    if let Some(swap) = topic.swap.as_deref().cloned() {
-        records.push(MetadataRecord::Swap(SwapRecord { topic_id, swap }));
-    }
+    standby::image::push_topic(records, topic);
     for (partition, image) in &topic.partitions {
         let partition = *partition;
         records.push(MetadataRecord::Partition(PartitionRecord {

@@ -13,13 +13,13 @@ use super::MetadataImage;
 use crate::metadata::error::{Error, ReplayError};
 use crate::metadata::mirror_name::MirrorName;
 use crate::metadata::records::{
-    Backfill, DeletedMirrorTopics, Eligibility, MirrorDesired, MirrorHistory,
-    MirrorPartitionHistory, MirrorPartitionRestore, MirrorPartitionStarted,
-    MirrorPartitionStopped, MirrorStop, MirrorTopicRemoved, MirrorTopicState, PartitionChange,
-    PartitionRecord, Reassignment, RemoveTopic, Staging, Swap, TopicRecord,
+    DeletedMirrorTopics, Eligibility, MirrorDesired, MirrorHistory, MirrorPartitionHistory,
+    MirrorPartitionStarted, MirrorPartitionStopped, MirrorStop, MirrorTopicRemoved,
+    MirrorTopicState, PartitionChange, PartitionRecord, Reassignment, RemoveTopic, TopicRecord,
 };
+use crate::metadata::standby::records::{Backfill, Staging, Swap};
 
-/// Every topic, by id and by name. Only lookups by id find staging topics; see `staging.rs`.
+/// Every topic, by id and by name. Only lookups by id find staging topics (`standby/image.rs`).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TopicsImage {
     by_id: OrdMap<TopicId, Arc<TopicImage>>,
@@ -243,6 +243,14 @@ impl TopicsImage {
         self.iter().flat_map(|topic| topic.partitions_by_id())
     }
 
+    /// Every partition of which a broker has a replica, also those that clients do not see.
+    pub(crate) fn replicas_on(
+        &self,
+        broker: NodeId,
+    ) -> impl Iterator<Item = (TopicIdPartition, &Arc<PartitionImage>)> {
+        self.partitions_with_staging().filter(move |(_, partition)| partition.is_replica(broker))
+    }
+
     /// The whole map by id, to compare two images.
     pub(crate) fn map(&self) -> &OrdMap<TopicId, Arc<TopicImage>> {
         &self.by_id
@@ -260,7 +268,7 @@ impl TopicsImage {
         Ok(Arc::make_mut(topic))
     }
 
-    pub(super) fn edit_partition(
+    pub(crate) fn edit_partition(
         &mut self,
         topic_id: TopicId,
         partition: PartitionIndex,
@@ -391,16 +399,10 @@ impl PartitionImage {
         if let Some(eligibility) = &change.eligibility {
             self.eligibility.clone_from(eligibility);
         }
-        // Saturates: an epoch that wrapped below zero would block the partition for good.
-        let mut epoch = self.leader_epoch.0;
         if let Some(leader) = change.leader {
             self.leader = leader;
-            epoch = epoch.saturating_add(1);
         }
-        if let Some(min) = change.min_leader_epoch {
-            epoch = epoch.max(min.0.saturating_add(1));
-        }
-        self.leader_epoch = LeaderEpoch(epoch);
+        self.leader_epoch = change.leader_epoch_after(self.leader_epoch);
         self.partition_epoch = PartitionEpoch(self.partition_epoch.0.saturating_add(1));
     }
 }
@@ -552,15 +554,6 @@ impl MetadataImage {
     ) -> Result<(), ReplayError> {
         self.topics.edit_partition(record.topic_id, record.partition, |image| {
             image.history = Arc::new(record.history.clone());
-        })
-    }
-
-    pub(super) fn replay_partition_restore(
-        &mut self,
-        record: &MirrorPartitionRestore,
-    ) -> Result<(), ReplayError> {
-        self.topics.edit_partition(record.topic_id, record.partition, |image| {
-            image.restore.clone_from(&record.restore);
         })
     }
 

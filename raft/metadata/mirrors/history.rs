@@ -18,9 +18,10 @@ use crate::metadata::decision::Decision;
 use crate::metadata::error::Error;
 use crate::metadata::image::MetadataImage;
 use crate::metadata::records::{
-    LogSwap, MetadataRecord, MirrorHistory, MirrorPartitionHistory, PartitionChange, Truncation,
+    MetadataRecord, MirrorHistory, MirrorPartitionHistory, PartitionChange, Truncation,
     TruncationCause,
 };
+use crate::metadata::standby::records::LogSwap;
 
 /// Truncations kept per partition.
 const TRUNCATIONS_MAX: usize = 32;
@@ -30,7 +31,7 @@ const TRANSLATIONS_BYTES_MAX: usize = 2 * TRANSLATION_BYTES_MAX;
 
 /// How long after a swap a connected consumer may still commit a position in the old log: the
 /// default of `max.poll.interval.ms`. By then, the source has also flushed the failback's commits.
-const RECENT_SWAP_MS: i64 = 300_000;
+pub(crate) const RECENT_SWAP_MS: i64 = 300_000;
 
 impl Truncation {
     /// Adds this truncation's effect to what the earlier ones have made of a group's offset.
@@ -149,12 +150,6 @@ impl MirrorHistory {
         &self.truncations[self.truncations.iter().rposition(is_earlier).map_or(0, |at| at + 1)..]
     }
 
-    /// The swap of the last few minutes, unless a stop has followed it.
-    pub fn recent_swap(&self, now: TimestampMs) -> Option<&Truncation> {
-        let recent = self.truncations_since(TimestampMs(now.0 - RECENT_SWAP_MS));
-        recent.iter().find(|entry| entry.swap.is_some())
-    }
-
     /// The history after a stop that left the log with this end.
     pub(crate) fn after_stop(&self, log_end: Offset, now: TimestampMs) -> Self {
         let mut history =
@@ -162,21 +157,6 @@ impl MirrorHistory {
         if log_end >= Offset::ZERO {
             history.add_truncation(&PartitionEvent { offset: log_end.0, ..Default::default() });
         }
-        history
-    }
-
-    /// The history after the log was replaced with one that has the history `staged`.
-    pub(crate) fn after_swap(&self, staged: &Self, swap: Truncation, end: Offset) -> Self {
-        let mut history = Self {
-            fetched_at: staged.fetched_at,
-            may_lack_tombstones: staged.may_lack_tombstones,
-            copy_start: self.copy_start.min(staged.copy_start),
-            is_swapped: true,
-            verified_end: end,
-            has_truncated_swap: false,
-            ..self.clone()
-        };
-        history.push(swap);
         history
     }
 
@@ -233,7 +213,7 @@ impl MirrorHistory {
 
     /// Keeps the history within its bounds by simplifying the oldest entries. A group that has
     /// been idle for so long may read records again, but skips none.
-    fn push(&mut self, truncation: Truncation) {
+    pub(crate) fn push(&mut self, truncation: Truncation) {
         debug_assert!(truncation.offset <= truncation.equal_end());
         self.truncations.push(truncation);
         if self.truncations.len() > TRUNCATIONS_MAX {
@@ -345,8 +325,6 @@ impl MetadataImage {
 
 #[cfg(test)]
 mod tests {
-    use mirror::standby::positions::Point;
-
     use super::*;
 
     fn truncated_at(offsets: impl IntoIterator<Item = i64>) -> MirrorHistory {
@@ -382,28 +360,6 @@ mod tests {
         history.change_after(number, "g", offset).unwrap().offset
     }
 
-    /// A failover at `end`, and a failback that shifts the next `count` offsets.
-    fn round_trip(history: &MirrorHistory, end: i64, count: i64, shift: i64) -> MirrorHistory {
-        let points = (end + 1..=end + count).map(|old| Point { old, new: old + shift });
-        let translation = Arc::new(Translation::new(end, points, []));
-        let swap = LogSwap { translation, leader_epoch: LeaderEpoch(9) };
-        let stopped = history.after_stop(Offset(end), TimestampMs(1));
-        let number = stopped.last_truncation() + 1;
-        let stop = stopped.truncations.last().unwrap().clone();
-        let swap = Truncation { number, leader_epoch: LeaderEpoch(3), swap: Some(swap), ..stop };
-        stopped.after_swap(&MirrorHistory::default(), swap, Offset(end + count + shift))
-    }
-
-    #[test]
-    fn commit_is_translated_by_each_later_swap_and_lowered_by_each_later_truncation() {
-        let history = round_trip(&round_trip(&MirrorHistory::default(), 10, 10, 5), 25, 10, 3);
-        assert_eq!([0, 1, 2].map(|number| offset_now(&history, number, 20)), [10, 25, 20]);
-        assert_eq!(offset_now(&history, 3, 30), 33);
-        let change = history.after_stop(Offset(31), TimestampMs(3)).change_after(3, "g", 30);
-        let OffsetChange { offset, equal_end, swapped, .. } = change.unwrap();
-        assert_eq!((offset, equal_end, swapped.unwrap().offset), (31, 25, 33));
-    }
-
     #[test]
     fn only_a_stop_behind_a_commit_keeps_the_distances_of_its_later_records() {
         use CommitMove::{OtherRecord, SameDistances, SameRecord};
@@ -414,29 +370,5 @@ mod tests {
         assert_eq!(moves(&history, 0), [SameDistances, SameDistances, OtherRecord]);
         history.add_truncation(&PartitionEvent { offset: 12, time_ms: 50, ..Default::default() });
         assert_eq!(moves(&history, 0), [SameRecord, OtherRecord, OtherRecord]);
-        let swapped = round_trip(&MirrorHistory::default(), 10, 10, 5);
-        assert_eq!(moves(&swapped, 1), [SameRecord, SameRecord, OtherRecord]);
-    }
-
-    #[test]
-    fn swap_clears_the_epoch_of_a_commit_above_the_divergence_even_at_an_equal_offset() {
-        let history = round_trip(&MirrorHistory::default(), 10, 10, 0);
-        let epoch = |offset| history.change_after(1, "g", offset).unwrap().leader_epoch;
-        assert_eq!([10, 11].map(epoch), [None, Some(LeaderEpoch::NONE)]);
-    }
-
-    #[test]
-    fn bounded_history_of_swaps_is_exact_for_recent_commits_and_skips_nothing_for_old_ones() {
-        let mut history = MirrorHistory::default();
-        for trip in 1..=40 {
-            history = round_trip(&history, trip * 10_000, 2_000, -1);
-        }
-        let swaps = history.truncations.iter().filter_map(|entry| entry.swap.as_ref());
-        assert_eq!(swaps.filter(|swap| swap.translation.encoded_len() > 100).count(), 2);
-        for trip in 1..=40 {
-            let committed = i64::from(trip) * 10_000 + 500;
-            let found = offset_now(&history, 2 * trip - 1, committed);
-            assert!(found < committed && (trip < 39 || found == committed - 1), "{trip}: {found}");
-        }
     }
 }

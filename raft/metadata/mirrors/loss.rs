@@ -30,18 +30,6 @@ impl MetadataImage {
             && !topic.is_frozen()
     }
 
-    /// Whether a topic's loss is recorded and being restored. It then stays as it is, because the
-    /// source only shows what the restore has written.
-    pub fn is_restoring_loss(&self, topic: &TopicImage) -> bool {
-        topic.is_frozen() && self.mirrors.loss(topic.id).is_some()
-    }
-
-    /// Whether the source has lost records of the last failback, and the mirror has followed it.
-    pub fn has_truncated_swap(&self, mirror: &str) -> bool {
-        let mut partitions = self.mirror_topics(mirror).flat_map(|it| it.partitions.values());
-        partitions.any(|it| it.history.is_swapped && it.history.has_truncated_swap)
-    }
-
     /// Whether the source has nothing left of a topic.
     pub fn is_gone_at_source(&self, topic_id: TopicId) -> bool {
         self.mirrors.loss(topic_id).is_some_and(TopicLoss::is_gone)

@@ -7,17 +7,17 @@ use std::collections::BTreeMap;
 use mirror::epochs;
 use mirror::patterns::PatternSet;
 use mirror::problem::{List, Problem};
-use protocol::ids::{Offset, PartitionIndex, TopicId, TopicName};
+use protocol::ids::{MirrorIncarnation, Offset, PartitionIndex, TopicId, TopicName};
+use protocol::messages::start_mirror_topics_request::StartMirrorTopic;
+use protocol::messages::start_mirror_topics_response::MirrorTopicResult;
 use protocol::messages::{
     PreviewMirrorStartRequest, PreviewMirrorStartResponse, StartMirroringRequest,
-    StartMirroringResponse, start_mirror_topics_request::StartMirrorTopic,
-    start_mirror_topics_response::MirrorTopicResult,
+    StartMirroringResponse,
 };
 
-use super::patterns;
 use super::source_ids::no_source_id;
 use super::stop::desired_record;
-use super::topic_name;
+use super::{patterns, topic_name};
 use crate::metadata::acl::TopicAwaitsAcls;
 use crate::metadata::configs::{check_length, config_changes};
 use crate::metadata::decision::Decision;
@@ -32,7 +32,7 @@ use crate::metadata::records::{
     Listing, MetadataRecord, MirrorDesired, MirrorHistory, MirrorPartitionStarted,
     MirrorTopicListing, MirrorTopicState, PartitionChange, ResourceKind,
 };
-use crate::metadata::standby::staging::active_state;
+use crate::metadata::standby;
 use crate::metadata::topics::{Authority, NewTopic, check_room};
 
 /// Input for a Start besides its request.
@@ -103,7 +103,9 @@ impl MetadataImage {
     ) -> Result<Decision<StartMirroringResponse>, Error> {
         assert!(args.topic_ids.len() >= request.topics.len(), "an id for each topic");
         let mirror = self.enabled_mirror(&request.mirror_name)?;
-        request.running_topics.iter().try_for_each(|name| self.check_not_stopped(name))?;
+        for name in &request.running_topics {
+            standby::decisions::check_not_stopped(self, name)?;
+        }
         patterns::check_length(&request.include_patterns)?;
         patterns::check_length(&request.exclude_patterns)?;
         let include = patterns::compile(&request.include_patterns)?;
@@ -171,22 +173,6 @@ impl MetadataImage {
         Ok(PreviewMirrorStartResponse { topics, ..Default::default() })
     }
 
-    /// The failback of an unused standby makes its topics read-only, without a checkpoint, and
-    /// then starts them. A failover in between has made them writable again.
-    fn check_not_stopped(&self, name: &str) -> Result<(), Error> {
-        let is_about_to_start = |partition: &PartitionImage| {
-            partition
-                .backfill()
-                .is_some_and(|it| it.phase.is_read_only() && it.checkpoint.is_empty())
-        };
-        let topic = self.topics.by_name(name);
-        let topic =
-            topic.filter(|topic| !topic.partitions.values().all(|it| is_about_to_start(it)));
-        let member = topic.and_then(|topic| topic.mirror.as_ref());
-        let is_stopped = member.is_some_and(|member| member.desired == MirrorDesired::Stopped);
-        if is_stopped { Err(Error::StagingFenced) } else { Ok(()) }
-    }
-
     fn start_topic(
         &self,
         start: &StartContext<'_>,
@@ -201,7 +187,7 @@ impl MetadataImage {
             return Err(Error::InvalidRequest { reason });
         }
         if !start.may_restart {
-            self.check_not_stopped(&name)?;
+            standby::decisions::check_not_stopped(self, &name)?;
         }
         let seed = start.args.seed.wrapping_add(step);
         match self.topics.by_name(&name) {
@@ -439,4 +425,23 @@ fn check_restartable(
             }
         },
     })
+}
+
+/// The membership of a topic whose logs have only records of the source.
+pub(crate) fn active_state(
+    topic_id: TopicId,
+    mirror: &MirrorName,
+    incarnation: MirrorIncarnation,
+) -> MirrorTopicState {
+    MirrorTopicState {
+        topic_id,
+        mirror: mirror.clone(),
+        desired: MirrorDesired::Active,
+        adopted: false,
+        incarnation,
+        log_incarnation: incarnation,
+        keeps_local_records: false,
+        is_drained: false,
+        is_automatic: false,
+    }
 }

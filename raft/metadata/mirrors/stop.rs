@@ -11,13 +11,13 @@ use protocol::messages::{
     resume_mirror_topics_response, stop_mirror_topics_response,
 };
 
-use super::patterns;
-use super::topic_name;
+use super::{patterns, topic_name};
 use crate::metadata::decision::Decision;
 use crate::metadata::error::Error;
 use crate::metadata::image::{MetadataImage, MirrorTopic, TopicImage};
 use crate::metadata::mirror_name::MirrorName;
 use crate::metadata::records::{Listing, MetadataRecord, MirrorDesired, MirrorTopicState};
+use crate::metadata::standby;
 
 /// The outcome for each topic: its name, and why it was refused.
 type Outcomes = Vec<(String, Result<(), Error>)>;
@@ -40,7 +40,7 @@ macro_rules! results {
 impl MetadataImage {
     /// Stops the named topics of a mirror and those that match a pattern; one result per topic. A
     /// topic that is stopping or stopped already succeeds, and is writable again if it was
-    /// backfilled . The patterns are removed from `mirror.topics.include`.
+    /// backfilled. The patterns are removed from `mirror.topics.include`.
     /// The copy of a topic that the source has deleted is stopped only by name.
     ///
     /// # Errors
@@ -72,9 +72,7 @@ impl MetadataImage {
         let stopped = outcomes.iter().filter(|(_, outcome)| outcome.is_ok());
         let stopped = stopped.filter_map(|(name, _)| self.topics.by_name(name));
         for topic in stopped {
-            records.extend(self.staging_removal(topic.id));
-            records.extend(topic.reopening_records());
-            records.extend(topic.records_interrupting_restore());
+            records.extend(standby::decisions::records_for_stop(self, topic));
             records.extend(topic.records_confirming_survivors());
         }
         records.extend(match moves_transactions {

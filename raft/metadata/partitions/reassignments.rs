@@ -26,6 +26,7 @@ use crate::metadata::decision::Decision;
 use crate::metadata::error::Error;
 use crate::metadata::image::{MetadataImage, PartitionImage, TopicImage};
 use crate::metadata::records::{MetadataRecord, PartitionChange, Reassignment};
+use crate::metadata::standby;
 
 /// Maximum number of partitions in a request, as in Kafka.
 const REQUESTED_MAX: usize = 10_000;
@@ -91,7 +92,10 @@ impl PartitionImage {
 
     /// The replicas during a new reassignment, which replaces any running one. A later
     /// cancellation returns to the replicas from before both.
-    fn reassigned(&self, target: Vec<NodeId>) -> (Vec<NodeId>, Option<Box<Reassignment>>) {
+    pub(crate) fn reassigned(
+        &self,
+        target: Vec<NodeId>,
+    ) -> (Vec<NodeId>, Option<Box<Reassignment>>) {
         let (original, best) = (without(&self.replicas, self.adding()), self.best_replicas());
         // A replica that only the replaced reassignment wanted is dropped at once, unless the
         // partition may depend on it.
@@ -133,8 +137,9 @@ impl MetadataImage {
                     error_code: error.map_or(0, Error::code),
                     error_message: error.map(ToString::to_string),
                 };
-                let staged = change.as_ref().ok().and_then(|live| self.reassign_staging(live));
-                records.extend(staged.map(MetadataRecord::PartitionChange));
+                if let Ok(change) = &change {
+                    records.extend(standby::replicas::follow_reassignment(self, change));
+                }
                 let change = change.ok().and_then(|wanted| self.settle(wanted, None));
                 records.extend(change.map(MetadataRecord::PartitionChange));
                 result
@@ -182,17 +187,6 @@ impl MetadataImage {
         Ok(PartitionChange { replicas, reassignment, ..PartitionChange::new(topic_id, partition) })
     }
 
-    /// Gives a staging partition the same target as its live one, which takes over its replicas.
-    fn reassign_staging(&self, live: &PartitionChange) -> Option<PartitionChange> {
-        let topic = self.topics.staging_of(live.topic_id)?;
-        let running = live.reassignment.as_ref()?.as_deref();
-        let target = without(live.replicas.as_ref()?, running.map_or(&[], |it| &it.removing));
-        let (replicas, reassignment) = topic.partitions.get(&live.partition)?.reassigned(target);
-        let (replicas, reassignment) = (Some(replicas), Some(reassignment));
-        let unchanged = PartitionChange::new(topic.id, live.partition);
-        self.settle(PartitionChange { replicas, reassignment, ..unchanged }, None)
-    }
-
     /// All replicas but those that were being added, unless records would be lost with them.
     fn replicas_after_cancellation(
         &self,
@@ -236,9 +230,8 @@ impl MetadataImage {
                 .iter()
                 .filter(|(index, _)| indexes.is_none_or(|indexes| indexes.contains(&index.0)))
                 .filter_map(|(index, image)| {
-                    // A swap would bring back the replicas that the staging partition still has.
-                    let staged = || self.topics.staging_of(topic.id)?.partitions.get(index);
-                    ongoing(*index, image).or_else(|| ongoing(*index, staged()?))
+                    ongoing(*index, image)
+                        .or_else(|| standby::replicas::ongoing_reassignment(self, topic, *index))
                 })
                 .collect();
             (!partitions.is_empty())
@@ -252,7 +245,10 @@ impl MetadataImage {
     }
 }
 
-fn ongoing(index: PartitionIndex, image: &PartitionImage) -> Option<OngoingPartitionReassignment> {
+pub(crate) fn ongoing(
+    index: PartitionIndex,
+    image: &PartitionImage,
+) -> Option<OngoingPartitionReassignment> {
     let numbers = |ids: &[NodeId]| ids.iter().map(|id| id.0).collect();
     image.reassignment.as_ref().map(|reassignment| OngoingPartitionReassignment {
         partition_index: index.0,
@@ -262,7 +258,7 @@ fn ongoing(index: PartitionIndex, image: &PartitionImage) -> Option<OngoingParti
     })
 }
 
-fn without(ids: &[NodeId], excluded: &[NodeId]) -> Vec<NodeId> {
+pub(crate) fn without(ids: &[NodeId], excluded: &[NodeId]) -> Vec<NodeId> {
     ids.iter().copied().filter(|id| !excluded.contains(id)).collect()
 }
 

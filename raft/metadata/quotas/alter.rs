@@ -14,6 +14,7 @@ use crate::metadata::decision::Decision;
 use crate::metadata::error::Error;
 use crate::metadata::image::MetadataImage;
 use crate::metadata::records::MetadataRecord;
+use crate::metadata::standby;
 
 const ADDRESS_KEYS: &[QuotaKey] = &[QuotaKey::ConnectionCreationRate];
 const CLIENT_KEYS: &[QuotaKey] = &[
@@ -66,11 +67,10 @@ impl MetadataImage {
             let value = (!operation.remove).then(|| value(key, operation.value)).transpose()?;
             let copier = self.quotas.copiers.get(&(entity.clone(), key));
             // A value that is set here stays, but the next sync would undo a removal.
-            if let Some(mirror) = copier.filter(|it| operation.remove && self.is_forwarding(it)) {
-                return Err(Error::CopiedFromSource {
-                    what: "this quota",
-                    mirror: mirror.clone(),
-                });
+            if operation.remove
+                && let Some(mirror) = copier
+            {
+                standby::refusals::check_quota_removal(self, mirror)?;
             }
             if value != self.quotas.get(entity, key) || copier.is_some() {
                 let entity = entity.clone();

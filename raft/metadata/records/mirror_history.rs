@@ -1,12 +1,10 @@
 //! What is recorded of the past of a mirror partition's log.
 
-use std::sync::Arc;
-
-use mirror::standby::positions::Translation;
 use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
 use serde::{Deserialize, Serialize};
 
 use super::SurvivorElection;
+use crate::metadata::standby::records::LogSwap;
 
 /// The new history of a mirror partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -83,13 +81,4 @@ pub struct Truncation {
     pub time: TimestampMs,
     /// Set if a failback has swapped the log. `offset` is then where the two logs diverge.
     pub swap: Option<LogSwap>,
-}
-
-/// What the swap of a partition's log means for the groups that read it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LogSwap {
-    /// Where they resume in the new log.
-    pub translation: Arc<Translation>,
-    /// The partition's leader epoch after the swap.
-    pub leader_epoch: LeaderEpoch,
 }

@@ -1,11 +1,11 @@
-//! What is recorded of a partition's stop, and of the backfill that may follow it.
+//! What is recorded of a partition's stop.
 
-use mirror::standby::backfill::{BackfillPhase, BackfilledRange};
-use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
+use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
 use protocol::messages::describe_mirror_details_response::FailoverPoint;
 use serde::{Deserialize, Serialize};
 
 use crate::metadata::mirror_name::MirrorName;
+use crate::metadata::standby::records::Backfill;
 
 /// How the mirroring of a partition ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -97,25 +97,4 @@ impl Failover {
             log_end_offset: self.log_end.0,
         }
     }
-}
-
-/// The backfill of one partition.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Backfill {
-    /// Counts the updates, from 1. A frozen partition has 0 until its first checkpoint.
-    pub version: i32,
-    /// Whether clients may still write.
-    pub phase: BackfillPhase,
-    /// The records that a start may discard without consent.
-    pub backfilled: BackfilledRange,
-    /// What else the tool needs to continue.
-    pub checkpoint: String,
-}
-
-/// The backfill of a partition that is not stopped has begun, advanced or ended.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MirrorPartitionRestore {
-    pub topic_id: TopicId,
-    pub partition: PartitionIndex,
-    pub restore: Option<Box<Backfill>>,
 }

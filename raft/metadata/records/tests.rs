@@ -7,6 +7,7 @@ use protocol::ids::{Offset, TimestampMs};
 use super::*;
 use crate::metadata::acl::{Operation, PatternType, Permission, ResourceType};
 use crate::metadata::quotas::{EntityName, QuotaEntity, QuotaKey, QuotaValue};
+use crate::metadata::standby::records::{LogSwap, Staging, StagingStart, Swap};
 
 /// One of each record, with no field at its default.
 #[expect(clippy::too_many_lines, reason = "a flat list of one literal for each variant")]

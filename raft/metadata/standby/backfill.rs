@@ -10,11 +10,13 @@ use protocol::messages::update_backfill_request::{BackfillTopic, BackfillUpdate}
 use protocol::messages::update_backfill_response::{BackfillResult, StoredBackfill};
 use protocol::messages::{UpdateBackfillRequest, UpdateBackfillResponse};
 
+use super::error::StandbyError;
+use super::records::Backfill;
 use crate::metadata::decision::Decision;
 use crate::metadata::error::Error;
 use crate::metadata::image::{MetadataImage, MirrorRole, StopState, TopicImage};
 use crate::metadata::mirror_name::MirrorName;
-use crate::metadata::records::{Backfill, MetadataRecord, MirrorPartitionStopped, MirrorStop};
+use crate::metadata::records::{MetadataRecord, MirrorPartitionStopped, MirrorStop};
 
 /// Checkpoints must be small, because every node keeps them in memory.
 const CHECKPOINT_BYTES_MAX: usize = 16 << 10;
@@ -86,7 +88,7 @@ impl TopicImage {
     }
 
     /// The records that end the backfill of each partition that has one.
-    pub(crate) fn reopening_records(&self) -> impl Iterator<Item = MetadataRecord> {
+    pub(super) fn reopening_records(&self) -> impl Iterator<Item = MetadataRecord> {
         self.partitions.iter().filter_map(move |(partition, image)| {
             let StopState::Stopped(stop) = &image.stop else { return None };
             let backfill = stop.backfill.as_ref()?;
@@ -144,7 +146,7 @@ impl MetadataImage {
             }
             // A failover must also end a restore that has not stored a checkpoint yet.
             if update.is_restore && !topic.is_frozen() {
-                return Err(Error::StagingFenced);
+                return Err(StandbyError::StagingFenced.into());
             }
             let updated = Box::new(Backfill::parse(update)?);
             stored.push(updated.describe(partition));

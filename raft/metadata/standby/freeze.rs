@@ -10,11 +10,13 @@ use mirror::standby::backfill::{BackfillPhase, BackfilledRange};
 use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use protocol::messages::{FreezeMirrorTopicsRequest, FreezeMirrorTopicsResponse};
 
+use super::error::StandbyError;
+use super::records::{Backfill, MirrorPartitionRestore};
 use crate::metadata::decision::Decision;
 use crate::metadata::error::Error;
 use crate::metadata::image::{MetadataImage, MirrorTopic, TopicImage};
 use crate::metadata::mirrors::stop::desired_record;
-use crate::metadata::records::{Backfill, MetadataRecord, MirrorDesired, MirrorPartitionRestore};
+use crate::metadata::records::{MetadataRecord, MirrorDesired};
 
 /// The backfill of a frozen partition before its first checkpoint.
 const NOT_BEGUN: Backfill = Backfill {
@@ -40,7 +42,7 @@ impl TopicImage {
     /// Refuses a command that would make a frozen topic follow its source.
     pub(crate) fn check_not_frozen(&self) -> Result<(), Error> {
         if self.is_frozen() {
-            Err(Error::MirrorTopicFrozen { topic: self.name.clone() })
+            Err(StandbyError::MirrorTopicFrozen { topic: self.name.clone() }.into())
         } else {
             Ok(())
         }
@@ -67,7 +69,7 @@ impl TopicImage {
 
     /// The records with which a stop fences a restore. Its checkpoints stay, so that a failback
     /// repeats no record.
-    pub(crate) fn records_interrupting_restore(&self) -> impl Iterator<Item = MetadataRecord> {
+    pub(super) fn records_interrupting_restore(&self) -> impl Iterator<Item = MetadataRecord> {
         let restored = self.partitions.iter().filter(|(_, image)| image.restore.is_some());
         restored.map(|(index, image)| {
             self.restore_record(*index, image.backfill().map(Backfill::reopened))
@@ -85,6 +87,12 @@ impl TopicImage {
 }
 
 impl MetadataImage {
+    /// Whether a topic's loss is recorded and being restored. It then stays as it is, because the
+    /// source only shows what the restore has written.
+    pub fn is_restoring_loss(&self, topic: &TopicImage) -> bool {
+        topic.is_frozen() && self.mirrors.loss(topic.id).is_some()
+    }
+
     /// Freezes or unfreezes all topics of a request, or none. A repeated request succeeds.
     ///
     /// # Errors
@@ -106,7 +114,7 @@ impl MetadataImage {
                 return Err(Error::MirrorTopicStopped { topic: topic.name.clone() });
             } else if has_failed_over {
                 // A deleted copy that counted again would send transactions back to the source.
-                return Err(Error::StagingFenced);
+                return Err(StandbyError::StagingFenced.into());
             } else {
                 records.extend(topic.freezing_records());
             }

@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use protocol::ids::{MirrorIncarnation, PartitionIndex, TopicId, TopicIdPartition, TopicName};
 
+use super::records::{MirrorPartitionRestore, StagingRecord, StagingStart, SwapRecord};
 use crate::metadata::error::ReplayError;
 use crate::metadata::image::{MetadataImage, PartitionImage, TopicImage, TopicsImage};
-use crate::metadata::records::{StagingRecord, StagingStart, SwapRecord};
+use crate::metadata::records::{ConfigRecord, MetadataRecord, ResourceKind};
 
 impl TopicImage {
     /// Whether this is the hidden topic into which a failback copies the source.
@@ -104,8 +105,46 @@ impl MetadataImage {
         Ok(())
     }
 
+    pub(crate) fn replay_partition_restore(
+        &mut self,
+        record: &MirrorPartitionRestore,
+    ) -> Result<(), ReplayError> {
+        self.topics.edit_partition(record.topic_id, record.partition, |image| {
+            image.restore.clone_from(&record.restore);
+        })
+    }
+
     pub(crate) fn replay_swap(&mut self, record: &SwapRecord) -> Result<(), ReplayError> {
         self.topics.topic_mut(record.topic_id)?.swap = Some(Arc::new(record.swap.clone()));
         Ok(())
+    }
+}
+
+/// Adds the records that make a topic of a snapshot a staging topic, or a swapped one.
+pub(crate) fn push_topic(records: &mut Vec<MetadataRecord>, topic: &TopicImage) {
+    let topic_id = topic.id;
+    if let Some(staging) = topic.staging.as_deref().cloned() {
+        records.push(MetadataRecord::Staging(StagingRecord { topic_id, staging }));
+    }
+    if let Some(swap) = topic.swap.as_deref().cloned() {
+        records.push(MetadataRecord::Swap(SwapRecord { topic_id, swap }));
+    }
+}
+
+/// Reacts to a setting that the image has just applied.
+pub(crate) fn on_config_replayed(image: &mut MetadataImage, record: &ConfigRecord) {
+    if record.resource == ResourceKind::Mirror && record.key == config::standby::MIRROR_WRITES {
+        forget_survivors_of_forwarding(image);
+    }
+}
+
+/// Replicas outside the ISR miss acknowledged writes once a mirror forwards them.
+fn forget_survivors_of_forwarding(image: &mut MetadataImage) {
+    for (at, partition) in image.topics.clone().partitions() {
+        if !partition.eligibility.survivors.is_empty() && image.forwards_writes(at.topic_id) {
+            let forget = |partition: &mut PartitionImage| partition.eligibility.survivors.clear();
+            let edited = image.topics.edit_partition(at.topic_id, at.partition, forget);
+            edited.expect("the partition was just listed");
+        }
     }
 }

@@ -1,6 +1,11 @@
-//! What is recorded of a failback's staging topics, and of the swap that ends them.
+//! What is recorded of a failback or a restore: its backfill, its staging topics, and the swap
+//! that ends them. `records/numbers.rs` has the numbers of these records too.
 
-use protocol::ids::{MirrorIncarnation, Offset, TopicId, TopicName};
+use std::sync::Arc;
+
+use mirror::standby::backfill::{BackfillPhase, BackfilledRange};
+use mirror::standby::positions::Translation;
+use protocol::ids::{LeaderEpoch, MirrorIncarnation, Offset, PartitionIndex, TopicId, TopicName};
 use serde::{Deserialize, Serialize};
 
 /// Makes a new topic a staging topic, or changes its run or its seal.
@@ -58,4 +63,34 @@ pub struct Swap {
     pub first_incarnation: MirrorIncarnation,
     /// The run of the tool that requested it.
     pub run_id: i64,
+}
+
+/// What the swap of a partition's log means for the groups that read it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogSwap {
+    /// Where they resume in the new log.
+    pub translation: Arc<Translation>,
+    /// The partition's leader epoch after the swap.
+    pub leader_epoch: LeaderEpoch,
+}
+
+/// The backfill of one partition.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Backfill {
+    /// Counts the updates, from 1. A frozen partition has 0 until its first checkpoint.
+    pub version: i32,
+    /// Whether clients may still write.
+    pub phase: BackfillPhase,
+    /// The records that a start may discard without consent.
+    pub backfilled: BackfilledRange,
+    /// What else the tool needs to continue.
+    pub checkpoint: String,
+}
+
+/// The backfill of a partition that is not stopped has begun, advanced or ended.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MirrorPartitionRestore {
+    pub topic_id: TopicId,
+    pub partition: PartitionIndex,
+    pub restore: Option<Box<Backfill>>,
 }

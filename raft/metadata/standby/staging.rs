@@ -13,14 +13,16 @@ use protocol::ids::{
 use protocol::messages::stage_mirror_topics_request::TopicToStage;
 use protocol::messages::{StageMirrorTopicsRequest, StageMirrorTopicsResponse};
 
+use super::error::StandbyError;
+use super::records::{Backfill, Staging, StagingRecord, StagingStart};
 use super::swap::check_swap_size;
 use crate::metadata::decision::Decision;
 use crate::metadata::error::Error;
 use crate::metadata::image::{MetadataImage, PartitionImage, StopState, TopicImage};
 use crate::metadata::mirror_name::MirrorName;
+use crate::metadata::mirrors::start::active_state;
 use crate::metadata::records::{
-    Backfill, Eligibility, MetadataRecord, MirrorDesired, MirrorHistory, MirrorTopicState,
-    PartitionRecord, RemoveTopic, Staging, StagingRecord, StagingStart, TopicRecord,
+    Eligibility, MetadataRecord, MirrorHistory, PartitionRecord, RemoveTopic, TopicRecord,
     TruncationCause,
 };
 
@@ -65,7 +67,7 @@ impl MetadataImage {
         let mirror = self.enabled_mirror(&request.mirror_name)?;
         let mut response = StageMirrorTopicsResponse::default();
         let action = StagingAction::from_code(request.action);
-        let records = match action.ok_or(Error::MalformedStaging)? {
+        let records = match action.ok_or(StandbyError::MalformedStaging)? {
             StagingAction::Renew => self.check_staged(request).map(|_| Vec::new())?,
             StagingAction::Stage => self.stage(&mirror, request, topic_ids, now)?,
             StagingAction::Seal => {
@@ -110,7 +112,7 @@ impl MetadataImage {
     }
 
     /// Like [`Self::staging_removal`], and makes the live topic writable again.
-    pub(crate) fn abandon_staging(&self, live_id: TopicId) -> Vec<MetadataRecord> {
+    pub(super) fn abandon_staging(&self, live_id: TopicId) -> Vec<MetadataRecord> {
         let Some(removal) = self.staging_removal(live_id) else { return Vec::new() };
         let live = self.topics.by_id(live_id).expect("a staging topic has a live topic");
         std::iter::once(removal).chain(live.reopening_records()).collect()
@@ -131,7 +133,7 @@ impl MetadataImage {
         let first = self.staging_topics_of(&request.mirror_name).next().map(|(_, first)| first);
         first
             .filter(|first| first.run_id == request.run_id && are_all_staged)
-            .ok_or(Error::StagingFenced)
+            .ok_or(Error::from(StandbyError::StagingFenced))
     }
 
     fn seal(&self, mirror: &str, seal_number: i64) -> Result<Vec<MetadataRecord>, Error> {
@@ -159,7 +161,7 @@ impl MetadataImage {
         {
             let (live, _) = self.member(mirror, &requested.topic_name, TopicId::ZERO)?;
             if !selected.insert(live.id) {
-                return Err(Error::MalformedStaging);
+                return Err(StandbyError::MalformedStaging.into());
             }
             let wanted = self.requested_staging(live, requested, request.run_id)?;
             if let Some(topic) = self.topics.staging_of(live.id)
@@ -203,7 +205,7 @@ impl MetadataImage {
         // A topic that was created again shares no batch, producer or epoch with the live one.
         let is_same_topic = self.may_be_same_topic(live.id, source_id);
         if requested.partitions.iter().any(|it| it.divergence < 0 || it.first_offset < 0) {
-            return Err(Error::MalformedStaging);
+            return Err(StandbyError::MalformedStaging.into());
         }
         let partitions = requested.partitions.iter().map(|partition| StagingStart {
             divergence: if is_same_topic { Offset(partition.divergence) } else { Offset::ZERO },
@@ -314,25 +316,6 @@ fn first_histories(
     records.collect()
 }
 
-/// The membership of a topic whose logs have only records of the source.
-pub(crate) fn active_state(
-    topic_id: TopicId,
-    mirror: &MirrorName,
-    incarnation: MirrorIncarnation,
-) -> MirrorTopicState {
-    MirrorTopicState {
-        topic_id,
-        mirror: mirror.clone(),
-        desired: MirrorDesired::Active,
-        adopted: false,
-        incarnation,
-        log_incarnation: incarnation,
-        keeps_local_records: false,
-        is_drained: false,
-        is_automatic: false,
-    }
-}
-
 /// Checks that every partition is being backfilled, and has its checkpoint in this version.
 pub(super) fn check_checkpoints(
     live: &TopicImage,
@@ -341,14 +324,14 @@ pub(super) fn check_checkpoints(
     let stored = live.partitions.values().map(|partition| {
         partition.backfill().filter(|it| it.phase.is_failing_back()).map(|it| it.version)
     });
-    if stored.eq(versions.map(Some)) { Ok(()) } else { Err(Error::StagingFenced) }
+    if stored.eq(versions.map(Some)) { Ok(()) } else { Err(StandbyError::StagingFenced.into()) }
 }
 
 /// Checks that clients can no longer write to the live topic.
 pub(super) fn check_read_only(live: &TopicImage) -> Result<(), Error> {
     let mut backfills = live.partitions.values().map(|partition| partition.backfill());
     let is_read_only = backfills.all(|found| found.is_some_and(|it| it.phase.is_read_only()));
-    if is_read_only || live.is_frozen() { Ok(()) } else { Err(Error::StagingFenced) }
+    if is_read_only || live.is_frozen() { Ok(()) } else { Err(StandbyError::StagingFenced.into()) }
 }
 
 fn change(topic: &TopicImage, staging: Staging) -> Option<MetadataRecord> {

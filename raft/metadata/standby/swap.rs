@@ -14,15 +14,18 @@ use protocol::ids::{LeaderEpoch, NodeId, Offset, PartitionIndex, TimestampMs};
 use protocol::messages::swap_mirror_topics_request::{PartitionToSwap, TopicToSwap};
 use protocol::messages::{SwapMirrorTopicsRequest, SwapMirrorTopicsResponse};
 
-use super::staging::{active_state, check_checkpoints, check_read_only};
+use super::error::StandbyError;
+use super::records::{LogSwap, Staging, Swap, SwapRecord};
+use super::staging::{check_checkpoints, check_read_only};
 use crate::metadata::decision::Decision;
 use crate::metadata::error::Error;
 use crate::metadata::image::{MetadataImage, PartitionImage, TopicImage};
 use crate::metadata::mirror_name::MirrorName;
+use crate::metadata::mirrors::start::active_state;
 use crate::metadata::records::{
-    Eligibility, LogSwap, MetadataRecord, MirrorHistory, MirrorPartitionStarted,
-    MirrorPartitionStopped, MirrorSourceTopicId, MirrorStop, MirrorTopicState, PartitionChange,
-    Staging, Swap, SwapRecord, Truncation, TruncationCause,
+    Eligibility, MetadataRecord, MirrorHistory, MirrorPartitionStarted, MirrorPartitionStopped,
+    MirrorSourceTopicId, MirrorStop, MirrorTopicState, PartitionChange, Truncation,
+    TruncationCause,
 };
 
 /// Three quarters of what a log entry holds. The rest is for the swap's own translations.
@@ -93,12 +96,13 @@ impl MetadataImage {
             BTreeSet::from_iter(self.staging_topics_of(&request.mirror_name).map(|(it, _)| it.id));
         let mut topics = Vec::new();
         for requested in &request.topics {
-            let topic = self.staged_topic(&requested.topic_name).ok_or(Error::StagingFenced)?;
+            let topic =
+                self.staged_topic(&requested.topic_name).ok_or(StandbyError::StagingFenced)?;
             let is_current = topic.staging.is_sealed
                 && topic.staging.seal_number == request.seal_number
                 && topic.staging.run_id == request.run_id;
             if !is_current || !remaining.remove(&topic.staged.id) {
-                return Err(Error::StagingFenced);
+                return Err(StandbyError::StagingFenced.into());
             }
             check_checkpoints(
                 topic.live,
@@ -107,7 +111,15 @@ impl MetadataImage {
             check_read_only(topic.live)?;
             topics.push(topic);
         }
-        if remaining.is_empty() { Ok(topics) } else { Err(Error::StagingFenced) }
+        if remaining.is_empty() { Ok(topics) } else { Err(StandbyError::StagingFenced.into()) }
+    }
+
+    /// Whether the source has lost records of the last failback, and the mirror has followed it.
+    pub fn has_truncated_swap(&self, mirror: &str) -> bool {
+        let mut partitions =
+            self.mirror_topics(mirror).flat_map(|topic| topic.partitions.values());
+        partitions
+            .any(|partition| partition.history.is_swapped && partition.history.has_truncated_swap)
     }
 
     /// A topic by name, if it has a staging topic.
@@ -193,7 +205,11 @@ impl MetadataImage {
             && new.leader.is_some_and(|leader| isr.contains(&leader))
             && isr.len() >= self.min_isr(topic.live, old);
         if !is_verified {
-            return Err(Error::StagingNotVerified { topic: topic.live.name.clone(), partition });
+            return Err(StandbyError::StagingNotVerified {
+                topic: topic.live.name.clone(),
+                partition,
+            }
+            .into());
         }
         let unverified = new.replicas.iter().filter(|id| !isr.contains(id));
         let eligibility = Eligibility {
@@ -226,7 +242,7 @@ impl StagedTopic<'_> {
         let has_backfilled = old.backfill().is_some_and(|it| it.backfilled.source_end <= end);
         let translation = Translation::decode(&requested.translation)
             .filter(|translation| has_backfilled && translation.highest_offset() <= end.0)
-            .ok_or(Error::MalformedStaging)?;
+            .ok_or(StandbyError::MalformedStaging)?;
         let offset = start.divergence.min(Offset(translation.equal_end()));
         let verification = &requested.verification;
         let leader_epoch = LeaderEpoch(old.leader_epoch.max(new.leader_epoch).0.saturating_add(1));
@@ -257,7 +273,11 @@ pub(super) fn check_swap_size<'a>(
         let translations: usize = swaps.map(|swap| swap.translation.encoded_len()).sum();
         PARTITION_BYTES + history.truncations.len() * TRUNCATION_BYTES + translations
     });
-    if sizes.sum::<usize>() > SWAP_BYTES_MAX { Err(Error::SwapTooLarge) } else { Ok(()) }
+    if sizes.sum::<usize>() > SWAP_BYTES_MAX {
+        Err(StandbyError::SwapTooLarge.into())
+    } else {
+        Ok(())
+    }
 }
 
 #[cfg(test)]
@@ -268,6 +288,9 @@ mod tests {
     fn swap_of_too_many_partitions_is_refused_in_advance() {
         let history = MirrorHistory::default().after_stop(Offset(5), TimestampMs(1));
         let check = |count| check_swap_size(std::iter::repeat_n(&history, count));
-        assert_eq!([check(20_000), check(30_000)], [Ok(()), Err(Error::SwapTooLarge)]);
+        assert_eq!(
+            [check(20_000), check(30_000)],
+            [Ok(()), Err(StandbyError::SwapTooLarge.into())]
+        );
     }
 }

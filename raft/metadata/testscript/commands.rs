@@ -111,14 +111,6 @@ pub(super) fn run(script: &mut Script, line: &str) -> Vec<String> {
         "source-id" => source_id(script, &args),
         "start" => start(script, &args),
         "stop" => stop(script, &args),
-        "fail-over" => fail_over(script, &args),
-        "attach" => attach(script, &args),
-        "backfill" => backfill(script, &args),
-        "staging" => standby::act(script, &args),
-        "swap" => standby::swap(script, &args),
-        "bind" => standby::bind(script, &args),
-        "freeze" => standby::freeze(script, &args, false),
-        "unfreeze" => standby::freeze(script, &args, true),
         "pause" => pause(script, &args),
         "resume" => resume(script, &args),
         "stopped" => stopped(script, &args),
@@ -129,7 +121,7 @@ pub(super) fn run(script: &mut Script, line: &str) -> Vec<String> {
             "mirrors" => show::mirrors(&script.image),
             other => panic!("nothing to show of '{other}'"),
         },
-        other => panic!("no command '{other}'"),
+        other => standby::run(script, other, &args),
     }
 }
 
@@ -432,7 +424,7 @@ fn elect(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
     })
 }
 
-fn topic_id(script: &Script, name: &str) -> TopicId {
+pub(super) fn topic_id(script: &Script, name: &str) -> TopicId {
     script
         .image
         .topics
@@ -594,21 +586,6 @@ fn source(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
     finish(script, decision, |_| vec!["= known".to_owned()])
 }
 
-/// `fail-over MIRROR DURATION_MS BROKERS LAST_STOP_MS` also shows the status afterwards.
-fn fail_over(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
-    let request = FailOverMirrorRequest {
-        mirror: args.word(0).to_owned(),
-        duration_ms: args.number(1),
-        brokers: numbers(args.word(2)),
-        last_stop_ms: args.number(3),
-    };
-    let decision = script.image.decide_fail_over_mirror(&request);
-    let mut lines = finish(script, decision, |_| Vec::new());
-    let status = script.image.suspended_failover(&request.mirror);
-    lines.extend(status.map(|status| format!("= {} {:?}", status.state.name(), status.reason)));
-    lines
-}
-
 /// `source-id MIRROR TOPIC ID`.
 fn source_id(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
     let request = RecordMirrorStatusRequest {
@@ -674,7 +651,7 @@ fn start(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
 }
 
 /// The topics of a command as `NAME[:ID]`.
-fn named_topics(args: &Arguments<'_>) -> impl Iterator<Item = (Uuid, String)> {
+pub(super) fn named_topics(args: &Arguments<'_>) -> impl Iterator<Item = (Uuid, String)> {
     args.words[1..].iter().map(|word| {
         let (name, id) = word.split_once(':').unwrap_or((word, "0"));
         (Uuid::from_u128(parse(id)), name.to_owned())
@@ -698,41 +675,6 @@ fn stop(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
             outcome(&t.name, t.error_code, t.error_message.as_deref())
         };
         response.topics.iter().map(result).collect()
-    })
-}
-
-/// `attach MIRROR NAME`.
-fn attach(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
-    let topics =
-        vec![attach_mirror_topics_request::AttachedTopic { topic_name: args.word(1).to_owned() }];
-    let request = AttachMirrorTopicsRequest { mirror_name: args.word(0).to_owned(), topics };
-    let decision = script.image.decide_attach_mirror_topics(&request);
-    finish(script, decision, |response| {
-        let result = &response.topics[0];
-        vec![outcome(&result.name, result.error_code, result.error_message.as_deref())]
-    })
-}
-
-fn backfill(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
-    let update = update_backfill_request::BackfillUpdate {
-        version: args.text("version").map_or(0, parse),
-        phase: args.text("phase").map_or(1, parse),
-        ..Default::default()
-    };
-    let topics = named_topics(args).map(|(_, topic_name)| {
-        update_backfill_request::BackfillTopic { topic_name, partitions: vec![update.clone()] }
-    });
-    let request =
-        UpdateBackfillRequest { mirror_name: args.word(0).to_owned(), topics: topics.collect() };
-    let decision = script.image.decide_update_backfill(&request);
-    finish(script, decision, |response| {
-        let lines = response.topics.iter().map(|topic| match topic.partitions.first() {
-            Some(stored) => {
-                format!("{}: version {}, phase {}", topic.name, stored.version, stored.phase)
-            }
-            None => outcome(&topic.name, topic.error_code, None),
-        });
-        lines.collect()
     })
 }
 

@@ -5,13 +5,14 @@ use protocol::messages::broker_heartbeat_request::ReplicaReport;
 
 use super::Script;
 use super::arguments::{Arguments, parse};
+use super::commands::topic_id;
 use crate::ReplicaFault;
 
 /// `log-end BROKER TOPIC OFFSET@EPOCH [leader_epoch=N]` is about the topic's first partition.
 pub(super) fn report(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
     let broker = NodeId(args.number(0));
     let (offset, epoch) = args.word(2).split_once('@').expect("an offset and an epoch");
-    let report = script.image.topics.by_name_with_staging(args.word(1)).and_then(|topic| {
+    let report = script.image.topics.by_id(topic_id(script, args.word(1))).and_then(|topic| {
         let partition = topic.partitions.get(&PartitionIndex(0))?;
         Some(ReplicaReport {
             topic_id: topic.id.0,

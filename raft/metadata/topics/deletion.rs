@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 
 use protocol::ids::TopicId;
-use protocol::messages::{
-    DeleteTopicsRequest, DeleteTopicsResponse, delete_topics_response::DeletableTopicResult,
-};
+use protocol::messages::delete_topics_response::DeletableTopicResult;
+use protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse};
 
 use super::Authority;
 use crate::metadata::decision::Decision;
@@ -14,6 +13,7 @@ use crate::metadata::image::{MetadataImage, TopicImage};
 use crate::metadata::internal_topics::MIRROR_STATE;
 use crate::metadata::quotas::MutationAllowance;
 use crate::metadata::records::{Listing, MetadataRecord, MirrorTopicListing, RemoveTopic};
+use crate::metadata::standby;
 
 /// How a request names a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -51,7 +51,10 @@ impl MetadataImage {
             } else {
                 found
                     .and_then(|topic| self.check_not_needed(topic))
-                    .and_then(|topic| self.check_not_at_source(topic, mention, authority))
+                    .and_then(|topic| {
+                        let is_named = mention.name.is_some();
+                        standby::refusals::check_deletion(self, topic, is_named, authority)
+                    })
                     .and_then(|topic| allowance.spend(topic.partitions.len()).map(|()| topic))
             };
             if let Ok(topic) = &outcome {
@@ -111,24 +114,6 @@ impl MetadataImage {
                 let topic = self.topics.visible_by_id(topic_id).map(|topic| &**topic);
                 topic.ok_or(Error::UnknownTopicId { topic_id })
             }
-        }
-    }
-
-    /// A recorded loss is enough for a request that names the topic's id. Its name could also mean
-    /// a new topic that the source has by now.
-    fn check_not_at_source<'a>(
-        &self,
-        topic: &'a TopicImage,
-        mention: Mention<'_>,
-        authority: Authority,
-    ) -> Result<&'a TopicImage, Error> {
-        let is_gone = authority == Authority::Mirror
-            || (mention.name.is_none() && self.is_gone_at_source(topic.id));
-        match self.forwarding_mirror(topic) {
-            Some(mirror) if !is_gone => {
-                Err(Error::TopicAtSource { topic: topic.name.clone(), mirror: mirror.clone() })
-            }
-            Some(_) | None => Ok(topic),
         }
     }
 

@@ -3,11 +3,9 @@
 use std::collections::BTreeSet;
 
 use protocol::ids::{PartitionIndex, TopicName};
-use protocol::messages::{
-    CreatePartitionsRequest, CreatePartitionsResponse,
-    create_partitions_request::CreatePartitionsTopic,
-    create_partitions_response::CreatePartitionsTopicResult,
-};
+use protocol::messages::create_partitions_request::CreatePartitionsTopic;
+use protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
+use protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
 
 use super::{ReplicaAssignment, check_new_partitions, check_room, count, partition_records};
 use crate::metadata::decision::Decision;
@@ -18,6 +16,7 @@ use crate::metadata::quotas::MutationAllowance;
 use crate::metadata::records::{
     MetadataRecord, MirrorDesired, MirrorPartitionStopped, MirrorStop,
 };
+use crate::metadata::standby;
 
 /// On whose behalf topics are changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,8 +56,8 @@ impl MetadataImage {
             });
             let (error_code, error_message) = match outcome {
                 Ok(added) => {
-                    let topic_id = self.topics.id_of(&requested.name);
-                    records.extend(topic_id.into_iter().flat_map(|id| self.abandon_staging(id)));
+                    records
+                        .extend(standby::decisions::records_before_growth(self, &requested.name));
                     records.extend(added);
                     (0, None)
                 }
@@ -95,10 +94,7 @@ impl MetadataImage {
             .ok_or_else(|| Error::UnknownTopic { topic: requested.name.clone() })?;
         match authority {
             Authority::Client => {
-                if let Some(mirror) = self.forwarding_mirror(topic).cloned() {
-                    let what = "the partitions of this topic";
-                    return Err(Error::CopiedFromSource { what, mirror });
-                }
+                standby::refusals::check_growth(self, topic)?;
                 check_not_mirrored(topic)?;
                 check_not_internal(&topic.name)?;
             }

@@ -8,7 +8,8 @@ use protocol::ids::{NodeId, PartitionIndex, TopicIdPartition};
 use protocol::messages::inspect_staging_logs_request::LogQuery;
 use protocol::messages::inspect_staging_logs_response::InspectedLog;
 use protocol::messages::{InspectStagingLogsRequest, InspectStagingLogsResponse};
-use raft::{MetadataImage, PartitionImage, StagedTopic};
+use raft::standby::swap::StagedTopic;
+use raft::{MetadataImage, PartitionImage};
 
 use crate::host::Host;
 use crate::host::peers::Plane;

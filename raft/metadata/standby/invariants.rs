@@ -1,0 +1,46 @@
+//! The invariants of staging topics, restores and swaps, which `image/invariants.rs` checks.
+
+use protocol::ids::PartitionIndex;
+
+use crate::metadata::image::{MetadataImage, MirrorRole, PartitionImage, TopicImage};
+use crate::metadata::records::MirrorDesired;
+
+/// A staging topic has a stopped or frozen live topic in the same mirror, with as many partitions.
+pub(crate) fn check_topic(image: &MetadataImage, topic: &TopicImage) {
+    let name = &topic.name;
+    if let Some(staged) = image.topics.staging_of(topic.live_id()) {
+        let live = image.topics.by_id(topic.live_id()).expect("a live topic exists");
+        assert!(
+            (!live.is_read_only() || live.is_frozen())
+                && live.mirror.as_ref().is_some_and(|member| staged.is_active_in(&member.mirror))
+                && live.partitions.len() == staged.partitions.len(),
+            "{name}: a staging topic matches a stopped or frozen topic of its mirror"
+        );
+    }
+}
+
+pub(crate) fn check_partition(
+    topic: &TopicImage,
+    index: PartitionIndex,
+    partition: &PartitionImage,
+) {
+    let at = format_args!("{}-{index}", topic.name);
+    assert!(
+        partition.restore.is_none()
+            || matches!(topic.mirror_role(partition), MirrorRole::Mirroring { desired, .. }
+                if desired != MirrorDesired::Active),
+        "{at}: a partition that is being restored neither copies nor accepts records"
+    );
+}
+
+/// Checks a partition of `topic` if a decision has just swapped that topic.
+pub(crate) fn check_swap(old_topic: &TopicImage, topic: &TopicImage, index: PartitionIndex) {
+    let new = &topic.partitions[&index];
+    let at = format_args!("{}-{index}", topic.name);
+    if topic.swap != old_topic.swap && topic.swap.is_some() {
+        assert!(
+            new.leader.is_some() && !new.tracks_elr() && new.eligibility.survivors.is_empty(),
+            "{at}: only verified replicas can lead after a swap"
+        );
+    }
+}
