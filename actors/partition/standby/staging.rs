@@ -4,9 +4,8 @@
 use protocol::batch::{self, RecordBatch};
 use protocol::ids::{LeaderEpoch, Offset};
 use raft::{MetadataImage, PartitionImage, TopicImage};
-use storage::{
-    Lineage, LogId, OldLogFate, ReadMode, ReadUpTo, ReadView, ServingRole, WritePriority,
-};
+use storage::standby::{Lineage, OldLogFate};
+use storage::{LogId, ReadMode, ReadUpTo, ReadView, ServingRole, WritePriority};
 use tokio::sync::oneshot;
 
 use crate::error::Error;

@@ -11,9 +11,10 @@ use crate::background::Outcome;
 use crate::cleaning::Cleaning;
 use crate::config::{CleanupConfig, LogConfig};
 use crate::error::Error;
-use crate::lease::{Append, Appended, Follows, Lease, Lineage, OldLogFate, Reply, Truncated};
+use crate::lease::{Append, Appended, Follows, Lease, Reply, Truncated};
 use crate::log_id::LogId;
 use crate::partition_log::repair::RepairPlan;
+use crate::standby::{Lineage, OldLogFate};
 
 /// The arguments of [`Command::Lease`].
 pub(crate) struct LeaseRequest {

@@ -25,45 +25,6 @@ pub enum Follows {
     Source,
 }
 
-/// How a log is related to another one in its directory, because of a failback.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub enum Lineage {
-    /// An ordinary log, which starts empty.
-    #[default]
-    None,
-    /// A staging log. It starts with the committed records that `live` has below `divergence`, or
-    /// empty if those cannot be used.
-    Staging {
-        /// The log that it is to replace.
-        live: LogId,
-        /// The two logs differ from this offset on.
-        divergence: Offset,
-    },
-    /// A log that continues a staging log, in place of an earlier incarnation. The lease takes
-    /// the staging log over unless an earlier one has done so.
-    Swapped {
-        /// The staging log, which has the same incarnation.
-        staging: LogId,
-        /// A staging log that ends below this offset has lost records.
-        verified_end: Offset,
-    },
-}
-
-/// What becomes of the log that a swapped one has replaced.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum OldLogFate {
-    /// It is removed, once the new log is committed and durable far enough.
-    Remove {
-        /// The new log has the old one's records below this offset.
-        verified_end: Offset,
-    },
-    /// It becomes a stray, because the new log may lack some of its records. This is final.
-    SetAside {
-        /// The wall time, from which the stray's age counts.
-        now: TimestampMs,
-    },
-}
-
 /// Receives the result of a command. Called on a writer's thread, so it must be quick and must not
 /// block.
 pub type Reply<T> = Box<dyn FnOnce(Result<T, Error>) + Send>;

@@ -11,6 +11,7 @@ pub mod read_view;
 
 pub mod config;
 pub mod error;
+pub mod standby;
 
 mod background;
 mod cleaning;
@@ -47,7 +48,6 @@ mod saved_states;
 pub mod disk;
 pub mod disk_space;
 pub mod open_files;
-mod standby;
 
 pub use cleaning::{Cleaning, CleaningKind};
 pub use compaction::reach::CompactionReach;
@@ -55,9 +55,7 @@ pub use config::{CleanupConfig, CompactionConfig, LogConfig, RetentionConfig, Ti
 pub use disk::{Disk, MemoryDisk, ReadMode, Remains};
 pub use disk_space::WritePriority;
 pub use error::Error;
-pub use lease::{
-    Append, Appended, DeferredReset, Follows, Lease, Lineage, OldLogFate, Reply, Truncated,
-};
+pub use lease::{Append, Appended, DeferredReset, Follows, Lease, Reply, Truncated};
 pub use log_dir::{Driver, LogDir, LogDirOptions};
 pub use log_id::LogId;
 pub use open_files::OpenFiles;

@@ -29,11 +29,12 @@ use crate::config::{CleanupConfig, LogConfig};
 use crate::disk::Disk;
 use crate::disk_space::DiskSpace;
 use crate::error::Error;
-use crate::lease::{Append, Appended, Follows, Lease, Lineage, OldLogFate, Reply, Truncated};
+use crate::lease::{Append, Appended, Follows, Lease, Reply, Truncated};
 use crate::log_id::LogId;
 use crate::open_files::OpenFiles;
 use crate::partition_log::repair::RepairPlan;
 use crate::set_aside::registry::SetAsideFiles;
+use crate::standby::{Lineage, OldLogFate};
 use crate::writer::assignment::writer_of;
 use crate::writer::sync_timers::RunningTimers;
 
@@ -240,9 +241,7 @@ impl LogDir {
         reply: Reply<Lease>,
     ) {
         let writer = self.writer_of(&id);
-        if let Lineage::Staging { live: other, .. } | Lineage::Swapped { staging: other, .. } =
-            &lineage
-        {
+        if let Some(other) = lineage.related_log() {
             assert_eq!(writer, self.writer_of(other), "{id} and {other} need the same writer");
         }
         self.push(writer, Command::Lease(Box::new(LeaseRequest { id, config, lineage, reply })));

@@ -10,24 +10,21 @@ use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use parking_lot::Mutex;
 use protocol::ids::{Offset, TopicPartition};
 
+use self::cleaners::Cleaners;
+use self::standby::StandbyState;
+use self::sync_requests::SyncRequest;
+use self::sync_timers::{RunningTimers, SyncTimers};
+use self::truncations::PendingTruncation;
+use self::upkeep::Upkeep;
 use crate::background::{Background, Job, Outcome};
 use crate::checkpoints::{NamedCheckpoint, SharedCheckpoints};
 use crate::command::{Command, Group};
 use crate::disk::DiskLock;
 use crate::error::Error;
-use crate::lease::{Lease, OldLogFate, Reply};
+use crate::lease::{Lease, Reply};
 use crate::open_files::Files;
 use crate::partition_log::{LogCheckpoint, PartitionLog, Stop};
 use crate::pending_write::PendingWrite;
-
-use self::cleaners::Cleaners;
-use self::standby::seeds::PendingSeed;
-use self::standby::takeovers::Takeover;
-use self::sync_requests::SyncRequest;
-use self::sync_timers::{RunningTimers, SyncTimers};
-use self::truncations::PendingTruncation;
-use self::upkeep::Upkeep;
-use crate::log_id::LogId;
 
 mod appends;
 pub(crate) mod assignment;
@@ -85,12 +82,7 @@ pub(crate) struct Writer {
     swapping: BTreeMap<usize, Vec<Command>>,
     /// Truncations that wait for the checkpoints, by slot.
     truncations: BTreeMap<usize, PendingTruncation>,
-    /// Staging logs whose seeds are being built.
-    seeds: BTreeMap<TopicPartition, PendingSeed>,
-    /// Takeovers that wait until no more leases are queued, by the name of the live log.
-    takeovers: BTreeMap<TopicPartition, Takeover>,
-    /// Swapped logs that may still hold the log that they replaced, with its fate.
-    old_logs: BTreeMap<LogId, OldLogFate>,
+    standby: StandbyState,
     /// Callers that wait for a running sync, by slot.
     sync_requests: BTreeMap<usize, Vec<SyncRequest>>,
     /// A close that waits for recoveries.
@@ -154,9 +146,7 @@ impl Writer {
             waiting: BTreeMap::new(),
             swapping: BTreeMap::new(),
             truncations: BTreeMap::new(),
-            seeds: BTreeMap::new(),
-            takeovers: BTreeMap::new(),
-            old_logs: BTreeMap::new(),
+            standby: StandbyState::default(),
             sync_requests: BTreeMap::new(),
             closing: None,
             background,
@@ -189,7 +179,7 @@ impl Writer {
             }
         }
         if !group.has_more_directories {
-            self.run_takeovers();
+            standby::run_takeovers(self);
         }
         self.checkpoints_due |= !group.has_more_directories && !self.removed.is_empty();
         self.flush();
@@ -216,17 +206,13 @@ impl Writer {
         let closed = self.is_closed();
         let waiting = take(&mut self.waiting).into_iter().chain(take(&mut self.swapping));
         waiting.flat_map(|(_, all)| all).for_each(|command| command.refuse(closed.clone()));
-        let seeds = take(&mut self.seeds).into_values().flat_map(|seed| seed.leases);
-        let takeovers = take(&mut self.takeovers).into_values().map(|takeover| takeover.lease);
-        seeds.chain(takeovers).for_each(|lease| (lease.reply)(Err(closed.clone())));
+        self.standby.refuse_leases(&closed);
         let syncs = take(&mut self.sync_requests).into_values().flatten();
         syncs.for_each(|request| (request.reply)(Err(closed.clone())));
     }
 
     fn run_one(&mut self, command: Command) {
-        if !self.takeovers.is_empty() && self.follows_takeover(&command) {
-            self.run_takeovers();
-        }
+        standby::before_command(self, &command);
         if let Some(slot) = self.slot_in_recovery(&command) {
             self.waiting.entry(slot).or_default().push(command);
             return;
@@ -277,7 +263,7 @@ impl Writer {
             }
             Command::Done(outcome) => self.on_done(outcome),
             Command::Sync { id, end, reply } => self.on_sync(&id, end, reply),
-            Command::DisposeOfOldLog(id, fate) => self.dispose_of_old_log(id, fate),
+            Command::DisposeOfOldLog(id, fate) => standby::dispose_of_old_log(self, id, fate),
             Command::SyncDue(delay) => self.on_sync_due(delay),
             Command::MeasureSpace => self.on_measure_space(),
             Command::Clean { cleaning, reply } => {
@@ -335,7 +321,7 @@ impl Writer {
             }
             Outcome::Compacted(outcome) => self.on_compacted(*outcome),
             Outcome::CleanerFree => self.compact(),
-            Outcome::Seeded(outcome) => self.on_seeded(*outcome),
+            Outcome::Seeded(outcome) => standby::on_seeded(self, *outcome),
             Outcome::RepairPrepared(job, step) => repairs::on_step_prepared(self, job, step),
             Outcome::Swapped(slot) => self.on_swapped(slot),
             Outcome::Panicked(panic) => std::panic::resume_unwind(panic),

@@ -4,8 +4,7 @@
 
 use protocol::ids::PartitionIndex;
 
-/// A staging topic is named `<live topic>+<incarnation>`.
-const STAGING_SEPARATOR: u8 = b'+';
+use crate::standby;
 
 /// How much of a topic's name counts. The names of staging topics, deleted logs and strays keep at
 /// least this much of a long name.
@@ -19,7 +18,7 @@ const GOLDEN_RATIO: u64 = 0x9e37_79b9_7f4a_7c15;
 /// A staging log has the writer of its live log, which seeds it and is replaced by it. Logs whose
 /// directories could get the same name also share a writer, even if the file system ignores case.
 pub(crate) fn writer_of(topic: &str, partition: PartitionIndex, writers: usize) -> usize {
-    let name = topic.bytes().take(NAME_BYTES).take_while(|byte| *byte != STAGING_SEPARATOR);
+    let name = standby::live_name(topic).bytes().take(NAME_BYTES);
     let hash = name.fold(0_u64, |hash, byte| {
         hash.wrapping_mul(31).wrapping_add(u64::from(byte.to_ascii_lowercase()))
     });
@@ -54,14 +53,10 @@ mod tests {
     }
 
     #[test]
-    fn related_names_share_a_writer() {
-        let long = "n".repeat(249);
-        let staging = format!("{long:.200}+2");
-        for (one, other) in [("orders", "orders+2"), ("orders", "Orders"), (&*long, &*staging)] {
-            for writers in 1..=64 {
-                let writer = |topic: &str| writer_of(topic, PartitionIndex(5), writers);
-                assert_eq!(writer(one), writer(other), "{other}, {writers} writers");
-            }
+    fn names_that_differ_only_in_case_share_a_writer() {
+        for writers in 1..=64 {
+            let writer = |topic: &str| writer_of(topic, PartitionIndex(5), writers);
+            assert_eq!(writer("orders"), writer("Orders"), "{writers} writers");
         }
     }
 }

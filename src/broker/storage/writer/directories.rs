@@ -5,25 +5,21 @@ use std::sync::Arc;
 
 use protocol::ids::{MirrorIncarnation, TimestampMs, TopicId};
 
-use super::standby::takeovers::Takeover;
-use super::{DELETE_SUFFIX, Writer};
+use super::{DELETE_SUFFIX, Writer, standby};
 use crate::background::Job;
 use crate::command::{Command, LeaseRequest};
 use crate::config::LogConfig;
 use crate::error::Error;
-use crate::lease::{Lease, Lineage, is_damaged_id};
+use crate::lease::{Lease, is_damaged_id};
 use crate::log_id::LogId;
 use crate::partition_log::PartitionLog;
+use crate::standby::Lineage;
 use crate::strays;
 
 impl Writer {
     pub(super) fn on_lease(&mut self, lease: LeaseRequest) {
-        match lease.lineage.clone() {
-            Lineage::None => self.grant(lease),
-            Lineage::Staging { live, divergence } => self.lease_seeded(lease, &live, divergence),
-            Lineage::Swapped { staging, verified_end } => {
-                self.lease_swapped(Takeover { lease, staging, verified_end });
-            }
+        if let Some(lease) = standby::intercept_lease(self, lease) {
+            self.grant(lease);
         }
     }
 
@@ -110,7 +106,7 @@ impl Writer {
     }
 
     pub(super) fn delete(&mut self, id: &LogId) -> Result<(), Error> {
-        self.cancel_seed(id);
+        self.standby.cancel_seed(id);
         self.missing.remove(&id.key());
         self.removed.insert(id.key());
         let Some(slot) = self.slots.get(&id.key()).copied() else { return Ok(()) };
@@ -164,7 +160,7 @@ impl Writer {
     }
 
     pub(super) fn list(&self, has_topic: fn(&str) -> bool) -> Vec<LogId> {
-        let seeded = self.seeds.values().map(|seed| &seed.leases[0].id);
+        let seeded = self.standby.logs_being_seeded();
         let known = self.logs.iter().flatten().map(|log| &log.id).chain(seeded).cloned();
         let missing = self.missing.keys().map(|log| LogId {
             topic: log.topic.clone(),

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use protocol::ids::{Offset, TimestampMs};
 
-use super::Writer;
 use super::lifecycle::record_registration;
+use super::{Writer, standby};
 use crate::background::Job;
 use crate::cleaning::{Cleaning, CleaningKind};
 use crate::compaction::pace::Pace;
@@ -59,9 +59,7 @@ impl Writer {
             self.compact();
         }
         self.remove_files(now);
-        for (id, fate) in std::mem::take(&mut self.old_logs) {
-            self.dispose_of_old_log(id, fate);
-        }
+        standby::on_tick(self);
         self.files.open.close_idle(now);
         if is_due(&mut self.upkeep.idle_dropped_at, now, IDLE_MS, true) {
             self.logs.iter().flatten().for_each(PartitionLog::forget_idle_indexes);

@@ -4,7 +4,8 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 
 use protocol::ids::{MirrorIncarnation, Offset, TopicName};
-use storage::{Follows, Lineage, LogConfig, LogId, Origin};
+use storage::standby::Lineage;
+use storage::{Follows, LogConfig, LogId, Origin};
 
 use crate::setup::{append, batch, call, lease, open};
 

@@ -13,22 +13,17 @@ use crate::partition_log::standby::seed::{SeedJob, SeedOutcome};
 use crate::writer::Writer;
 
 /// A seed that is being built.
-pub(in crate::writer) struct PendingSeed {
+pub(super) struct PendingSeed {
     /// Dropping this cancels the job.
     request: Arc<()>,
-    pub(in crate::writer) leases: Vec<LeaseRequest>,
+    pub(super) leases: Vec<LeaseRequest>,
 }
 
 impl Writer {
     /// Grants the lease of a staging log, which is seeded first if it is new.
-    pub(in crate::writer) fn lease_seeded(
-        &mut self,
-        lease: LeaseRequest,
-        live: &LogId,
-        divergence: Offset,
-    ) {
+    pub(super) fn lease_seeded(&mut self, lease: LeaseRequest, live: &LogId, divergence: Offset) {
         let key = lease.id.key();
-        if let Some(pending) = self.seeds.get_mut(&key) {
+        if let Some(pending) = self.standby.seeds.get_mut(&key) {
             return pending.leases.push(lease);
         }
         let is_new = !self.slots.contains_key(&key) && !self.missing.contains_key(&key);
@@ -49,27 +44,8 @@ impl Writer {
             request: Arc::downgrade(&request),
             is_stopping: self.background.is_stopping(),
         };
-        self.seeds.insert(key, PendingSeed { request, leases: vec![lease] });
+        self.standby.seeds.insert(key, PendingSeed { request, leases: vec![lease] });
         self.start(Job::Seed(Box::new(job)));
-    }
-
-    pub(in crate::writer) fn on_seeded(&mut self, SeedOutcome { job, seed }: SeedOutcome) {
-        let key = job.id.key();
-        let pending = Weak::upgrade(&job.request).and_then(|request| {
-            let pending = self.seeds.remove(&key)?;
-            assert!(Arc::ptr_eq(&request, &pending.request), "{key}: one seed at a time");
-            Some(pending)
-        });
-        let added = seed.filter(|_| pending.is_some()).map(|seed| self.add_seed(seed));
-        if !matches!(added, Some(Ok(()))) {
-            self.start(Job::RemoveDirectory(job.dir.to_path_buf()));
-        }
-        for lease in pending.into_iter().flat_map(|pending| pending.leases) {
-            match &added {
-                Some(Err(error)) => (lease.reply)(Err(error.clone())),
-                Some(Ok(())) | None => self.grant(lease),
-            }
-        }
     }
 
     /// Makes a seed a log of this directory.
@@ -89,11 +65,23 @@ impl Writer {
         tracing::info!(log = %id, %start, %end, "seeded from the live log");
         Ok(())
     }
+}
 
-    /// Gives up the seed that is being built for a log, if any.
-    pub(in crate::writer) fn cancel_seed(&mut self, id: &LogId) {
-        for lease in self.seeds.remove(&id.key()).into_iter().flat_map(|seed| seed.leases) {
-            (lease.reply)(Err(Error::StaleLease { log: id.to_string(), held: 0, current: 0 }));
+pub(in crate::writer) fn on_seeded(writer: &mut Writer, SeedOutcome { job, seed }: SeedOutcome) {
+    let key = job.id.key();
+    let pending = Weak::upgrade(&job.request).and_then(|request| {
+        let pending = writer.standby.seeds.remove(&key)?;
+        assert!(Arc::ptr_eq(&request, &pending.request), "{key}: one seed at a time");
+        Some(pending)
+    });
+    let added = seed.filter(|_| pending.is_some()).map(|seed| writer.add_seed(seed));
+    if !matches!(added, Some(Ok(()))) {
+        writer.start(Job::RemoveDirectory(job.dir.to_path_buf()));
+    }
+    for lease in pending.into_iter().flat_map(|pending| pending.leases) {
+        match &added {
+            Some(Err(error)) => (lease.reply)(Err(error.clone())),
+            Some(Ok(())) | None => writer.grant(lease),
         }
     }
 }

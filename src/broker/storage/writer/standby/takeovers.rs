@@ -15,25 +15,26 @@ use protocol::ids::{Offset, TopicId};
 use crate::background::Job;
 use crate::command::{Command, LeaseRequest};
 use crate::error::Error;
-use crate::lease::{Lineage, OldLogFate, is_damaged_id};
+use crate::lease::is_damaged_id;
 use crate::log_id::LogId;
+use crate::standby::{Lineage, OldLogFate};
 use crate::strays;
 use crate::writer::Writer;
 
 /// A lease that waits for the takeover of a staging log.
-pub(in crate::writer) struct Takeover {
-    pub(in crate::writer) lease: LeaseRequest,
-    pub(in crate::writer) staging: LogId,
-    pub(in crate::writer) verified_end: Offset,
+pub(super) struct Takeover {
+    pub(super) lease: LeaseRequest,
+    pub(super) staging: LogId,
+    pub(super) verified_end: Offset,
 }
 
 impl Writer {
     /// Grants the lease of a swapped log, or queues the takeover that must come first.
-    pub(in crate::writer) fn lease_swapped(&mut self, takeover: Takeover) {
-        self.cancel_seed(&takeover.staging);
+    pub(super) fn lease_swapped(&mut self, takeover: Takeover) {
+        self.standby.cancel_seed(&takeover.staging);
         match self.needs_takeover(&takeover.lease.id, &takeover.staging) {
             Ok(true) => {
-                let earlier = self.takeovers.insert(takeover.lease.id.key(), takeover);
+                let earlier = self.standby.takeovers.insert(takeover.lease.id.key(), takeover);
                 assert!(earlier.is_none(), "a takeover runs before the next lease of its log");
             }
             Ok(false) => self.grant(takeover.lease),
@@ -67,42 +68,11 @@ impl Writer {
     }
 
     /// Whether a command needs the outcome of a queued takeover.
-    pub(in crate::writer) fn follows_takeover(&self, command: &Command) -> bool {
-        let is_queued = |id: &LogId| self.takeovers.contains_key(&id.key());
+    pub(super) fn follows_takeover(&self, command: &Command) -> bool {
+        let is_queued = |id: &LogId| self.standby.takeovers.contains_key(&id.key());
         let Command::Lease(lease) = command else { return command.directory().is_some() };
         is_queued(&lease.id)
             || matches!(&lease.lineage, Lineage::Staging { live, .. } if is_queued(live))
-    }
-
-    /// Runs the queued takeovers, and replies to their leases.
-    pub(in crate::writer) fn run_takeovers(&mut self) {
-        if self.takeovers.is_empty() {
-            return;
-        }
-        self.write_staged();
-        self.flush();
-        let mut prepared = Vec::new();
-        for takeover in std::mem::take(&mut self.takeovers).into_values() {
-            match self.move_old_log(&takeover) {
-                Ok(slot) => prepared.push((slot, takeover)),
-                Err(error) => (takeover.lease.reply)(Err(error)),
-            }
-        }
-        let recorded = self.sync_directory().and_then(|()| self.record_both_names(&prepared));
-        let mut renamed = Vec::new();
-        for (slot, takeover) in prepared {
-            match recorded.clone().and_then(|()| self.rename_staging_log(slot, &takeover)) {
-                Ok(()) => renamed.push(takeover),
-                Err(error) => (takeover.lease.reply)(Err(error)),
-            }
-        }
-        let synced = self.sync_directory();
-        for takeover in renamed {
-            match synced.clone() {
-                Ok(()) => self.grant(takeover.lease),
-                Err(error) => (takeover.lease.reply)(Err(error)),
-            }
-        }
     }
 
     /// Frees the live name. Returns the slot of the staging log.
@@ -158,32 +128,63 @@ impl Writer {
         self.removed.insert(staging);
         Ok(())
     }
+}
 
-    /// Carries out the fate of the log that `id` has replaced, or leaves it for the next tick.
-    pub(in crate::writer) fn dispose_of_old_log(&mut self, id: LogId, fate: OldLogFate) {
-        let earlier = self.old_logs.remove(&id);
-        let fate = earlier.filter(|it| matches!(it, OldLogFate::SetAside { .. })).unwrap_or(fate);
-        let Some(log) = self.log_named(&id).filter(|log| log.id == id) else { return };
-        let old = log.old_log_directory();
-        if !self.files.disk.exists(&old).unwrap_or(true) {
-            return;
-        }
-        match fate {
-            OldLogFate::Remove { verified_end } if log.is_complete_below(verified_end) => {
-                if log.is_durable_below(verified_end) {
-                    return self.start(Job::RemoveDirectory(old));
-                }
-                self.on_sync(&id, verified_end, Box::new(drop));
-            }
-            OldLogFate::Remove { .. } => {}
-            OldLogFate::SetAside { now } => {
-                let why = "the log from before a failback may have records that the new one lacks";
-                match strays::set_aside(&self.files.disk, &self.path, &old, &id, now, why) {
-                    Ok(()) => return,
-                    Err(error) => tracing::warn!(log = %id, %error, "cannot set an old log aside"),
-                }
-            }
-        }
-        self.old_logs.insert(id, fate);
+/// Runs the queued takeovers, and replies to their leases.
+pub(in crate::writer) fn run_takeovers(writer: &mut Writer) {
+    if writer.standby.takeovers.is_empty() {
+        return;
     }
+    writer.write_staged();
+    writer.flush();
+    let mut prepared = Vec::new();
+    for takeover in std::mem::take(&mut writer.standby.takeovers).into_values() {
+        match writer.move_old_log(&takeover) {
+            Ok(slot) => prepared.push((slot, takeover)),
+            Err(error) => (takeover.lease.reply)(Err(error)),
+        }
+    }
+    let recorded = writer.sync_directory().and_then(|()| writer.record_both_names(&prepared));
+    let mut renamed = Vec::new();
+    for (slot, takeover) in prepared {
+        match recorded.clone().and_then(|()| writer.rename_staging_log(slot, &takeover)) {
+            Ok(()) => renamed.push(takeover),
+            Err(error) => (takeover.lease.reply)(Err(error)),
+        }
+    }
+    let synced = writer.sync_directory();
+    for takeover in renamed {
+        match synced.clone() {
+            Ok(()) => writer.grant(takeover.lease),
+            Err(error) => (takeover.lease.reply)(Err(error)),
+        }
+    }
+}
+
+/// Carries out the fate of the log that `id` has replaced, or leaves it for the next tick.
+pub(in crate::writer) fn dispose_of_old_log(writer: &mut Writer, id: LogId, fate: OldLogFate) {
+    let earlier = writer.standby.old_logs.remove(&id);
+    let fate = earlier.filter(|it| matches!(it, OldLogFate::SetAside { .. })).unwrap_or(fate);
+    let Some(log) = writer.log_named(&id).filter(|log| log.id == id) else { return };
+    let old = log.old_log_directory();
+    if !writer.files.disk.exists(&old).unwrap_or(true) {
+        return;
+    }
+    match fate {
+        OldLogFate::Remove { verified_end } if log.is_complete_below(verified_end) => {
+            if log.is_durable_below(verified_end) {
+                return writer.start(Job::RemoveDirectory(old));
+            }
+            writer.on_sync(&id, verified_end, Box::new(drop));
+        }
+        OldLogFate::Remove { .. } => {}
+        OldLogFate::SetAside { now } => {
+            let why = "the log from before a failback may have records that the new one lacks";
+            match strays::set_aside(&writer.files.disk, &writer.path, &old, &id, now, why) {
+                Ok(()) => return,
+                Err(error) => tracing::warn!(log = %id, %error, "cannot set an old log aside"),
+            }
+        }
+    }
+    writer.standby.old_logs.insert(id, fate);
 }
