@@ -128,9 +128,7 @@ pub struct Host {
     pub mirror_permits: MirrorPermits,
     /// The topics that are being drained.
     pub drains: drains::Drains,
-    /// Which transactional ids are forwarded.
-    pub(crate) forwarded_ids: standby::forwarded_ids::ForwardedIds,
-    pub(crate) offset_owners: standby::offset_owners::OffsetOwners,
+    pub(crate) standby: standby::StandbyState,
     /// Limits what its leaders send to throttled followers.
     pub leader_rate: ThrottledRate,
     /// Limits what its throttled followers fetch.
@@ -210,7 +208,7 @@ impl Host {
             identity: parts.identity,
             config: parts.config,
             clock: parts.clock,
-            offset_owners: standby::offset_owners::OffsetOwners::new(parts.entropy.next_u64()),
+            standby: standby::StandbyState::new(parts.entropy.next_u64(), parts.memory),
             entropy: parts.entropy,
             runtimes: parts.runtimes,
             stopped: CancellationToken::new(),
@@ -220,7 +218,6 @@ impl Host {
             memory: parts.memory,
             mirror_permits: MirrorPermits::new(parts.memory),
             drains: drains::Drains::default(),
-            forwarded_ids: standby::forwarded_ids::ForwardedIds::default(),
             leader_rate: ThrottledRate::new(settings.broker().leader_throttled_rate),
             follower_rate: ThrottledRate::new(settings.broker().follower_throttled_rate),
             client_connections: net::AcceptLimits::new(settings.broker().max_connections),

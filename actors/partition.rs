@@ -3,6 +3,9 @@
 //!
 //! The actor never touches a file: it casts commands to the log directory's writer and receives
 //! the results as messages. Fetches bypass it: they read the partition's `ReadView`.
+//!
+//! `partition/append.rs` takes the writes of clients. `partition/mirror.rs` has the leader's part
+//! of cluster mirroring (KIP-1279), and `partition/standby.rs` what only a standby needs.
 
 mod follower_ranges;
 mod follower_session;
@@ -24,14 +27,12 @@ mod follower;
 mod leader;
 mod roles;
 mod set_aside_backoff;
-pub(crate) mod standby;
+pub mod standby;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use ::mirror::producer_order::ProducerOrder;
-use ::mirror::standby::forwarding::events::{Event as ForwardingEvent, Sender, WriteId};
-use ::mirror::standby::forwarding::outcome::ForwardOutcome;
 use bytes::Bytes;
 use protocol::batch::BatchHeader;
 use protocol::ids::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch, TopicName};
@@ -42,12 +43,11 @@ use storage::{CompactionReach, Lease, LogConfig, Origin, RepairPlan};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-pub use self::follower_session::FollowerSession;
 use self::mirror::services::MirrorServices;
 use self::mirror::{MirrorInput, MirrorRunner};
 use self::set_aside_backoff::SetAsideBackoff;
-use self::standby::forwarding::ForwardingRunner;
-pub use self::standby::forwarding::caller::{Caller, ConnectionWrites};
+use self::standby::StandbyState;
+use self::standby::message::StandbyMsg;
 use crate::error::Error;
 use crate::host::Host;
 use crate::limits::admission::AppendPermit;
@@ -56,10 +56,12 @@ use crate::runtime::mailbox::respond;
 use crate::runtime::runtimes::AbortOnDrop;
 use crate::supervision::supervisor::ActorResult;
 use crate::supervision::worker::{Worker, WorkerActor};
-pub(crate) use follower::PositionCallback;
-pub(crate) use handle::{PartitionHandle, PartitionShared, Partitions, PendingLease};
 use isr_change::{IsrChanges, IsrUnchanged};
 use leader::LeaderState;
+
+pub use self::follower_session::FollowerSession;
+pub(crate) use follower::PositionCallback;
+pub(crate) use handle::{PartitionHandle, PartitionShared, Partitions, PendingLease};
 
 /// Longest interval between checks of the followers while there is something to check.
 const TICK_MAX: Duration = Duration::from_millis(500);
@@ -92,13 +94,16 @@ pub enum Acks {
     AllFailFast,
 }
 
+/// Receives the result of a write.
+type AppendReply = RpcReplyPort<Result<AppendResult, Error>>;
+
 /// A write by a client or a coordinator.
 #[derive(Debug)]
 pub struct AppendRequest {
     /// Whole record batches, checked by the connection.
     pub batches: Bytes,
     /// A client's batch as it was sent, if a mirror may forward it.
-    pub original: Option<OriginalBatch>,
+    pub original: Option<standby::OriginalBatch>,
     /// The kind of writer.
     pub origin: Origin,
     /// What the response waits for.
@@ -112,19 +117,6 @@ pub struct AppendRequest {
     /// Gets the time at which the leader's log had the append: from then on only the followers are
     /// awaited.
     pub taken: Option<oneshot::Sender<Instant>>,
-}
-
-/// A client's batch as it was sent.
-#[derive(Debug)]
-pub struct OriginalBatch {
-    /// One well-formed batch.
-    pub records: Bytes,
-    /// Whether only the source may store it: it breaks the rules of the topic here, or belongs to
-    /// a forwarded transaction.
-    pub is_only_for_source: bool,
-    /// The id of its transaction, if that is forwarded.
-    pub transactional_id: Option<Arc<str>>,
-    pub caller: Arc<Caller>,
 }
 
 /// What a follower learned from its leader in one fetch.
@@ -239,10 +231,6 @@ pub(crate) enum PartitionMsg {
     },
     /// The writer has refused a client's batch, because the disk is full.
     RefusedForSpace(BatchHeader),
-    /// The source has responded to a forwarded write, or failed to.
-    Forwarded { id: WriteId, outcome: ForwardOutcome },
-    /// The pause before a forwarded write is repeated is over.
-    RepeatTimeout(Sender),
     /// The writer has appended batches of the source cluster.
     LogEndMoved,
     /// Batches from the source cluster, appended by the leader with their offsets and bytes
@@ -319,6 +307,8 @@ pub(crate) enum PartitionMsg {
     SalvageEnded,
     /// Input for the partition's mirror state machine.
     Mirror(MirrorInput),
+    /// Something that happens only on a standby.
+    Standby(StandbyMsg),
 }
 
 /// What a partition is started with.
@@ -380,8 +370,7 @@ pub(crate) struct PartitionState {
     /// `None` for an ordinary partition, and while the runner handles an event: its effects may
     /// call back into this partition.
     mirror: Option<Box<MirrorRunner>>,
-    /// `None` unless this replica leads, and its mirror is set to forward writes.
-    forwarding: Option<Box<ForwardingRunner>>,
+    standby: StandbyState,
     /// Guards the writes of a mirror partition, and those that a full disk has refused. It is
     /// cleared whenever the leadership or the mirror's state machine ends.
     producer_order: ProducerOrder,
@@ -399,7 +388,7 @@ impl Worker for PartitionState {
         let (lease, log_config) = lease?.receive().await?;
         let is_successor = shared.view().is_some() || lease.view.log_end() > Offset::ZERO;
         let partition = myself.clone();
-        let on_changed = move || leader::send(&partition, PartitionMsg::LogChanged);
+        let on_changed = move || send(&partition, PartitionMsg::LogChanged);
         shared.publish_view(&lease, on_changed);
         let mut state = PartitionState {
             host,
@@ -417,12 +406,12 @@ impl Worker for PartitionState {
             recheck: None,
             salvage: repair::Salvage::NotTried,
             mirror: None,
-            forwarding: None,
+            standby: StandbyState::default(),
             producer_order: ProducerOrder::default(),
             has_tick: false,
             myself,
         };
-        state.commit_verified_records();
+        standby::swap::commit_verified_records(&state);
         state.recheck_if_reported();
         state.on_image_changed();
         state.schedule_tick();
@@ -445,10 +434,6 @@ impl Worker for PartitionState {
                     // A caller that already has its response no longer listens.
                     let _ = taken.send(Instant::now());
                 }
-            }
-            PartitionMsg::RepeatTimeout(it) => self.on_forwarding(ForwardingEvent::PauseEnded(it)),
-            PartitionMsg::Forwarded { id, outcome } => {
-                self.on_forwarding(ForwardingEvent::Responded { id, outcome });
             }
             PartitionMsg::RefusedForSpace(batch) => self.on_refused_for_space(&batch),
             PartitionMsg::LogEndMoved => self.maybe_advance_high_watermark(),
@@ -484,7 +469,7 @@ impl Worker for PartitionState {
             PartitionMsg::Tick => {
                 self.has_tick = false;
                 self.on_tick();
-                self.on_forwarding(ForwardingEvent::Tick);
+                standby::on_tick(self);
             }
             PartitionMsg::LogChanged => self.check_log()?,
             PartitionMsg::Rechecked => self.on_rechecked(),
@@ -494,10 +479,18 @@ impl Worker for PartitionState {
             PartitionMsg::Repair(plan, reply) => self.on_repair(*plan, reply),
             PartitionMsg::SalvageEnded => self.on_salvage_ended(),
             PartitionMsg::Mirror(input) => self.on_mirror(input),
+            PartitionMsg::Standby(message) => standby::on_message(self, message),
         }
-        self.on_forwarding(ForwardingEvent::FactsChanged);
+        standby::after_message(self);
         self.schedule_tick();
         Ok(())
+    }
+}
+
+/// Sends a message to a partition. If its actor is gone, the successor does not need the message.
+fn send(partition: &ActorRef<PartitionMsg>, message: PartitionMsg) {
+    if partition.cast(message).is_err() {
+        tracing::trace!("the partition's actor is gone");
     }
 }
 
@@ -505,8 +498,7 @@ impl PartitionState {
     /// Schedules a tick if time alone can give this partition something to do. Idle partitions
     /// need none.
     fn schedule_tick(&mut self) {
-        let forwards = || self.forwarding.as_deref().is_some_and(ForwardingRunner::needs_tick);
-        if self.has_tick || !(self.leader_needs_tick() || forwards()) {
+        if self.has_tick || !(self.leader_needs_tick() || self.standby.needs_tick()) {
             return;
         }
         let longest = self.host.config.timing.replica_lag_time_max / 2;

@@ -20,12 +20,12 @@ use ractor::{ActorCell, ActorRef};
 use raft::{MetadataDelta, MetadataImage, ReplicaFault, ResourceKind};
 use storage::LogId;
 
+use self::standby::StandbyState;
 use crate::host::Host;
 use crate::host::fetcher_number::FetcherNumber;
 use crate::limits::sizes;
 use crate::partition::isr_change::IsrChanges;
 use crate::partition::mirror::services::MirrorServices;
-use crate::partition::standby::lost_tail::{self, LostTail};
 use crate::partition::waiters::Waiters;
 use crate::partition::{Partition, PartitionArgs, PartitionHandle, PartitionShared};
 use crate::replicas::isr_changes::SharedQueue;
@@ -114,13 +114,11 @@ pub(crate) struct ReplicasState {
     /// Whether the image has this broker's current registration. An older image may name leaders
     /// and followers of long ago, so nothing is started from it.
     caught_up: bool,
-    /// Whether a staging log may have lost its purpose since the last check.
-    has_removed_replicas: bool,
     myself: ActorRef<ReplicasMsg>,
     _isr_sender: AbortOnDrop,
     /// Runs once caught up: an older image may lack replicas that were added since.
     _replica_warning: Option<AbortOnDrop>,
-    _lost_tail_queries: Option<AbortOnDrop>,
+    standby: StandbyState,
 }
 
 impl Supervisor for ReplicasState {
@@ -151,11 +149,10 @@ impl Supervisor for ReplicasState {
             offline: BTreeSet::new(),
             repairs: BTreeMap::new(),
             caught_up: false,
-            has_removed_replicas: false,
             myself,
             _isr_sender: sender,
             _replica_warning: None,
-            _lost_tail_queries: None,
+            standby: StandbyState::default(),
         };
         state.start_if_caught_up();
         Ok(state)
@@ -234,9 +231,7 @@ impl ReplicasState {
         self.start_everything();
         let (node, count) = (self.host.node_id(), self.shared.len());
         tracing::info!(%node, count, "starting the replicas");
-        let replicas = self.shared.values().cloned().collect();
-        let queries = lost_tail::learn_ends(Arc::clone(&self.host), replicas);
-        self._lost_tail_queries = Some(AbortOnDrop::new(self.host.runtimes.spawn_data(queries)));
+        standby::on_caught_up(self);
     }
 
     fn watch_disk_space(&self) {
@@ -302,9 +297,7 @@ impl ReplicasState {
         for id in &delta.partitions {
             self.reconcile(&image, *id, delta.from_snapshot);
         }
-        if std::mem::take(&mut self.has_removed_replicas) {
-            self.delete_dropped_staging_logs();
-        }
+        standby::after_reconciling(self);
         for broker in &delta.brokers {
             self.on_broker_changed(&image, *broker);
         }
@@ -379,7 +372,7 @@ impl ReplicasState {
         if !partition.is_replica(me) {
             return self.remove(image, id, keep_log);
         }
-        self.prepare_related_replicas(image, id);
+        standby::prepare_related_replicas(self, image, id);
         if let Some(handle) = self.partitions.get(&id) {
             handle.image_changed();
         } else if !self.shared.contains_key(&id)
@@ -391,8 +384,7 @@ impl ReplicasState {
             let mut shared =
                 PartitionShared::new(name, id.topic_id, id.partition, incarnation, waiters);
             if !self.caught_up {
-                let is_whole = self.host.log_dir().is_ok_and(|dir| dir.is_whole(&shared.log_id()));
-                shared.lost_tail = LostTail::after_restart(is_whole);
+                standby::on_restart(&self.host, &mut shared);
             }
             self.shared.insert(id, Arc::new(shared));
             self.spawn_partition(image, id);
@@ -460,7 +452,7 @@ impl ReplicasState {
         self.waiters.remove(&id);
         self.isr_changes.forget(id);
         self.host.replica_reports.forget(id);
-        self.has_removed_replicas = true;
+        self.standby.on_replica_removed();
         if standby::is_left_to_swap(image, &shared.log_id(), self.host.node_id()) {
             return;
         }

@@ -102,7 +102,7 @@ async fn call_coordinator(
 /// available, and librdkafka would give up a partition for good if it were told otherwise.
 fn client_code(host: &Host, group_id: &str, error: &Error) -> ErrorCode {
     let may_await_source = matches!(error, Error::Refused(ActorRefusal::CoordinatorSilent(_)))
-        && !host.offset_owners.mirrors_of(&host.image(), group_id).is_empty();
+        && !host.standby.offset_owners.mirrors_of(&host.image(), group_id).is_empty();
     if may_await_source { ErrorCode::CoordinatorLoadInProgress } else { error.code() }
 }
 
@@ -240,7 +240,7 @@ pub async fn list(context: &RequestContext, request: ListGroupsRequest) -> ListG
     let mut response =
         ListGroupsResponse { error_code: code.code(), groups, ..Default::default() };
     if request.include_forwarding && is_from_mirror(context) {
-        let owners = &context.broker.host.offset_owners;
+        let owners = &context.broker.host.standby.offset_owners;
         response.local_version = owners.next_version();
         response.conflicting_groups = owners.conflicting.list();
         response.denied_groups = owners.denied.list();

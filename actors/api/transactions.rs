@@ -65,8 +65,8 @@ async fn call_coordinator(
 
 /// The responses have no place for a message, so the log and the mirror's check give the reason.
 fn report_old_protocol(host: &Host, transactional_id: &str) {
-    host.forwarded_ids.refused.add(transactional_id);
-    host.log_limits.forwarded_transactions.admit(transactional_id, host.clock.now(), || {
+    host.standby.forwarded_ids.refused.add(transactional_id);
+    host.standby.log_limit.admit(transactional_id, host.clock.now(), || {
         tracing::warn!(
             transactional_id = ?Shortened(transactional_id),
             "a transaction cannot be forwarded, because its client does not use the transaction \

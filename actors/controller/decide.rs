@@ -24,6 +24,7 @@ use raft::{
 };
 
 use super::requests::Decidable;
+use super::standby;
 use crate::error::{ActorRefusal, Error};
 use crate::host::controller_client::{codec_error, mirror_sizes};
 
@@ -98,8 +99,7 @@ impl IncomingRequest {
             Request::CreateTopics(request) => request.topics.len(),
             Request::StartMirroring(request) => request.topics.len(),
             Request::PreviewMirrorStart(request) => request.topics.len(),
-            Request::StageMirrorTopics(request) => request.topics.len(),
-            _ => 0,
+            other => standby::decide::new_topics(other),
         }
     }
 }
@@ -141,6 +141,9 @@ fn decide_request(
     inputs: &Inputs,
     forward: &ForwardRequest,
 ) -> Result<Decision<Response>, Error> {
+    if let Some(decision) = standby::decide::decide(image, whole, inputs) {
+        return Ok(decision);
+    }
     let Some(request) = Decidable::of(whole) else {
         let why = format!("{:?} is not a request for the controller", whole.api_key());
         return Err(ActorRefusal::UnknownRequest(why).into());
@@ -171,9 +174,6 @@ fn decide_request(
         }
         Decidable::RecordMirrorStatus(request) => {
             to_response(whole, image.decide_record_mirror_status(request))
-        }
-        Decidable::FailOverMirror(request) => {
-            to_response(whole, image.decide_fail_over_mirror(request))
         }
         Decidable::RecordMirrorEvents(request) => {
             image.decide_record_mirror_events(request).map(Response::from)
@@ -250,25 +250,6 @@ fn decide_request(
         Decidable::PreviewMirrorStop(request) => {
             to_response(whole, image.preview_mirror_stop(request).map(Decision::unchanged))
         }
-        Decidable::AttachMirrorTopics(request) => {
-            to_response(whole, image.decide_attach_mirror_topics(request))
-        }
-        Decidable::BindMirrorSource(request) => {
-            to_response(whole, image.decide_bind_mirror_source(request))
-        }
-        Decidable::FreezeMirrorTopics(request) => {
-            to_response(whole, image.decide_freeze_mirror_topics(request))
-        }
-        Decidable::UpdateBackfill(request) => {
-            to_response(whole, image.decide_update_backfill(request))
-        }
-        Decidable::StageMirrorTopics(request) => {
-            let (ids, seed) = (&inputs.topic_ids, inputs.seed);
-            to_response(whole, image.decide_stage_mirror_topics(request, ids, seed, inputs.now))
-        }
-        Decidable::SwapMirrorTopics(request) => {
-            to_response(whole, image.decide_swap_mirror_topics(request, inputs.now))
-        }
         Decidable::StopMirroring(request) => {
             to_response(whole, image.decide_stop_mirror_topics(request))
         }
@@ -329,7 +310,7 @@ fn leaves_no_eligible(image: &MetadataImage, record: &MetadataRecord) -> bool {
 }
 
 /// Converts a decision or a refusal to a response.
-fn to_response<R: Into<Response>>(
+pub(super) fn to_response<R: Into<Response>>(
     request: &Request,
     decided: Result<Decision<R>, raft::Error>,
 ) -> Decision<Response> {

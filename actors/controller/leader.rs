@@ -22,7 +22,7 @@ use super::mutation_quotas::MutationQuotas;
 use super::pattern_work::PatternWork;
 use super::periodic_elections::PeriodicElections;
 use super::sessions::Sessions;
-use super::standby::staging_leases::StagingLeases;
+use super::standby::StandbyState;
 use super::survivors::Survivors;
 use crate::error::{ActorRefusal, Error};
 use crate::host::Host;
@@ -139,7 +139,7 @@ pub struct ControllerLeaderState {
     sessions: Sessions,
     callers: Callers,
     survivors: Survivors,
-    staging_leases: StagingLeases,
+    standby: StandbyState,
     mutation_quotas: MutationQuotas,
     pattern_threads: Arc<LongWork>,
     unclean_elections: PeriodicElections,
@@ -231,7 +231,7 @@ impl Worker for ControllerLeaderState {
             sessions,
             callers,
             survivors: Survivors::new(session),
-            staging_leases: StagingLeases::default(),
+            standby: StandbyState::default(),
             last_broker_epoch: newest.unwrap_or(BrokerEpoch(-1)),
             myself,
         })
@@ -272,7 +272,7 @@ impl ControllerLeaderState {
             }
         };
         self.record_heartbeat(incoming.request());
-        self.staging_leases.on_request(self.working.image(), incoming.request());
+        self.standby.on_request(self.working.image(), incoming.request());
         if let Request::BrokerRegistration(registration) = incoming.request()
             && self.is_back_from_power_cut(registration)
         {
@@ -491,7 +491,7 @@ impl ControllerLeaderState {
                 Err(error) => tracing::debug!(broker = %id, %error, "the broker was not fenced"),
             }
         }
-        let expired = self.staging_leases.expire(self.working.image(), Instant::now());
+        let expired = self.standby.expire(self.working.image(), Instant::now());
         if !expired.is_empty() {
             self.propose(expired, None)?;
         }

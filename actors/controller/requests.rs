@@ -1,5 +1,6 @@
 //! The requests that the controller decides on. A handler can pass on only those that are listed
 //! here, and `actors/controller/decide.rs` must match them all, so neither can be forgotten.
+//! `actors/controller/standby/decide.rs` lists and matches those that only a standby sends.
 
 use protocol::api::Request;
 use protocol::messages;
@@ -15,7 +16,7 @@ macro_rules! decidable {
     ($($api:ident($message:ident),)*) => {
         /// A request that the controller decides on.
         pub(super) enum Decidable<'a> {
-            $($api(&'a messages::$message),)*
+            $($api(&'a protocol::messages::$message),)*
         }
 
         impl<'a> Decidable<'a> {
@@ -27,9 +28,11 @@ macro_rules! decidable {
             }
         }
 
-        $(impl ForController for messages::$message {})*
+        $(impl $crate::controller::requests::ForController for protocol::messages::$message {})*
     };
 }
+
+pub(super) use decidable;
 
 decidable! {
     AllocateProducerIds(AllocateProducerIdsRequest),
@@ -49,7 +52,6 @@ decidable! {
     DeleteMirror(DeleteMirrorRequest),
     DeleteTopics(DeleteTopicsRequest),
     ElectLeaders(ElectLeadersRequest),
-    FailOverMirror(FailOverMirrorRequest),
     IncrementalAlterConfigs(IncrementalAlterConfigsRequest),
     ListPartitionReassignments(ListPartitionReassignmentsRequest),
     PauseMirrorTopics(PauseMirrorTopicsRequest),
@@ -66,10 +68,4 @@ decidable! {
     StopMirroring(StopMirroringRequest),
     UnregisterBroker(UnregisterBrokerRequest),
     UpdateFeatures(UpdateFeaturesRequest),
-    AttachMirrorTopics(AttachMirrorTopicsRequest),
-    UpdateBackfill(UpdateBackfillRequest),
-    StageMirrorTopics(StageMirrorTopicsRequest),
-    SwapMirrorTopics(SwapMirrorTopicsRequest),
-    BindMirrorSource(BindMirrorSourceRequest),
-    FreezeMirrorTopics(FreezeMirrorTopicsRequest),
 }

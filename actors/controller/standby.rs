@@ -1,3 +1,28 @@
 //! What the active controller does only for a standby.
 
-pub(crate) mod staging_leases;
+pub(super) mod decide;
+mod staging_leases;
+
+use protocol::api::Request;
+use raft::{MetadataImage, MetadataRecord};
+use tokio::time::Instant;
+
+use self::staging_leases::StagingLeases;
+
+/// What the active controller keeps in memory only for a standby.
+#[derive(Debug, Default)]
+pub(super) struct StandbyState {
+    staging_leases: StagingLeases,
+}
+
+impl StandbyState {
+    /// Sees every request before it is decided.
+    pub(super) fn on_request(&mut self, image: &MetadataImage, request: &Request) {
+        self.staging_leases.on_request(image, request);
+    }
+
+    /// The records that end what a standby's tool has abandoned.
+    pub(super) fn expire(&mut self, image: &MetadataImage, now: Instant) -> Vec<MetadataRecord> {
+        self.staging_leases.expire(image, now)
+    }
+}

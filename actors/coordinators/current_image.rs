@@ -68,27 +68,28 @@ impl MirroredPartitions for CurrentImage {
     }
 
     fn source_owns(&self, group_id: &str, topic_id: TopicId) -> bool {
-        self.0.offset_owners.of(&self.0.image(), group_id, topic_id).is_some()
+        self.0.standby.offset_owners.of(&self.0.image(), group_id, topic_id).is_some()
     }
 
     fn forwards_group(&self, group_id: &str) -> bool {
-        !self.0.offset_owners.mirrors_of(&self.0.image(), group_id).is_empty()
+        !self.0.standby.offset_owners.mirrors_of(&self.0.image(), group_id).is_empty()
     }
 
     fn excludes_group(&self, group_id: &str, topic_id: TopicId) -> bool {
-        self.0.offset_owners.excludes(&self.0.image(), group_id, topic_id)
+        self.0.standby.offset_owners.excludes(&self.0.image(), group_id, topic_id)
     }
 
     fn next_version(&self) -> i64 {
-        self.0.offset_owners.next_version()
+        self.0.standby.offset_owners.next_version()
     }
 
     fn has_swapped_records(&self, id: TopicIdPartition) -> bool {
         let image = self.0.image();
         let membership = image.topics.by_id(id.topic_id).and_then(|topic| topic.mirror.as_ref());
         image.topics.partition(id).is_some_and(|found| found.history.is_swapped)
-            && membership
-                .is_some_and(|it| !self.0.offset_owners.has_truncated_swap(&image, &it.mirror))
+            && membership.is_some_and(|it| {
+                !self.0.standby.offset_owners.has_truncated_swap(&image, &it.mirror)
+            })
     }
 
     fn last_mirrored(&self, id: TopicIdPartition, now: TimestampMs) -> TimestampMs {
@@ -123,12 +124,12 @@ impl TransactionMetadata for CurrentImage {
     }
 
     fn forwarding_mirror(&self, transactional_id: &str) -> Option<String> {
-        let mirror = self.0.forwarded_ids.mirror_of(&self.0.image(), transactional_id);
+        let mirror = self.0.standby.forwarded_ids.mirror_of(&self.0.image(), transactional_id);
         mirror.map(|mirror| mirror.to_string())
     }
 
     fn is_mirror_running(&self, mirror: &str) -> bool {
-        self.0.forwarded_ids.is_running(&self.0.image(), mirror)
+        self.0.standby.forwarded_ids.is_running(&self.0.image(), mirror)
     }
 
     fn is_forwarded(&self, mirror: &str, at: &TopicPartition) -> bool {

@@ -39,8 +39,6 @@ impl AppendPermit {
 pub struct MirrorPermits {
     /// Counts the records that a truncation would remove.
     pub record_counts: LongWork,
-    /// Compares forwarded batches with copies that the source has rewritten.
-    pub comparisons: LongWork,
     /// Samples of source logs in memory.
     pub source_samples: Arc<SamplePermits>,
     /// The responses of sources.
@@ -64,7 +62,6 @@ impl MirrorPermits {
                 fetches: Semaphore::new(memory.size(sizes::SOURCE_SAMPLES)),
                 peeks: Semaphore::new(memory.size(sizes::SOURCE_PEEKS)),
             }),
-            comparisons: LongWork::new(memory.size(sizes::LONG_WORK)),
             source_responses: Budget::new(memory.size(sizes::SOURCE_RESPONSE_BYTES)),
         }
     }

@@ -38,8 +38,6 @@ pub struct LogLimits {
     pub offsets: LogLimit,
     /// A commit from a mirror's source was refused.
     pub copied_commits: OncePerCause,
-    /// A transaction could not be forwarded.
-    pub forwarded_transactions: OncePerCause,
     /// A caller lacked a permission.
     pub denials: OncePerCause,
     /// A share group fetched a partition in which it has no state.

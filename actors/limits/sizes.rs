@@ -161,7 +161,7 @@ pub(crate) fn log_writers(config: &BrokerConfig, data_threads: usize) -> usize {
 pub(super) const LARGE_REQUEST_THREADS_MAX: usize = 2;
 
 /// Long-running jobs of one kind that a node runs at a time.
-pub(super) const LONG_WORK: Share = Share { divisor: 128 * MIB, max: 4 };
+pub(crate) const LONG_WORK: Share = Share { divisor: 128 * MIB, max: 4 };
 
 /// Logs whose records a node counts at a time. More would take the threads that serve fetches.
 pub(super) const RECORD_COUNTS_MAX: usize = 2;

@@ -11,9 +11,6 @@ mod source_ends;
 pub(super) mod standby;
 mod upkeep;
 
-pub use source_ends::UnfetchedPartition;
-pub(super) use upkeep::notify_partitions;
-
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,6 +44,8 @@ use crate::runtime::mailbox::respond;
 use crate::supervision::RestartPolicy;
 use crate::supervision::children::{ChildMsg, Children, Ended};
 use crate::supervision::supervisor::{ActorResult, Supervisor, SupervisorActor};
+pub use source_ends::UnfetchedPartition;
+pub(super) use upkeep::notify_partitions;
 
 /// Timeout for requests to the source that are not part of the shared scan.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);

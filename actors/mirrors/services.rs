@@ -28,11 +28,9 @@ use super::standby::transaction_checks::TransactionChecks;
 use super::{MirrorHandle, RunningMirrors};
 use crate::coordinators::{Shards, mirror_states};
 use crate::error::Error;
-use crate::host::Host;
-use crate::host::controller_client;
-use crate::partition::mirror::services::{
-    ForwardedBatch, MirrorServices, SourcePartition, StoreError,
-};
+use crate::host::{Host, controller_client};
+use crate::partition::mirror::services::{MirrorServices, SourcePartition, StoreError};
+use crate::partition::standby::forwarded_batch::ForwardedBatch;
 use crate::runtime::batcher::{Batch, Batcher};
 
 /// Timeout for finding and calling a coordinator; the state machine retries after a failure.

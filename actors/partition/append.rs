@@ -1,9 +1,7 @@
-//! Where every write by a client or a coordinator begins. It is appended to the local log, refused
-//! (for example, because the partition is mirrored), or forwarded to the mirror's source.
+//! Where every write by a client or a coordinator begins. It is appended to the local log, or
+//! refused, for example because a mirror partition is read-only. A standby may send it to the
+//! mirror's source instead. Batches from the source take another way: `mirror/append.rs`.
 
-use std::sync::Arc;
-
-use mirror::problem::Problem;
 use mirror::producer_order::ProducerOrder;
 use protocol::batch::BatchHeader;
 use protocol::ids::{LeaderEpoch, TimestampMs};
@@ -11,8 +9,10 @@ use protocol::transaction::TransactionGuard;
 use ractor::RpcReplyPort;
 use storage::{DeferredReset, Origin};
 
-use super::leader::{AppendReply, send};
-use super::{Acks, AppendRequest, AppendResult, PartitionMsg, PartitionState, Role};
+use super::{
+    Acks, AppendReply, AppendRequest, AppendResult, PartitionMsg, PartitionState, Role, send,
+    standby,
+};
 use crate::error::{ActorRefusal, Error};
 use crate::limits::admission::AppendPermit;
 use crate::runtime::mailbox::respond;
@@ -38,16 +38,10 @@ impl PartitionState {
         pending
     }
 
-    /// Forwards a write if the mirror's source has to store it, and otherwise handles it here.
     pub(super) fn on_append(&mut self, append: AppendRequest, reply: AppendReply) {
-        if let Some(facts) = self.forwarding_facts()
-            && let Some(batch) = self.batch_to_forward(&append, &facts)
-            && let Some(original) = &append.original
-        {
-            let caller = Arc::clone(&original.caller);
-            return self.forward(append, reply, batch, caller, facts);
+        if let Some((append, reply)) = standby::intercept_append(self, append, reply) {
+            self.append_here(append, reply);
         }
-        self.append_here(append, reply);
     }
 
     /// Passes a write to the local log, or refuses it.
@@ -83,16 +77,13 @@ impl PartitionState {
         }
         // Markers are refused too: only the source ends its transactions. The aborts of a stop get
         // through, because `self.mirror` is `None` while the stop appends them.
-        match &self.mirror {
-            Some(mirror) if append.origin == Origin::Client => mirror.check_takes_records()?,
-            Some(mirror) => mirror.check_writable()?,
-            None => {}
+        if let Some(mirror) = &self.mirror {
+            if append.origin == Origin::Client {
+                self.standby.check_takes_records(self.topic(), mirror.name())?;
+            }
+            mirror.check_writable()?;
         }
-        // Its retry gets the final error, from this topic's rules or from its coordinator.
-        if append.original.as_ref().is_some_and(|original| original.is_only_for_source) {
-            let reason = Problem::WritesNoLongerForwarded;
-            return Err(ActorRefusal::ForwardingFailed { reason, is_in_doubt: false }.into());
-        }
+        standby::check_local_append(append)?;
         if append.origin == Origin::Client {
             self.check_space()?;
         }

@@ -11,10 +11,9 @@ use ractor::RpcReplyPort;
 use raft::ReplicaFault;
 use storage::{ReadUpTo, ReadView, RepairPlan};
 
-use super::leader::send;
 use super::reads::read_cached_first;
 use super::repair::Salvage;
-use super::{PartitionMsg, PartitionState};
+use super::{PartitionMsg, PartitionState, send};
 use crate::error::Error;
 use crate::runtime::mailbox::respond;
 use crate::runtime::runtimes::AbortOnDrop;

@@ -20,9 +20,10 @@ use storage::epochs::EpochStart;
 use storage::{Follows, LogDir, Origin, ReadView, Reply, Truncated};
 use tokio::time::Instant;
 
-use super::leader::send;
 use super::set_aside_backoff::SetAsideBackoff;
-use super::{Divergence, FollowerPosition, PartitionMsg, PartitionState, ReplicaAppend, Role};
+use super::{
+    Divergence, FollowerPosition, PartitionMsg, PartitionState, ReplicaAppend, Role, send,
+};
 use crate::error::{ActorRefusal, Error};
 use crate::host::replica_reports::LEADER_REPORT_TIMEOUT;
 use crate::runtime::mailbox;

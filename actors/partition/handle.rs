@@ -2,7 +2,7 @@
 //! survives the actor's restarts. Callers see timeouts and typed errors, never the mailbox.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,7 +17,7 @@ use protocol::ids::{
 use ractor::{ActorCell, ActorRef, RpcReplyPort};
 use raft::MetadataImage;
 use storage::epochs::EpochStart;
-use storage::{Lease, LogConfig, LogId, ReadView, WritePriority};
+use storage::{Lease, LogConfig, LogId, ReadView};
 use tokio::sync::oneshot;
 
 use super::follower_ranges::FollowerRanges;
@@ -26,11 +26,12 @@ use super::mirror::MirrorInput;
 use super::mirror::copy_limit::CopyLimit;
 use super::mirror::stop_report::StopReport;
 use super::mirror::totals::MirrorTotals;
-use super::standby::lost_tail::LostTail;
+use super::standby::message::StandbyMsg;
+use super::standby::shared::StandbyShared;
 use super::waiters::Waiters;
 use super::{
     AppendRequest, AppendResult, Deletion, Divergence, FollowerPosition, PartitionMsg,
-    PositionCallback, PositionReport, ReplicaAppend, SourceBounds,
+    PositionCallback, PositionReport, ReplicaAppend, SourceBounds, standby,
 };
 use crate::error::Error;
 use crate::host::Host;
@@ -68,14 +69,10 @@ pub struct PartitionShared {
     /// Whether deletions of its source are waiting, so that its leader needs every log start that
     /// the source reports, also one that has moved back.
     pub delays_deletion: AtomicBool,
-    /// Whether its stop has fixed the end of the copy, and has yet to abort open transactions.
-    pub has_copy_ended: AtomicBool,
     /// How far it may be copied, if it belongs to `mirror.offset.topics`.
     pub copy_limit: CopyLimit,
-    pub(crate) lost_tail: LostTail,
     pub(super) stop_report: StopReport,
-    /// [`mirror::standby::forwarding::Forwarding::blocked_bytes`] when batches were last copied.
-    pub(crate) blocked_bytes: AtomicUsize,
+    pub(crate) standby: StandbyShared,
     /// What its followers hold, while it leads.
     pub follower_ranges: FollowerRanges,
     view: RwLock<Option<Arc<ReadView>>>,
@@ -99,11 +96,9 @@ impl PartitionShared {
             waiters,
             mirror_totals: MirrorTotals::default(),
             delays_deletion: AtomicBool::new(false),
-            has_copy_ended: AtomicBool::new(false),
             copy_limit: CopyLimit::default(),
-            lost_tail: LostTail::default(),
             stop_report: StopReport::default(),
-            blocked_bytes: AtomicUsize::new(0),
+            standby: StandbyShared::default(),
             follower_ranges: FollowerRanges::default(),
             view: RwLock::default(),
             truncating: Arc::default(),
@@ -156,32 +151,14 @@ impl PartitionShared {
     /// The settings for its log. Until a mirror topic is STOPPED, only the log start of its source
     /// decides what is deleted, unless its mirror has `mirror.local.retention`.
     pub(crate) fn log_config(&self, host: &Host, image: &MetadataImage) -> LogConfig {
-        if let Some(topic) = image.topics.by_id(self.topic_id).filter(|it| it.is_staging()) {
-            return LogConfig {
-                retention: None,
-                priority: WritePriority::Staging,
-                file_delete_delay_ms: 0,
-                ..host.settings().log_config(topic.live_name())
-            };
-        }
-        let mut config = host.settings().log_config(&self.topic);
-        let mirrors = image.mirror_of(self.topic_id, self.partition);
-        if mirrors.as_ref().is_some_and(raft::MirrorRole::is_restoring_history) {
-            // Deleting records that wait for their turn would shift the offsets of all others.
-            config.retention = None;
-        }
-        if let Some(compaction) = &mut config.compaction
-            && let Some(raft::MirrorRole::Stopped { mirror, stop }) = &mirrors
-            && image.configs.mirror(mirror).is_some_and(|it| config::standby::keeps_tombstones(it))
+        let config = host.settings().log_config(&self.topic);
+        let config = standby::logs::adjust_config(host, image, self.id(), config);
+        let role = image.mirror_of(self.topic_id, self.partition);
+        if role.is_some_and(|role| role.is_read_only()) && image.suspends_retention(self.topic_id)
         {
-            compaction.tombstones_kept_from = Some(stop.last_mirrored_offset.next());
+            return LogConfig { retention: None, ..config };
         }
-        match mirrors.is_some_and(|role| role.is_read_only())
-            && image.suspends_retention(self.topic_id)
-        {
-            true => LogConfig { retention: None, ..config },
-            false => config,
-        }
+        config
     }
 
     /// Requests a new lease on the log: commands of older incarnations are dropped from then on.
@@ -201,7 +178,7 @@ impl PartitionShared {
         log_dir.lease_related(
             self.log_id(),
             config.clone(),
-            self.lineage(image),
+            standby::logs::lineage(image, self.id()),
             Box::new(move |lease| drop(sender.send(lease))),
         );
         Ok(PendingLease { config, receiver })
@@ -480,6 +457,11 @@ impl PartitionHandle {
     /// Passes input to the mirror state machine.
     pub fn mirror(&self, input: MirrorInput) {
         self.send(PartitionMsg::Mirror(input));
+    }
+
+    /// Sends a message that only a standby needs.
+    pub(crate) fn standby(&self, message: StandbyMsg) {
+        self.send(PartitionMsg::Standby(message));
     }
 
     fn send(&self, message: PartitionMsg) {

@@ -8,25 +8,14 @@ mod verifications;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ::mirror::FetchEvent;
-use ::mirror::standby::forwarding::events::{CopyEvent, IsrSize};
-use bytes::Bytes;
-use protocol::batch;
 use protocol::ids::{LeaderEpoch, NodeId, Offset, PartitionEpoch, TimestampMs};
-use protocol::transaction::TransactionGuard;
-use ractor::{ActorRef, RpcReplyPort};
 use raft::MirrorStop;
-use storage::epochs::EpochStart;
-use storage::{CompactionReach, Origin};
 
 use super::isr::ReplicaSet;
 use super::min_isr::MinIsr;
 use super::mirror::MirrorInput;
 use super::pending::PendingAcks;
-use super::{
-    Acks, AppendResult, FollowerPosition, PartitionMsg, PartitionState, PositionReport, Role,
-    SourceBounds,
-};
+use super::{Acks, AppendReply, AppendResult, PartitionState, PositionReport, Role};
 use crate::error::{ActorRefusal, Error};
 use crate::limits::admission::AppendPermit;
 use crate::runtime::mailbox::respond;
@@ -35,9 +24,6 @@ use verifications::FirstBatches;
 
 /// How long after a refused write a gap in a producer's sequence numbers may come from it.
 const SEQUENCE_SETTLES_MS: i64 = 2_000;
-
-pub(super) type AppendReply = RpcReplyPort<Result<AppendResult, Error>>;
-type PositionReply = RpcReplyPort<Result<FollowerPosition, Error>>;
 
 /// The state of one leadership.
 #[derive(Debug)]
@@ -139,8 +125,8 @@ impl LeaderState {
         self.partition_epoch
     }
 
-    pub(super) fn isr_size(&self) -> IsrSize {
-        IsrSize { in_sync: self.replicas.isr().len(), required: self.min_isr.replicas }
+    fn has_min_isr(&self) -> bool {
+        self.replicas.isr().len() >= self.min_isr.replicas
     }
 
     /// Whether work that began in `epoch` belongs to this leadership. Between two leaderships the
@@ -205,22 +191,6 @@ fn is_gap(error: &Error) -> bool {
     )
 }
 
-/// The epochs of these batches.
-fn epochs_of(batches: &Bytes) -> Vec<EpochStart> {
-    let batches = batch::split(batches.clone()).map_while(Result::ok);
-    let headers = batches.map(|batch| batch.header);
-    headers
-        .map(|header| EpochStart { epoch: header.leader_epoch, start: header.base_offset })
-        .collect()
-}
-
-/// Sends a message to a partition. If its actor is gone, the successor does not need the message.
-pub(super) fn send(partition: &ActorRef<PartitionMsg>, message: PartitionMsg) {
-    if partition.cast(message).is_err() {
-        tracing::trace!("the partition's actor is gone");
-    }
-}
-
 impl PartitionState {
     pub(super) fn note_refusal(&mut self) {
         if let Role::Leader(leader) = &mut self.role {
@@ -233,17 +203,15 @@ impl PartitionState {
         let Role::Leader(leader) = &self.role else {
             return Err(ActorRefusal::NotLeader.into());
         };
-        let isr = leader.isr_size();
-        if acks != Acks::Leader && !isr.is_sufficient() {
-            return Err(self.too_few_in_sync(isr));
+        if acks != Acks::Leader && !leader.has_min_isr() {
+            return Err(self.too_few_in_sync(leader.replicas.isr().len(), leader.min_isr.replicas));
         }
         Ok(())
     }
 
-    pub(super) fn too_few_in_sync(&self, isr: IsrSize) -> Error {
+    pub(super) fn too_few_in_sync(&self, in_sync: usize, required: usize) -> Error {
         let partition = format!("{}-{}", self.shared.topic, self.shared.partition);
-        ActorRefusal::TooFewInSync { partition, in_sync: isr.in_sync, required: isr.required }
-            .into()
+        ActorRefusal::TooFewInSync { partition, in_sync, required }.into()
     }
 
     /// The stop that made the partition writable, if nothing has been appended since.
@@ -277,78 +245,6 @@ impl PartitionState {
             (_, None) => {}
         }
         self.maybe_advance_high_watermark();
-    }
-
-    /// Appends what the source's leader sent, offsets and bytes untouched.
-    pub(super) fn on_mirror_append(
-        &mut self,
-        fetched_for: LeaderEpoch,
-        fetched_from: Offset,
-        batches: Bytes,
-        source: SourceBounds,
-        reply: PositionReply,
-    ) {
-        let leader_epoch = match &self.role {
-            Role::Leader(leader) if leader.covers(fetched_for) => leader.epoch,
-            Role::Leader(_) | Role::Follower { .. } | Role::Idle => {
-                return respond(reply, Err(ActorRefusal::NotLeader.into()));
-            }
-        };
-        let Some(mirror) = &mut self.mirror else {
-            return respond(reply, Err(ActorRefusal::NotLeader.into()));
-        };
-        mirror.on_source_start(source.log_start);
-        let history_end = *mirror.history_end.get_or_insert(source.high_watermark);
-        let mut admitted = mirror.check_mirroring();
-        if !batches.is_empty() {
-            admitted = admitted.and_then(|()| self.check_space());
-        }
-        self.observe_copied_batches(&batches, history_end);
-        self.observe_copy(CopyEvent::SourceEnd(source.high_watermark));
-        let log_dir = match admitted.and_then(|()| self.host.log_dir()) {
-            Ok(log_dir) => log_dir,
-            Err(error) => return respond(reply, Err(error)),
-        };
-        let now = self.host.clock.wall_time();
-        let view = Arc::clone(&self.lease.view);
-        if batches.is_empty() {
-            return respond(reply, Ok(FollowerPosition::of(&view)));
-        }
-        if !view.compaction_above(view.log_end()).is_empty()
-            && view.is_outdated_by(&epochs_of(&batches), &[source.compacted()])
-        {
-            let event = FetchEvent::Outdated.into();
-            self.on_mirror(MirrorInput::Event { leader_epoch, event });
-            return respond(reply, Err(ActorRefusal::LogUnderRepair.into()));
-        }
-        let myself = self.myself.clone();
-        let (shared, bytes) = (Arc::clone(&self.shared), batches.len() as u64);
-        let origin = Origin::Mirror;
-        let command = storage::Append {
-            batches,
-            leader_epoch,
-            origin,
-            // If the log was truncated meanwhile, these batches would leave a gap.
-            log_end: Some(fetched_from),
-            now,
-            compacted: vec![source.compacted()],
-            crc_verified: false,
-            reset: None,
-            guard: TransactionGuard::None,
-        };
-        log_dir.append(
-            &self.lease,
-            command,
-            Box::new(move |result| {
-                if let Ok(appended) = &result {
-                    shared.mirror_totals.add_copied(appended, bytes);
-                }
-                let position = result.map(|_| FollowerPosition::of(&view)).map_err(Error::from);
-                // This comes first, because producers and consumers wait for the high watermark.
-                send(&myself, PartitionMsg::LogEndMoved);
-                respond(reply, position);
-            }),
-        );
     }
 
     pub(super) fn on_position_report(&mut self, fetch: &PositionReport) {
@@ -397,7 +293,7 @@ impl PartitionState {
             return;
         };
         leader.replicas.on_leader_end(view.log_end());
-        let enough = leader.isr_size().is_sufficient();
+        let enough = leader.has_min_isr();
         let limit = if enough { view.log_end() } else { leader.min_isr.applies_from };
         if let Some(end) = leader.replicas.committed_end().map(|end| end.min(limit))
             && end > view.high_watermark()
@@ -446,13 +342,6 @@ impl PartitionState {
                 tracing::error!(partition = %self.shared.id(), %error, "the epoch was not stored");
             }
         }
-    }
-}
-
-impl SourceBounds {
-    /// How far compaction there may have read: not above the high watermark.
-    fn compacted(&self) -> CompactionReach {
-        CompactionReach::new(self.high_watermark, self.leader_epoch, true)
     }
 }
 

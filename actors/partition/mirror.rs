@@ -1,6 +1,13 @@
-//! Runs the mirror state machine of one partition while this replica leads it: events in, effects
-//! out. The rules are in the `mirror` crate. This file keeps the machine in step with what
-//! happens; `mirror/effects.rs` carries out the effects.
+//! A mirror partition (KIP-1279) on its leader. This file runs its state machine: events in,
+//! effects out. The states and their rules are in the `mirror` crate.
+//!
+//! | What the leader does | Where |
+//! |---|---|
+//! | It carries out each effect of the state machine. | `mirror/effects.rs` |
+//! | It truncates the log to the last mirror epoch, in PREPARING. | `mirror/truncate.rs` |
+//! | It requests BumpLeaderEpochs, in EPOCH_FENCING. | `mirror/remote.rs` |
+//! | It appends the source's batches, in MIRRORING. | `mirror/append.rs` |
+//! | It aborts open transactions and appends MIRROR_PID_RESET, in STOPPING. | `mirror/stop.rs` |
 
 pub(crate) mod copy_limit;
 pub(crate) mod own_log;
@@ -10,12 +17,14 @@ pub(crate) mod services;
 pub(crate) mod stop_report;
 pub(crate) mod totals;
 
+mod append;
 mod awaited;
 mod demands;
 mod effects;
 mod log_start;
 mod remote;
 mod source_repair;
+pub(super) mod standby;
 mod stop;
 mod timer;
 mod truncate;
@@ -25,23 +34,18 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator::transactions::Producer;
 use mirror::machine::Lead;
 use mirror::problem::Problem;
 use mirror::producer_order::ProducerOrder;
 use mirror::retry::FailureRetries;
-use mirror::standby::backfill::BackfillPhase;
-use mirror::standby::forwarding::events::CopyEvent;
 use mirror::truncation::LogFacts;
 use mirror::{
     ControllerRecord, DesiredState, FetchEvent, LeadershipEvent, LogEvent, MirrorEvent,
     MirroringState, PartitionMirror, SourceEvent, StoredState, WriteAccess,
 };
 use protocol::backoff::Backoff;
-use protocol::ids::{
-    LeaderEpoch, MirrorIncarnation, Offset, PartitionIndex, ProducerId, TimestampMs,
-};
-use protocol::messages::describe_mirror_details_response::{DelayedDeletion, ForwardingStatus};
+use protocol::ids::{LeaderEpoch, MirrorIncarnation, Offset, ProducerId, TimestampMs};
+use protocol::messages::describe_mirror_details_response::DelayedDeletion;
 use ractor::{ActorRef, RpcReplyPort};
 use raft::{MirrorName, MirrorRole};
 use storage::Lease;
@@ -51,6 +55,7 @@ use self::demands::Demands;
 use self::log_start::SourceStart;
 use self::services::{MirrorServices, SourcePartition};
 use self::timer::Timer;
+use super::standby::report::StandbyReport;
 use super::{PartitionMsg, PartitionShared, PartitionState};
 use crate::error::{ActorRefusal, Error};
 use crate::host::Host;
@@ -72,12 +77,8 @@ pub enum MirrorInput {
         generation: u64,
         outcome: Outcome,
     },
-    /// The source's high watermark in a fetcher's first response.
-    SourceEnd(Offset),
     /// A follower fetched, or the high watermark may have moved.
     ReplicationProgressed,
-    /// The coordinator has committed a forwarded transaction whose marker was not copied.
-    CommitForwarded(Producer),
     /// The mirror's actor was restarted and fetches nothing yet.
     MirrorRestarted,
     /// An operator requested the current desired state again: a FAILED partition retries at once.
@@ -110,12 +111,6 @@ pub enum Outcome {
     },
     /// A delayed deletion may be due.
     DeletionTimeout,
-    /// A stop has checked the coordinators of forwarded transactions.
-    CoordinatorsChecked {
-        leader_epoch: LeaderEpoch,
-        /// One that has not finished, as its partition of `__transaction_state`.
-        awaited: Option<PartitionIndex>,
-    },
 }
 
 /// A change of the log that removes records.
@@ -156,9 +151,7 @@ pub struct MirrorReport {
     pub delayed_deletion: DelayedDeletion,
     /// What the log spanned when this leader last stopped copying it.
     pub offsets_at_stop: Option<Range<Offset>>,
-    /// How far a stopped partition has been backfilled.
-    pub backfill_phase: Option<BackfillPhase>,
-    pub forwarding: ForwardingStatus,
+    pub standby: StandbyReport,
 }
 
 /// The machine and what it needs to act.
@@ -166,7 +159,7 @@ pub struct MirrorReport {
 pub struct MirrorRunner {
     host: Arc<Host>,
     services: Arc<dyn MirrorServices>,
-    pub(super) shared: Arc<PartitionShared>,
+    shared: Arc<PartitionShared>,
     lease: Lease,
     partition: ActorRef<PartitionMsg>,
     /// The source's partition that this one copies.
@@ -177,13 +170,10 @@ pub struct MirrorRunner {
     incarnation: MirrorIncarnation,
     machine: PartitionMirror,
     leader_epoch: LeaderEpoch,
-    pub(super) desired: DesiredState,
+    desired: DesiredState,
     record: ControllerRecord,
-    backfill_phase: Option<BackfillPhase>,
     awaited: AwaitedConditions,
     source_start: SourceStart,
-    /// Where the source's log ended when this leader began to copy it, or last truncated its own.
-    pub(super) history_end: Option<Offset>,
     truncation: Option<truncate::PendingTruncation>,
     /// Number of this leadership: outcomes of an earlier one's effects are dropped.
     generation: u64,
@@ -191,7 +181,7 @@ pub struct MirrorRunner {
     /// When this leader began to stop mirroring.
     stopping_since: Option<TimestampMs>,
     /// See [`MirrorReport::failure`].
-    pub(super) failure: Option<Problem>,
+    failure: Option<Problem>,
     /// See [`MirrorReport::offsets_at_stop`].
     offsets_at_stop: Option<Range<Offset>>,
     /// Keeps the report alive that `shared` refers to.
@@ -230,11 +220,9 @@ impl MirrorRunner {
             leader_epoch,
             desired,
             record,
-            backfill_phase: role.backfill_phase(),
             awaited: AwaitedConditions::default(),
             source_start: SourceStart::default(),
             generation: partition.host.entropy.next_u64(),
-            history_end: None,
             truncation: None,
             timer: Timer::default(),
             stopping_since: None,
@@ -246,6 +234,11 @@ impl MirrorRunner {
             comparison: None,
             source_repair: None,
         }))
+    }
+
+    /// The name of the partition's mirror.
+    pub(super) fn name(&self) -> &MirrorName {
+        &self.mirror
     }
 
     pub(super) fn write_access(&self) -> WriteAccess {
@@ -270,16 +263,6 @@ impl MirrorRunner {
         }
     }
 
-    /// Like [`MirrorRunner::check_writable`], for records. A backfill lets markers through, so
-    /// that open transactions can end.
-    pub fn check_takes_records(&self) -> Result<(), Error> {
-        if self.backfill_phase.is_some_and(BackfillPhase::is_read_only) {
-            let (topic, mirror) = (self.shared.topic.to_string(), self.mirror.to_string());
-            return Err(ActorRefusal::Backfilled { topic, mirror }.into());
-        }
-        self.check_writable()
-    }
-
     /// Whether batches of the source may be appended.
     ///
     /// # Errors
@@ -300,12 +283,11 @@ impl MirrorRunner {
 
     fn report(&self, partition: &PartitionState) -> MirrorReport {
         MirrorReport {
-            forwarding: partition.forwarding_status(),
+            standby: standby::report(partition),
             state: self.machine.state(),
             is_settled: self.machine.is_settled(),
             row: self.machine.row().cloned(),
             failure: self.failure.clone(),
-            backfill_phase: self.backfill_phase,
             delayed_deletion: self.delayed_deletion(),
             offsets_at_stop: self.offsets_at_stop.clone(),
             high_watermark: self.lease.view.high_watermark(),
@@ -325,9 +307,8 @@ impl MirrorRunner {
                 event = FetchEvent::OutdatedWithConsent.into();
             }
             if matches!(event, MirrorEvent::Log(LogEvent::Truncated { .. })) {
-                self.history_end = None;
                 self.shared.copy_limit.reset();
-                partition.observe_copy(CopyEvent::Truncated);
+                standby::on_truncated(partition);
             }
             let name = event.name();
             let has_failed = matches!(event, MirrorEvent::Source(SourceEvent::Failed(_)));
@@ -346,11 +327,10 @@ impl MirrorRunner {
                     if has_failed || !self.machine.is_comparing() {
                         self.comparison = None;
                     }
-                    self.publish_copy_end();
                     self.suspend_deletions();
                     self.time_failover();
                     self.note_failure();
-                    self.give_up_lost_tail();
+                    standby::after_transition(self);
                     for effect in effects {
                         events.extend(self.execute(partition, effect));
                     }
@@ -403,7 +383,6 @@ impl MirrorRunner {
                 }
             }
             MirrorInput::ReplicationProgressed => self.check_awaited(partition),
-            MirrorInput::CommitForwarded(producer) => self.append_commit(partition, producer),
             MirrorInput::MirrorRestarted => {
                 if self.machine.state() == MirroringState::Mirroring
                     && !self.machine.is_repairing()
@@ -419,11 +398,6 @@ impl MirrorRunner {
                 self.feed(partition, LeadershipEvent::ControllerChanged { desired, record });
             }
             MirrorInput::Discard => self.feed(partition, LeadershipEvent::DiscardAllowed),
-            MirrorInput::SourceEnd(end) => {
-                self.history_end = self.history_end.or(Some(end));
-                self.shared.lost_tail.limit_to(end);
-                partition.observe_copy(CopyEvent::SourceEnd(end));
-            }
             MirrorInput::WriteFailed(producer_id) => {
                 partition.producer_order.forget_refusals(producer_id)
             }
@@ -448,12 +422,6 @@ impl MirrorRunner {
                 self.on_log_start_refused(wanted, high_watermark);
             }
             Outcome::DeletionTimeout => self.on_deletion_timeout(),
-            Outcome::CoordinatorsChecked { leader_epoch, awaited } => {
-                if leader_epoch == self.leader_epoch {
-                    self.on_coordinators_checked(partition, awaited);
-                    self.check_awaited(partition);
-                }
-            }
         }
     }
 
@@ -464,8 +432,7 @@ impl MirrorRunner {
         role: &MirrorRole,
         leader_epoch: LeaderEpoch,
     ) {
-        self.backfill_phase = role.backfill_phase();
-        self.history_end.take_if(|_| !role.is_read_only());
+        partition.standby.on_mirror_role_changed(role);
         if leader_epoch > self.leader_epoch {
             self.leader_epoch = leader_epoch;
             self.feed(partition, LeadershipEvent::LeaderEpochRaised { leader_epoch });
@@ -496,8 +463,16 @@ fn retries(config: &config::MirrorBrokerConfig) -> FailureRetries {
 impl PartitionState {
     /// Passes input to the machine, if there is one.
     pub(super) fn on_mirror(&mut self, input: MirrorInput) {
+        self.with_mirror(|runner, partition| runner.on_input(partition, input));
+    }
+
+    /// Lends out the runner, if there is one. `self.mirror` is `None` meanwhile.
+    pub(super) fn with_mirror(
+        &mut self,
+        act: impl FnOnce(&mut MirrorRunner, &mut PartitionState),
+    ) {
         if let Some(mut runner) = self.mirror.take() {
-            runner.on_input(self, input);
+            act(&mut runner, self);
             self.mirror = Some(runner);
         }
     }
@@ -522,6 +497,7 @@ impl PartitionState {
             self.producer_order = ProducerOrder::default();
         }
         if let Some(mut runner) = MirrorRunner::new(self, role, incarnation, leader_epoch) {
+            self.standby.on_mirror_started(role);
             let (desired, record) = (runner.desired, runner.record);
             let jitter_seed = runner.generation;
             let retries = retries(&self.host.config.mirror);

@@ -9,8 +9,7 @@ use protocol::batch::{self, RecordBatch};
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
 use storage::{ReadView, RepairPlan, Unrestorable};
 
-use super::leader::send;
-use super::{PartitionHandle, PartitionMsg, PartitionState};
+use super::{PartitionHandle, PartitionMsg, PartitionState, send};
 use crate::error::Error;
 use crate::runtime::runtimes::{AbortOnDrop, run_blocking};
 

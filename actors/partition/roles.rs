@@ -14,7 +14,7 @@ use storage::{Serving, ServingRole};
 use super::leader::LeaderState;
 use super::min_isr::MinIsr;
 use super::mirror::MirrorInput;
-use super::{Acks, PartitionMsg, PartitionState, Role};
+use super::{Acks, PartitionMsg, PartitionState, Role, standby};
 use crate::error::{ActorRefusal, Error};
 
 /// The pause after the controller has failed to raise an outdated leader epoch.
@@ -32,7 +32,7 @@ impl PartitionState {
             return;
         };
         self.configure_log(&image);
-        self.dispose_of_old_log(&image, registration);
+        standby::swap::dispose_of_old_log(self, &image, registration);
         self.clear_reported_loss(registration);
         self.report_fault();
         let me = self.host.node_id();
@@ -135,7 +135,7 @@ impl PartitionState {
                 registration.isr.iter().any(|id| registration.truncation_cause(*id).is_some());
         }
         let incarnation = image.mirror_incarnation(id.topic_id);
-        self.configure_forwarding(image, is_handover);
+        standby::on_lead(self, image, is_handover);
         self.on_mirror_lead(&mirror_role, incarnation, registration.leader_epoch);
         self.on_mirror(MirrorInput::DamageChanged);
         self.check_leadership(&mirror_role);
@@ -237,7 +237,7 @@ impl PartitionState {
             leader.pending.fail_all(&ActorRefusal::NotLeader.into());
             leader.deletions.fail_all(&ActorRefusal::NotLeader.into());
         }
-        self.end_forwarding();
+        standby::on_step_down(self);
         self.on_mirror_lost();
     }
 
@@ -285,7 +285,7 @@ impl PartitionState {
         let myself = self.myself.clone();
         let started = move |result: Result<_, storage::Error>| {
             let result = result.map(|_| ()).map_err(Error::from);
-            super::leader::send(&myself, PartitionMsg::EpochStarted { leader_epoch, result });
+            super::send(&myself, PartitionMsg::EpochStarted { leader_epoch, result });
         };
         match self.host.log_dir() {
             Ok(log_dir) => {

@@ -1,5 +1,6 @@
-//! Keeps the replicas of staging topics and their live topics in step with the image. The log
-//! directory seeds a log, or takes one over, when the replica requests its lease.
+//! What the supervisor of the replicas does only for a standby. Above all, it keeps the replicas
+//! of staging topics and their live topics in step with the image. The log directory seeds a log,
+//! or takes one over, when the replica requests its lease.
 //!
 //! Everything here depends on the image alone, so a node that was down, or that installs a
 //! snapshot, does the same as one that replays each record.
@@ -13,44 +14,81 @@ use storage::LogId;
 use storage::lease::is_damaged_id;
 
 use super::{ReplicasState, delete_log};
+use crate::host::Host;
+use crate::partition::PartitionShared;
+use crate::partition::standby::lost_tail::{self, LostTail};
+use crate::runtime::runtimes::AbortOnDrop;
 
-impl ReplicasState {
-    /// Does what must precede the lease of a replica. A seed needs the live log. A takeover needs
-    /// the replicas of both earlier logs to have ended, so that neither requests a lease again.
-    pub(super) fn prepare_related_replicas(
-        &mut self,
-        image: &MetadataImage,
-        id: TopicIdPartition,
-    ) {
-        let Some(topic) = image.topics.by_id(id.topic_id) else { return };
-        if topic.is_staging() && !self.shared.contains_key(&id) {
-            self.reconcile(image, TopicIdPartition { topic_id: topic.live_id(), ..id }, true);
-        }
-        if let Some(swap) = &topic.swap {
-            for topic_id in [swap.staging_id, topic.id] {
-                let earlier = TopicIdPartition { topic_id, ..id };
-                if self.shared.get(&earlier).is_some_and(|shared| !shared.is_current(image)) {
-                    self.remove(image, earlier, true);
-                }
+/// What the supervisor of the replicas keeps only for a standby.
+#[derive(Debug, Default)]
+pub(super) struct StandbyState {
+    /// Whether a staging log may have lost its purpose since the last check.
+    has_removed_replicas: bool,
+    _lost_tail_queries: Option<AbortOnDrop>,
+}
+
+impl StandbyState {
+    pub(super) fn on_replica_removed(&mut self) {
+        self.has_removed_replicas = true;
+    }
+}
+
+/// Marks a replica from before a restart as one that may have lost the tail of its log.
+pub(super) fn on_restart(host: &Host, replica: &mut PartitionShared) {
+    let is_whole = host.log_dir().is_ok_and(|dir| dir.is_whole(&replica.log_id()));
+    replica.standby.lost_tail = LostTail::after_restart(is_whole);
+}
+
+/// Lets the replicas that have just been started find out where their lost tails end.
+pub(super) fn on_caught_up(replicas: &mut ReplicasState) {
+    let started = replicas.shared.values().cloned().collect();
+    let queries = lost_tail::learn_ends(Arc::clone(&replicas.host), started);
+    let task = replicas.host.runtimes.spawn_data(queries);
+    replicas.standby._lost_tail_queries = Some(AbortOnDrop::new(task));
+}
+
+/// Cleans up once the replicas match a new image.
+pub(super) fn after_reconciling(replicas: &mut ReplicasState) {
+    if std::mem::take(&mut replicas.standby.has_removed_replicas) {
+        delete_dropped_staging_logs(replicas);
+    }
+}
+
+/// Does what must precede the lease of a replica. A seed needs the live log. A takeover needs
+/// the replicas of both earlier logs to have ended, so that neither requests a lease again.
+pub(super) fn prepare_related_replicas(
+    replicas: &mut ReplicasState,
+    image: &MetadataImage,
+    id: TopicIdPartition,
+) {
+    let Some(topic) = image.topics.by_id(id.topic_id) else { return };
+    if topic.is_staging() && !replicas.shared.contains_key(&id) {
+        replicas.reconcile(image, TopicIdPartition { topic_id: topic.live_id(), ..id }, true);
+    }
+    if let Some(swap) = &topic.swap {
+        for topic_id in [swap.staging_id, topic.id] {
+            let earlier = TopicIdPartition { topic_id, ..id };
+            if replicas.shared.get(&earlier).is_some_and(|shared| !shared.is_current(image)) {
+                replicas.remove(image, earlier, true);
             }
         }
     }
+}
 
-    /// Deletes the staging logs that belong neither to a replica nor to a swap. They only copy the
-    /// source, so they are never kept as strays.
-    pub(super) fn delete_dropped_staging_logs(&self) {
-        let Ok(log_dir) = self.host.log_dir() else { return };
-        let host = Arc::downgrade(&self.host);
-        let listed = move |logs: Result<Vec<LogId>, storage::Error>| {
-            // If the directory is closed, the next start deletes them.
-            let (Ok(logs), Some(host)) = (logs, host.upgrade()) else { return };
-            let Ok(log_dir) = host.log_dir() else { return };
-            for log in dropped(&host.image(), logs, host.node_id()) {
-                delete_log(&log_dir, log);
-            }
-        };
-        log_dir.list(raft::standby::staging::is_staging_name, Box::new(listed));
-    }
+/// Deletes the staging logs that belong neither to a replica nor to a swap. They only copy the
+/// source, so they are never kept as strays.
+pub(super) fn delete_dropped_staging_logs(replicas: &ReplicasState) {
+    let Ok(log_dir) = replicas.host.log_dir() else { return };
+    let host = Arc::downgrade(&replicas.host);
+    let listed = move |logs: Result<Vec<LogId>, storage::Error>| {
+        // If the directory is closed, the next start deletes them.
+        let (Ok(logs), Some(host)) = (logs, host.upgrade()) else { return };
+        let Ok(log_dir) = host.log_dir() else { return };
+        for log in dropped(&host.image(), logs, host.node_id()) {
+            delete_log(&log_dir, log);
+        }
+    };
+    log_dir.list(raft::standby::staging::is_staging_name, Box::new(listed));
 }
 
 /// Those of a broker's staging logs that it no longer needs.

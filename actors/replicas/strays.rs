@@ -18,7 +18,7 @@ impl ReplicasState {
         if self.host.consensus().is_some_and(|own| own.is_outdated()) {
             return;
         }
-        self.delete_dropped_staging_logs();
+        standby::delete_dropped_staging_logs(self);
         for gone in log_dir
             .missing()
             .iter()

@@ -18,7 +18,7 @@ use super::login::Login;
 use super::session::Session;
 use crate::host::controller_client::Forwarding;
 use crate::host::kafka_release::KafkaRelease;
-use crate::partition::ConnectionWrites;
+use crate::partition::standby::ConnectionWrites;
 
 /// The caller, its connection and its request's version.
 #[derive(Debug, Clone)]

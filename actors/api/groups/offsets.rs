@@ -65,7 +65,7 @@ pub async fn commit(
 pub(crate) fn may_overlap(context: &RequestContext, request: &Request) -> bool {
     let host = &context.broker.host;
     matches!(request, Request::OffsetCommit(commit)
-        if !host.offset_owners.mirrors_of(&host.image(), &commit.group_id).is_empty())
+        if !host.standby.offset_owners.mirrors_of(&host.image(), &commit.group_id).is_empty())
 }
 
 /// A member that was sent to another cluster keeps its coordinator here until it is disconnected.

@@ -156,14 +156,14 @@ fn for_source(
     commit: &OffsetCommitRequest,
 ) -> Result<ForwardedOffsets, ErrorCode> {
     let image = host.image();
-    if !host.forwarded_ids.is_running(&image, &mirror) {
+    if !host.standby.forwarded_ids.is_running(&image, &mirror) {
         return Err(ErrorCode::CoordinatorLoadInProgress);
     }
     // The source accepts these offsets even if a group of that name has members there.
-    let (group, scope) = (&commit.group_id, host.forwarded_ids.scope(&image));
+    let (group, scope) = (&commit.group_id, host.standby.forwarded_ids.scope(&image));
     let is_included = scope.is_some_and(|it| *it.mirror == *mirror && it.groups.matches(group));
     if !is_included || !commit.topics.iter().all(|it| image.is_forwarded_by(&mirror, &it.name)) {
-        host.log_limits.forwarded_transactions.admit((&mirror, group), host.clock.now(), || {
+        host.standby.log_limit.admit((&mirror, group), host.clock.now(), || {
             tracing::warn!(
                 %mirror, group = ?Shortened(group),
                 "the offsets of a transaction cannot be forwarded: the mirror must include the \
@@ -229,7 +229,7 @@ fn recoverable(host: &Host, transaction: Transaction<'_>, code: ErrorCode) -> Er
             | ErrorCode::TransactionAbortable
     );
     let is_in_scope = || {
-        let scope = host.forwarded_ids.scope(&host.image());
+        let scope = host.standby.forwarded_ids.scope(&host.image());
         scope.is_some_and(|scope| scope.ids.matches(transaction.transactional_id))
     };
     let is_foreign = code == ErrorCode::InvalidProducerIdMapping

@@ -102,7 +102,7 @@ async fn describe_with_transactions(
     request: DescribeMirrorDetailsRequest,
 ) -> DescribeMirrorDetailsResponse {
     let host = &broker.host;
-    let scope = host.forwarded_ids.scope(&host.image()).filter(|scope| {
+    let scope = host.standby.forwarded_ids.scope(&host.image()).filter(|scope| {
         let is_named = request.mirror_names.iter().any(|name| **name == *scope.mirror);
         is_named && scope.is_running
     });
@@ -244,8 +244,8 @@ async fn report(
     let lag = lag_of(broker, mirror.as_ref(), at, &role, &report);
     let MirrorReport { state, row, high_watermark, failure, delayed_deletion, .. } = report;
     let mut described = row_of(at.partition, &role, state, row.as_ref(), lag);
-    described.backfill_phase = report.backfill_phase.map_or(0, |phase| phase.code());
-    described.forwarding = report.forwarding;
+    described.backfill_phase = report.standby.backfill_phase.map_or(0, |phase| phase.code());
+    described.forwarding = report.standby.forwarding;
     described.high_watermark = high_watermark.0;
     described.delayed_deletion = delayed_deletion;
     described.gaps = partition.shared().view().map(|log| own_log::gaps(&log)).unwrap_or_default();

@@ -30,9 +30,8 @@ use crate::api::cluster::listener_view::leader_endpoints;
 use crate::api::mirrors::early_writes::EarlyWrites;
 use crate::error::{ActorRefusal, Error};
 use crate::limits::admission::{APPEND_BYTES_MIN, AppendPermit};
-use crate::partition::{
-    Acks, AppendRequest, AppendResult, Caller, OriginalBatch, PartitionHandle,
-};
+use crate::partition::standby::{Caller, OriginalBatch};
+use crate::partition::{Acks, AppendRequest, AppendResult, PartitionHandle};
 use crate::request::access::Denial;
 use crate::request::context::RequestContext;
 use crate::request::started::{Reply, StartedRequest};

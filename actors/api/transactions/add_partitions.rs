@@ -75,7 +75,7 @@ async fn add(
             let outcome = add_or_verify(context, &transaction, partitions).await;
             if let Ok(TransactionResponse::Forwarded { mirror }) = &outcome {
                 forwarding_mirror.clone_from(mirror);
-                context.broker.host.forwarded_ids.refused.remove(id);
+                context.broker.host.standby.forwarded_ids.refused.remove(id);
             }
             let code_of = |topic: &str, index| match &outcome {
                 Ok(TransactionResponse::Verified { missing })
@@ -101,7 +101,7 @@ fn joining(
     topics: &Topics<'_>,
 ) -> Result<BTreeSet<TopicPartition>, Vec<AddPartitionsToTxnTopicResult>> {
     let (access, image) = (context.access(), context.broker.host.image());
-    let forwarded_ids = &context.broker.host.forwarded_ids;
+    let forwarded_ids = &context.broker.host.standby.forwarded_ids;
     // The coordinator decides which partitions a forwarded transaction may have.
     let is_local = forwarded_ids.mirror_of(&image, transactional_id).is_none();
     let not_attempted = ErrorCode::OperationNotAttempted;

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 /// For each mirror with staging topics, the first check since a lease was last renewed.
 #[derive(Debug, Default)]
-pub(in crate::controller) struct StagingLeases {
+pub(super) struct StagingLeases {
     topics: BTreeMap<MirrorName, Instant>,
     seals: BTreeMap<MirrorName, Instant>,
 }
@@ -18,7 +18,7 @@ pub(in crate::controller) struct StagingLeases {
 impl StagingLeases {
     /// Any run keeps the topics, because a new one makes its plan before it takes them over. Only
     /// the run that has them keeps their seal.
-    pub(in crate::controller) fn on_request(&mut self, image: &MetadataImage, request: &Request) {
+    pub(super) fn on_request(&mut self, image: &MetadataImage, request: &Request) {
         let Request::StageMirrorTopics(request) = request else { return };
         let mirror = request.mirror_name.as_str();
         self.topics.remove(mirror);
@@ -28,11 +28,7 @@ impl StagingLeases {
     }
 
     /// The records that unseal or drop what has not been renewed in time, or has filled a disk.
-    pub(in crate::controller) fn expire(
-        &mut self,
-        image: &MetadataImage,
-        now: Instant,
-    ) -> Vec<MetadataRecord> {
+    pub(super) fn expire(&mut self, image: &MetadataImage, now: Instant) -> Vec<MetadataRecord> {
         let members = image.topics.staging_topics().filter_map(|topic| topic.mirror.as_ref());
         let mirrors = BTreeSet::from_iter(members.map(|member| &member.mirror));
         self.topics.retain(|mirror, _| mirrors.contains(mirror));

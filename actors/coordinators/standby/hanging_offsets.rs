@@ -98,7 +98,7 @@ pub(in crate::coordinators) fn abort_before(
 
 /// The coordinator's log, if this cluster has a mirror that forwards transactions.
 fn log_of(source: &LoadSource) -> Option<Arc<ReadView>> {
-    source.host.forwarded_ids.scope(&source.host.image())?;
+    source.host.standby.forwarded_ids.scope(&source.host.image())?;
     source.partitions.get(&source.partition)?.shared().view()
 }
 

@@ -119,14 +119,14 @@ pub(crate) async fn check_here(shards: &Shards, request: CheckRequest) -> CheckR
         let unfinished_producers = found.unwrap_or(request.producers);
         return CheckResponse { unfinished_producers, ..Default::default() };
     }
-    let scope = host.forwarded_ids.scope(&image);
+    let scope = host.standby.forwarded_ids.scope(&image);
     let mut response = awaiting_none(request.stopping.len());
     if let Some(scope) = scope.filter(|scope| scope.is_running) {
         response.is_drained = host.drains.holds_transactions(&image, &scope.mirror);
-        response.refused_ids = host.forwarded_ids.refused.list();
+        response.refused_ids = host.standby.forwarded_ids.refused.list();
         response.refused_ids.retain(|id| scope.ids.matches(id));
     }
-    response.forwarded_groups = host.forwarded_ids.groups.list();
+    response.forwarded_groups = host.standby.forwarded_ids.groups.list();
     if request.stopping.is_empty() && !response.is_drained {
         return response;
     }

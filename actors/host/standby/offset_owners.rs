@@ -47,7 +47,7 @@ pub(crate) struct OffsetOwners {
 
 impl OffsetOwners {
     /// Versions begin at a `random` number, so that none is taken for that of another node or run.
-    pub(in crate::host) fn new(random: u64) -> OffsetOwners {
+    pub(super) fn new(random: u64) -> OffsetOwners {
         OffsetOwners {
             cached: ArcSwap::default(),
             version: AtomicI64::new((random >> 2).cast_signed() + 1),

@@ -17,7 +17,8 @@ use super::MirrorState;
 use crate::mirrors::standby::automatic_failover;
 use crate::mirrors::standby::check::{availability, watch};
 use crate::mirrors::standby::forwarding::forwarder;
-use crate::partition::mirror::services::{ForwardedBatch, SourcePartition};
+use crate::partition::mirror::services::SourcePartition;
+use crate::partition::standby::forwarded_batch::ForwardedBatch;
 
 /// The messages that a mirror gets only for a standby.
 #[derive(Debug)]

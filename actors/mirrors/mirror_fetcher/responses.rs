@@ -21,7 +21,7 @@ use crate::error::{ActorRefusal, Error};
 use crate::mirrors::batches;
 use crate::mirrors::source::scan::SourceLeader;
 use crate::mirrors::source::{self, CallError};
-use crate::partition::mirror::MirrorInput;
+use crate::partition::standby::message::StandbyMsg;
 use crate::partition::{FollowerPosition, PartitionHandle, SourceBounds, same_epochs};
 use crate::replicas::fetch_session::FetchPosition;
 use crate::runtime::mailbox::respond;
@@ -255,7 +255,7 @@ impl MirrorFetcherState {
         }
         let running = self.running.get(&id);
         if let Some(partition) = running.as_ref().filter(|_| seen.next.is_some()) {
-            let blocked_bytes = partition.shared().blocked_bytes.load(Ordering::Relaxed);
+            let blocked_bytes = partition.shared().standby.blocked_bytes.load(Ordering::Relaxed);
             self.standby.linger.add_blocked_bytes(blocked_bytes);
         }
         let start_moved = running.is_some_and(|partition| {
@@ -370,7 +370,7 @@ impl MirrorFetcherState {
         if first {
             self.running.notify(id, leader_epoch, FetchEvent::Succeeded);
             if let Some(partition) = self.running.get(&id) {
-                partition.mirror(MirrorInput::SourceEnd(high_watermark));
+                partition.standby(StandbyMsg::SourceEnd(high_watermark));
             }
         }
         if news {

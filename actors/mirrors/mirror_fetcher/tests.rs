@@ -18,6 +18,7 @@ use uuid::Uuid;
 use super::*;
 use crate::mirrors::fake_source::{self, BROKER};
 use crate::partition::mirror::MirrorInput;
+use crate::partition::standby::message::StandbyMsg;
 use crate::partition::{PartitionHandle, PartitionMsg, PartitionShared};
 use crate::supervision::registry::Registry;
 use crate::test_nodes::{TestNodes, WAIT_TIMEOUT, record, stored};
@@ -109,7 +110,7 @@ impl Fetcher {
     async fn event(&mut self, expected: FetchEvent) {
         loop {
             let message = next(&mut self.appends).await;
-            if matches!(message, PartitionMsg::Mirror(MirrorInput::SourceEnd(_))) {
+            if matches!(message, PartitionMsg::Standby(StandbyMsg::SourceEnd(_))) {
                 continue;
             }
             let PartitionMsg::Mirror(MirrorInput::Event { event, .. }) = message else {

@@ -9,12 +9,13 @@ use protocol::ids::{PartitionIndex, TopicIdPartition};
 use protocol::messages::describe_mirror_details_response::DescribedMirrorPartition;
 
 use super::families::{Definition, Families, PartitionMetric};
+use super::standby;
 use super::topics::Aggregation;
 use crate::api::mirrors::describe;
 use crate::partition::mirror::totals::MirrorTotals;
 use crate::request::broker::Broker;
 
-const OF_TOPIC: &[&str] = &["mirror", "topic"];
+pub(super) const OF_TOPIC: &[&str] = &["mirror", "topic"];
 
 const STATE: PartitionMetric = PartitionMetric {
     name: "heliograph_mirror_partition_state",
@@ -54,20 +55,6 @@ const RECORDS: PartitionMetric = PartitionMetric {
 const BYTES: PartitionMetric = PartitionMetric {
     name: "heliograph_mirror_bytes_total",
     help: "Bytes copied from the source.",
-    labels: OF_TOPIC,
-    aggregation: Aggregation::Counter,
-};
-
-const FORWARDED_RECORDS: PartitionMetric = PartitionMetric {
-    name: "heliograph_mirror_forwarded_records_total",
-    help: "Records that were written to the source through this leader.",
-    labels: OF_TOPIC,
-    aggregation: Aggregation::Counter,
-};
-
-const DIRECT_RECORDS: PartitionMetric = PartitionMetric {
-    name: "heliograph_mirror_direct_records_total",
-    help: "Records that were written to the source directly, although the mirror forwards writes.",
     labels: OF_TOPIC,
     aggregation: Aggregation::Counter,
 };
@@ -187,16 +174,13 @@ fn add_row(
 ) {
     let [mirror, topic] = labels;
     families.add_partition(&STATE, &[mirror, topic, &row.state], partition, Some(1.0));
-    let mut add = |metric, value| families.add_partition(metric, &labels, partition, value);
-    if row.forwarding.is_enabled {
-        add(&FORWARDED_RECORDS, Some(row.forwarding.forwarded_records as f64));
-        add(&DIRECT_RECORDS, Some(row.forwarding.direct_records as f64));
-    }
+    standby::add_row(families, &labels, partition, row);
     // No fetch updates these values while a partition is paused or stopped, and metrics send no
     // requests to the source for them.
     if !is_copied(row) {
         return;
     }
+    let mut add = |metric, value| families.add_partition(metric, &labels, partition, value);
     let known = |value: i64| (value >= 0).then_some(value);
     add(&LAG, known(row.lag).map(|lag| lag as f64));
     add(&LAG_SECONDS, known(row.lag_ms).map(seconds));

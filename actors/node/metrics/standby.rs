@@ -1,19 +1,36 @@
-//! Metrics on the verdict of each mirror. Only one broker reports a mirror, because
-//! computing its state takes a request to every other broker.
+//! Metrics on the verdict of each mirror, and on forwarded writes. Only one broker reports a
+//! mirror's verdict, because computing it takes a request to every other broker.
 
 use std::sync::Arc;
 
 use mirror::problem::Subject;
 use mirror::standby::protection::Cause;
 use mirror::standby::verdict::Readiness;
+use protocol::ids::PartitionIndex;
 use protocol::messages::DescribeMirrorDetailsRequest;
+use protocol::messages::describe_mirror_details_response::DescribedMirrorPartition;
 
-use super::families::{Definition, Families};
-use super::mirrors::seconds;
+use super::families::{Definition, Families, PartitionMetric};
+use super::mirrors::{OF_TOPIC, seconds};
+use super::topics::Aggregation;
 use crate::api::mirrors::describe::describe;
 use crate::api::standby::readiness::readiness;
 use crate::coordinators::locate::mirror_coordinator;
 use crate::request::broker::Broker;
+
+const FORWARDED_RECORDS: PartitionMetric = PartitionMetric {
+    name: "heliograph_mirror_forwarded_records_total",
+    help: "Records that were written to the source through this leader.",
+    labels: OF_TOPIC,
+    aggregation: Aggregation::Counter,
+};
+
+const DIRECT_RECORDS: PartitionMetric = PartitionMetric {
+    name: "heliograph_mirror_direct_records_total",
+    help: "Records that were written to the source directly, although the mirror forwards writes.",
+    labels: OF_TOPIC,
+    aggregation: Aggregation::Counter,
+};
 
 const STATE: Definition = Definition {
     name: "heliograph_mirror_state",
@@ -117,4 +134,18 @@ pub fn add(families: &mut Families, mirror: &str, readiness: &Readiness) {
     }
     let blockers = readiness.blockers().filter(|finding| finding.subject != Subject::Copy).count();
     families.add(&BLOCKERS, &[mirror], blockers as f64);
+}
+
+/// Adds the metrics of a partition whose leader forwards writes.
+pub(super) fn add_row(
+    families: &mut Families,
+    labels: &[&str],
+    partition: PartitionIndex,
+    row: &DescribedMirrorPartition,
+) {
+    if row.forwarding.is_enabled {
+        let mut add = |metric, value| families.add_partition(metric, labels, partition, value);
+        add(&FORWARDED_RECORDS, Some(row.forwarding.forwarded_records as f64));
+        add(&DIRECT_RECORDS, Some(row.forwarding.direct_records as f64));
+    }
 }

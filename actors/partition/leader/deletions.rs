@@ -5,8 +5,8 @@ use protocol::ids::{LeaderEpoch, Offset};
 use tokio::time::Instant;
 
 use super::super::{Deletion, PartitionMsg, PartitionState, Role};
-use super::send;
 use crate::error::{ActorRefusal, Error};
+use crate::partition::send;
 use crate::runtime::mailbox::respond;
 
 /// Deletions that wait for the followers. Callers that stop waiting close their end.

@@ -93,14 +93,11 @@ impl PartitionState {
             return Err(ActorRefusal::NotLeader.into());
         };
         if let Some(mirror) = &self.mirror {
-            let writable = match mirror.check_takes_records() {
-                Err(Error::Refused(ActorRefusal::MirrorTopic { topic, .. }))
-                    if self.forwarding.is_some() =>
-                {
-                    Err(ActorRefusal::NotForwarded { topic }.into())
-                }
-                checked => checked,
-            };
+            let writable = self
+                .standby
+                .check_takes_records(&self.shared.topic, mirror.name())
+                .and_then(|()| mirror.check_writable())
+                .map_err(|error| self.standby.explain_refused_transaction(error));
             keep_order(&mut self.producer_order, batch, writable, self.host.clock.now())?;
         }
         let (known, _) = self.lease.view.producer(batch.producer_id);

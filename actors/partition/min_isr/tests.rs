@@ -66,17 +66,13 @@ async fn high_watermark_advances_to_the_end_of_a_failover_and_no_further() {
     let (mut nodes, id) = alone_in_sync("t", &[1, 2]).await;
     write_three_with_acks_1(&nodes, id).await;
     let stop = MirrorStop {
-        mirror: "m".into(),
-        source_cluster_id: None,
         leader_epoch: LeaderEpoch(0),
         last_mirror_epoch: LeaderEpoch(0),
         last_mirrored_offset: Offset(0),
         source_end: Offset(1),
         log_start: Offset::ZERO,
         log_end: Offset(2),
-        failover: raft::Failover::NONE,
-        is_complete: false,
-        backfill: None,
+        ..MirrorStop::never_mirrored(&"m".into())
     };
     let stopped = MirrorPartitionStopped { topic_id: id.topic_id, partition: id.partition, stop };
     nodes.agree(&[MetadataRecord::MirrorPartitionStopped(stopped)]);

@@ -1,13 +1,13 @@
 //! Translates a partition's role in the metadata image into the inputs of its state machine.
 
-use mirror::standby::backfill::BackfilledRange;
-use mirror::standby::failback::{CopyOrigin, FailbackRecord};
+use mirror::standby::failback::FailbackRecord;
 use mirror::{ControllerRecord, DesiredState};
 use protocol::ids::{LeaderEpoch, Offset};
 use raft::{MirrorDesired, MirrorName, MirrorRole, MirrorStop};
 use storage::ReadView;
 
 use crate::host::Host;
+use crate::partition::standby;
 
 /// What the metadata image demands of a mirror partition.
 pub(super) struct Demands {
@@ -28,17 +28,12 @@ impl Demands {
                 let has_only_copies = last_stop.is_none() && !adopted;
                 let stop_with_same_source =
                     last_stop.filter(|stop| has_same_source(host, mirror, stop));
-                let backfill = stop_with_same_source.and_then(|stop| stop.backfill.as_ref());
                 let record = ControllerRecord {
                     mirrored_before: stop_after_mirroring.is_some() || has_only_copies,
                     keeps_local_records: *keeps_local_records,
                     is_same_source: stop_after_mirroring.is_some()
                         && stop_with_same_source.is_some(),
-                    standby: FailbackRecord {
-                        backfilled: backfill
-                            .map(|backfill| still_in_log(backfill.backfilled, log)),
-                        origin: origin_of(host, log),
-                    },
+                    standby: standby::demands::failback_record(host, stop_with_same_source, log),
                     ..record_of(stop_after_mirroring)
                 };
                 let desired = match desired {
@@ -55,36 +50,6 @@ impl Demands {
             }),
         }
     }
-}
-
-fn origin_of(host: &Host, log: &ReadView) -> CopyOrigin {
-    let (image, id) = (host.image(), log.id());
-    // A view has no topic id at first if a power cut has damaged the log's `partition.metadata`.
-    let Some(topic) = image.topics.by_name_with_staging(id.topic.as_str()) else {
-        return CopyOrigin::Start;
-    };
-    if topic.is_staging() {
-        CopyOrigin::Staging
-    } else if topic.partitions.get(&id.partition).is_some_and(|it| it.history.is_swapped) {
-        CopyOrigin::Swap
-    } else {
-        CopyOrigin::Start
-    }
-}
-
-/// The part of a backfilled range that the log still has. If the log has lost its tail since, the
-/// records that now have those offsets were never backfilled.
-fn still_in_log(backfilled: BackfilledRange, log: &ReadView) -> BackfilledRange {
-    if backfilled.leader_epoch == LeaderEpoch::NONE || log.last_epoch() <= backfilled.leader_epoch
-    {
-        return backfilled;
-    }
-    let end = match log.end_offset_for_epoch(backfilled.leader_epoch) {
-        Some((epoch, end)) if epoch == backfilled.leader_epoch => backfilled.end.min(end),
-        // The whole epoch is lost, so it is not known where the logs part.
-        Some(_) | None => backfilled.start,
-    };
-    BackfilledRange { end, ..backfilled }
 }
 
 /// Whether `stop` ended a copy from the cluster that is now the source of `mirror`.

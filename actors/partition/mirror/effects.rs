@@ -12,8 +12,7 @@ use raft::ResourceKind;
 use storage::Follows;
 
 use super::{LogChange, MirrorInput, MirrorRunner, Outcome, own_log};
-use crate::partition::leader::send;
-use crate::partition::{PartitionMsg, PartitionState};
+use crate::partition::{PartitionMsg, PartitionState, send};
 use crate::runtime::crash_point::crash_point_of;
 use crate::runtime::mailbox::send_after;
 

@@ -4,15 +4,12 @@
 
 use std::fmt;
 use std::ops::Range;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use mirror::problem::Problem;
-use mirror::standby::forwarding::events::Acks;
-use mirror::standby::forwarding::outcome::{ForwardError, ForwardOutcome};
 use mirror::truncation::CommonPrefix;
 use mirror::{SourceError, SourceFacts, StoredState};
-use protocol::batch::{BatchHeader, RecordBatch};
+use protocol::batch::RecordBatch;
 use protocol::ids::{
     LeaderEpoch, Offset, PartitionIndex, TopicId, TopicIdPartition, TopicName, TopicPartition,
 };
@@ -22,6 +19,7 @@ use raft::{MetadataImage, MirrorName, TopicImage};
 use storage::ReadView;
 
 use crate::error::Error;
+use crate::partition::standby::forwarded_batch::ForwardedBatch;
 
 /// A mirrored partition, with what the source's APIs need to identify it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -73,42 +71,6 @@ pub enum StoreError {
     Fenced,
     /// No coordinator replied in time.
     Unavailable,
-}
-
-/// A client's batch on its way to the source. If it is dropped, its outcome is in doubt.
-pub struct ForwardedBatch {
-    pub partition: SourcePartition,
-    pub header: BatchHeader,
-    /// Set if the batch is part of a transaction.
-    pub transactional_id: Option<Arc<str>>,
-    /// Gone once the write has failed.
-    pub records: Weak<RecordBatch>,
-    pub acks: Acks,
-    /// Taken when it is called.
-    pub reply: Option<Box<dyn FnOnce(ForwardOutcome) + Send + Sync>>,
-}
-
-impl ForwardedBatch {
-    /// Reports the outcome to the partition.
-    pub fn finish(mut self, outcome: ForwardOutcome) {
-        if let Some(reply) = self.reply.take() {
-            reply(outcome);
-        }
-    }
-}
-
-impl Drop for ForwardedBatch {
-    fn drop(&mut self) {
-        if let Some(reply) = self.reply.take() {
-            reply(Err(ForwardError::InDoubt(Problem::WriteUnanswered)));
-        }
-    }
-}
-
-impl fmt::Debug for ForwardedBatch {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ForwardedBatch").field("header", &self.header).finish_non_exhaustive()
-    }
 }
 
 /// The services that partitions of mirror topics use.

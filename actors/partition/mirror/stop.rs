@@ -1,113 +1,43 @@
-//! The steps of a failover that write to the log: ABORT markers, the search for an earlier reset,
-//! and MIRROR_PID_RESET. Each waits until the whole ISR has it, which may be the leader alone:
-//! `min.insync.replicas` does not apply until the partition is STOPPED.
+//! Where a stop of mirroring (a failover) aborts the open transactions. In the state STOPPING of
+//! KIP-1279, the leader appends an ABORT marker for each of them, and then the control record
+//! MIRROR_PID_RESET, unless it finds that of an earlier attempt.
 //!
-//! Before the aborts, the coordinators of forwarded transactions have their commits written.
+//! Each step waits until the whole ISR has it, which may be the leader alone:
+//! `min.insync.replicas` does not apply until the partition is STOPPED.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use coordinator::transactions::Producer;
 use mirror::problem::Problem;
-use mirror::{MirrorEvent, StopEvent, WriteAccess};
-use protocol::control::{
-    ControlRecord, EndTransactionMarker, TransactionEnd, end_transaction_marker, mirror_pid_reset,
-};
-use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, TopicPartition};
+use mirror::{MirrorEvent, StopEvent};
+use protocol::control::{ControlRecord, end_transaction_marker, mirror_pid_reset};
+use protocol::ids::{LeaderEpoch, Offset};
 use raft::ResourceKind;
 use storage::ReadView;
-use tokio::time::Instant;
 
-use super::{MirrorRunner, Outcome, own_log};
+use super::{MirrorRunner, own_log, standby};
 use crate::error::Error;
 use crate::partition::append::PendingAppend;
 use crate::partition::{Acks, PartitionState};
 use crate::runtime::crash_point::{crash_point_of, is_skipped};
-use crate::runtime::retries::Retries;
 use crate::runtime::runtimes::run_blocking;
 
 /// How long the ISR may take to replicate a control batch; after that the machine tries again.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long one attempt waits for the transaction coordinators.
-const COORDINATORS_TIMEOUT: Duration = Duration::from_secs(1);
-
 impl MirrorRunner {
-    /// Lets the coordinators that wait for a marker know once none will be copied any more.
-    pub(super) fn publish_copy_end(&self) {
-        let has_ended = self.machine.is_ending_transactions();
-        if !self.shared.has_copy_ended.swap(has_ended, Ordering::AcqRel) && has_ended {
-            self.shared.waiters.wake_all();
-        }
-    }
-
-    /// Publishes the report of a stopped partition, or withdraws it. The status of forwarding
-    /// changes with the time, so a partition that has one publishes nothing.
-    pub(super) fn publish_report(&mut self, partition: &PartitionState) {
-        let is_constant =
-            self.write_access() == WriteAccess::Allowed && partition.forwarding.is_none();
-        self.published =
-            is_constant.then(|| self.shared.stop_report.publish(self.report(partition)));
-    }
-
     /// Aborts the open transactions, once no coordinator can commit one of them any more.
     pub(super) fn end_transactions(&mut self, partition: &mut PartitionState) {
-        let image = self.host.image();
-        // A transaction may have begun before `mirror.transactional.ids` was removed.
-        let may_have_some = image.topics.by_name(raft::TRANSACTION_STATE).is_some()
-            && !self.lease.view.open_transactions().is_empty();
-        if !image.has_transactional_ids(&self.mirror) && !may_have_some {
-            return self.append_aborts(partition);
-        }
-        let at = TopicPartition::new(self.shared.topic.clone(), self.shared.partition.0);
-        let (services, send) = (Arc::clone(&self.services), self.sender());
-        let leader_epoch = self.leader_epoch;
-        self.host.runtimes.spawn_data(async move {
-            let mut retries = Retries::doubling_ms(5, 100);
-            let end = Instant::now() + COORDINATORS_TIMEOUT;
-            let awaited = loop {
-                let awaited = services.awaited_coordinator(at.clone()).await;
-                if awaited.is_none() || !retries.wait_before(end).await {
-                    break awaited;
-                }
-            };
-            send(Outcome::CoordinatorsChecked { leader_epoch, awaited });
-        });
-    }
-
-    pub(super) fn on_coordinators_checked(
-        &mut self,
-        partition: &mut PartitionState,
-        awaited: Option<PartitionIndex>,
-    ) {
-        match awaited {
-            _ if !self.machine.is_ending_transactions() => {}
-            None => self.append_aborts(partition),
-            Some(index) => {
-                self.fail_step(Problem::AwaitingTransactionCoordinator { partition: index.0 })
-            }
-        }
-    }
-
-    /// Appends the COMMIT marker of a forwarded transaction that is still open. It has the last
-    /// coordinator epoch of the source, which would fence ours.
-    pub(super) fn append_commit(&self, partition: &mut PartitionState, producer: Producer) {
-        let mut open = self.lease.view.abort_markers(self.host.clock.wall_time()).into_iter();
-        let own =
-            open.find(|it| (it.producer_id, it.producer_epoch) == (producer.id, producer.epoch));
-        if let Some(abort) = own.filter(|_| self.machine.is_ending_transactions()) {
-            let producer_epoch = ProducerEpoch(producer.epoch.0.saturating_add(1));
-            let end = TransactionEnd::Commit;
-            let commit = EndTransactionMarker { end, producer_epoch, ..abort };
-            // The coordinator repeats its request until it finds the marker in the log.
-            drop(partition.append_control(end_transaction_marker(&commit), Acks::All));
+        if standby::may_commit_transactions(self) {
+            standby::await_coordinators(self);
+        } else {
+            self.append_aborts(partition);
         }
     }
 
     /// Appends an ABORT marker for every transaction that is open at the end of the mirrored
     /// records.
-    fn append_aborts(&mut self, partition: &mut PartitionState) {
+    pub(super) fn append_aborts(&mut self, partition: &mut PartitionState) {
         assert!(
             self.machine.is_ending_transactions(),
             "only a stop aborts the source's transactions, and only after the copy has ended"

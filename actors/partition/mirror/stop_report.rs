@@ -4,10 +4,11 @@
 
 use std::sync::{Arc, Weak};
 
+use mirror::WriteAccess;
 use parking_lot::Mutex;
 
-use super::MirrorReport;
-use crate::partition::PartitionShared;
+use super::{MirrorReport, MirrorRunner};
+use crate::partition::{PartitionShared, PartitionState};
 
 /// The published report. The runner owns it, so it ends with the leadership and with the actor.
 #[derive(Debug, Default)]
@@ -19,6 +20,16 @@ impl StopReport {
         let report = Arc::new(report);
         *self.0.lock() = Arc::downgrade(&report);
         report
+    }
+}
+
+impl MirrorRunner {
+    /// Publishes the report of a stopped partition, or withdraws it.
+    pub(super) fn publish_report(&mut self, partition: &PartitionState) {
+        let is_constant =
+            self.write_access() == WriteAccess::Allowed && partition.standby.has_constant_report();
+        self.published =
+            is_constant.then(|| self.shared.stop_report.publish(self.report(partition)));
     }
 }
 

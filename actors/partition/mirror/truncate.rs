@@ -13,11 +13,10 @@ use mirror::{LogEvent, MirrorEvent};
 use protocol::ids::{LeaderEpoch, Offset};
 use protocol::messages::record_mirror_events_request::PartitionEvent;
 use raft::MirrorEventKind;
-use storage::ReadView;
-use tokio::time::Instant;
 
-use super::{LogChange, MirrorRunner, own_log};
-use crate::runtime::runtimes::{AbortOnDrop, run_blocking};
+use super::{LogChange, MirrorRunner};
+use crate::partition::standby;
+use crate::runtime::runtimes::AbortOnDrop;
 
 /// A truncation from its announcement until the log has changed.
 #[derive(Debug)]
@@ -93,7 +92,7 @@ impl MirrorRunner {
         let view = Arc::clone(view);
         let requests = self.host.runtimes.spawn_data(async move {
             if let Some((to, verified_end)) = to.zip(verified_end)
-                && is_lossless(view, to, verified_end).await
+                && standby::swap::is_lossless(view, to, verified_end).await
             {
                 event.kind = MirrorEventKind::LosslessTruncation as i8;
             }
@@ -112,16 +111,4 @@ impl MirrorRunner {
         });
         false
     }
-}
-
-/// Whether a truncation cuts into what a swap has verified, but removes no committed record, as
-/// when the source has lost only a backfill's padding. Groups then have no work to repeat.
-async fn is_lossless(view: Arc<ReadView>, to: Offset, verified_end: Offset) -> bool {
-    if !(view.log_start()..verified_end).contains(&to) || view.log_end() < verified_end {
-        return false;
-    }
-    // The count may end at the first record.
-    let until = Instant::now();
-    let lost = run_blocking(move || own_log::local_records(&view, to, until)).await;
-    matches!(lost, Ok(Ok(records)) if records.count == 0)
 }

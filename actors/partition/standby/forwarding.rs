@@ -2,7 +2,7 @@
 //! are in [`mirror::standby::forwarding`]: this file supplies their events and executes their
 //! effects.
 
-pub(in crate::partition) mod caller;
+pub(super) mod caller;
 mod confirmation;
 
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use mirror::WriteAccess;
 use mirror::problem::Problem;
 use mirror::standby::forwarding::effects::{Effect, Failure};
 use mirror::standby::forwarding::events::{
-    self, ClientRequest, CopyEvent, Event, LeaderFacts, LoggedSequences, Write, WriteId,
+    self, ClientRequest, CopyEvent, Event, IsrSize, LeaderFacts, LoggedSequences, Write, WriteId,
 };
 use mirror::standby::forwarding::outcome::SourceAppend;
 use mirror::standby::forwarding::{Context, Forwarding};
@@ -26,22 +26,25 @@ use storage::ReadView;
 use tokio::time::Instant;
 
 use self::caller::Caller;
+use super::forwarded_batch::ForwardedBatch;
+use super::message::StandbyMsg;
 use crate::error::{ActorRefusal, Error};
-use crate::partition::leader::{AppendReply, send};
-use crate::partition::mirror::services::{ForwardedBatch, SourcePartition};
-use crate::partition::{Acks, AppendRequest, AppendResult, PartitionMsg, PartitionState, Role};
+use crate::partition::mirror::services::SourcePartition;
+use crate::partition::{
+    Acks, AppendReply, AppendRequest, AppendResult, PartitionMsg, PartitionState, Role, send,
+};
 use crate::runtime::mailbox::respond;
 
 /// The state machine, and the mirror whose connections carry its batches.
 #[derive(Debug)]
-pub(in crate::partition) struct ForwardingRunner {
+pub(super) struct ForwardingRunner {
     mirror: MirrorName,
     machine: Forwarding<WaitingRequest>,
 }
 
 /// A client's request, which keeps its append permit until the response is sent.
 #[derive(Debug)]
-pub(in crate::partition) struct WaitingRequest {
+pub(super) struct WaitingRequest {
     append: AppendRequest,
     reply: AppendReply,
     caller: Arc<Caller>,
@@ -58,7 +61,7 @@ impl ClientRequest for WaitingRequest {
 }
 
 impl ForwardingRunner {
-    pub(in crate::partition) fn needs_tick(&self) -> bool {
+    pub(super) fn needs_tick(&self) -> bool {
         self.machine.needs_tick()
     }
 }
@@ -66,11 +69,7 @@ impl ForwardingRunner {
 impl PartitionState {
     /// Starts, updates or ends forwarding according to the image, while this replica leads.
     /// `is_handover` says that it has just taken over from an earlier leader.
-    pub(in crate::partition) fn configure_forwarding(
-        &mut self,
-        image: &MetadataImage,
-        is_handover: bool,
-    ) {
+    pub(super) fn configure_forwarding(&mut self, image: &MetadataImage, is_handover: bool) {
         let topic = image.topics.visible_by_id(self.shared.topic_id);
         let mirror = topic.and_then(|topic| Some(&topic.mirror.as_ref()?.mirror));
         let settings = |mirror: &str| image.configs.settings(ResourceKind::Mirror, mirror);
@@ -79,7 +78,7 @@ impl PartitionState {
             return self.end_forwarding();
         };
         let now = self.host.clock.now();
-        let runner = self.forwarding.get_or_insert_with(|| {
+        let runner = self.standby.forwarding.get_or_insert_with(|| {
             let machine = Forwarding::new(self.host.entropy.next_u64(), now);
             Box::new(ForwardingRunner { mirror: mirror.clone(), machine })
         });
@@ -91,15 +90,15 @@ impl PartitionState {
     }
 
     /// Fails all pending writes, because the leadership has ended or `mirror.writes` has changed.
-    pub(in crate::partition) fn end_forwarding(&mut self) {
-        let Some(runner) = self.forwarding.take() else { return };
+    pub(super) fn end_forwarding(&mut self) {
+        let Some(runner) = self.standby.forwarding.take() else { return };
         for request in runner.machine.end(&mut self.producer_order, self.host.clock.now()) {
             respond(request.reply, Err(ActorRefusal::NotLeader.into()));
         }
     }
 
     /// Hands a client's write to the state machine. `batch` comes from `batch_to_forward`.
-    pub(in crate::partition) fn forward(
+    pub(super) fn forward(
         &mut self,
         mut append: AppendRequest,
         reply: AppendReply,
@@ -133,7 +132,7 @@ impl PartitionState {
     }
 
     /// Passes an event to the state machine, if this leader forwards writes.
-    pub(in crate::partition) fn on_forwarding(&mut self, event: Event<WaitingRequest>) {
+    pub(super) fn on_forwarding(&mut self, event: Event<WaitingRequest>) {
         if let Some(facts) = self.forwarding_facts() {
             self.run_forwarding(event, facts);
         }
@@ -141,19 +140,15 @@ impl PartitionState {
 
     /// Reports the progress of the copy to the state machine, if this leader forwards writes.
     pub(in crate::partition) fn observe_copy(&mut self, event: CopyEvent<'_>) {
-        if let Some(runner) = &mut self.forwarding {
+        if let Some(runner) = &mut self.standby.forwarding {
             runner.machine.observe(event, &self.producer_order, self.host.clock.now());
         }
     }
 
     /// Reports each of the batches as [`CopyEvent::Copied`].
-    pub(in crate::partition) fn observe_copied_batches(
-        &mut self,
-        batches: &Bytes,
-        history_end: Offset,
-    ) {
-        let Some(runner) = &mut self.forwarding else { return };
-        self.shared.blocked_bytes.store(runner.machine.blocked_bytes(), Ordering::Relaxed);
+    pub(super) fn observe_copied_batches(&mut self, batches: &Bytes, history_end: Offset) {
+        let Some(runner) = &mut self.standby.forwarding else { return };
+        self.shared.standby.blocked_bytes.store(runner.machine.blocked_bytes(), Ordering::Relaxed);
         let now = self.host.clock.now();
         for batch in batch::split(batches.clone()).map_while(Result::ok) {
             let event = CopyEvent::Copied { batch: &batch.header, history_end };
@@ -164,7 +159,8 @@ impl PartitionState {
     /// The forwarding status that DescribeMirrorDetails reports for this partition.
     pub(in crate::partition) fn forwarding_status(&self) -> ForwardingStatus {
         let now = self.host.clock.now();
-        let status = self.forwarding.as_ref().and_then(|runner| runner.machine.status(now));
+        let status =
+            self.standby.forwarding.as_ref().and_then(|runner| runner.machine.status(now));
         let Some(mut status) = status else { return ForwardingStatus::default() };
         status.is_held = self.host.drains.holds_writes(self.shared.topic_id);
         status.awaits_marker = !self.lease.view.open_transactions().is_empty();
@@ -176,8 +172,8 @@ impl PartitionState {
     }
 
     /// Returns `None` unless this replica leads, and its mirror is set to forward writes.
-    pub(in crate::partition) fn forwarding_facts(&self) -> Option<LeaderFacts> {
-        self.forwarding.as_ref()?;
+    pub(super) fn forwarding_facts(&self) -> Option<LeaderFacts> {
+        self.standby.forwarding.as_ref()?;
         let Role::Leader(leader) = &self.role else { return None };
         let topic = self.shared.topic_id;
         let high_watermark = self.lease.view.high_watermark();
@@ -192,17 +188,20 @@ impl PartitionState {
             holds_writes,
             is_reset_deferred: self.stop_at_log_end().is_some(),
             high_watermark,
-            isr: leader.isr_size(),
+            isr: IsrSize {
+                in_sync: leader.replicas.isr().len(),
+                required: leader.min_isr.replicas,
+            },
         })
     }
 
     /// The client's batch as it was sent; `None` if the write goes straight to the local log.
-    pub(in crate::partition) fn batch_to_forward(
+    pub(super) fn batch_to_forward(
         &self,
         append: &AppendRequest,
         facts: &LeaderFacts,
     ) -> Option<RecordBatch> {
-        let machine = &self.forwarding.as_ref()?.machine;
+        let machine = &self.standby.forwarding.as_ref()?.machine;
         let records = append.original.as_ref()?.records.clone();
         let batch = batch::split(records).next()?.ok()?;
         let log = |batch: &BatchHeader| logged_sequences(&self.lease.view, batch);
@@ -210,12 +209,12 @@ impl PartitionState {
     }
 
     fn run_forwarding(&mut self, event: Event<WaitingRequest>, facts: LeaderFacts) {
-        let Some(runner) = &mut self.forwarding else { return };
+        let Some(runner) = &mut self.standby.forwarding else { return };
         let log = |batch: &BatchHeader| logged_sequences(&self.lease.view, batch);
         let now = self.host.clock.now();
         let mut context = Context { facts, log: &log, order: &mut self.producer_order, now };
         runner.machine.handle(event, &mut context);
-        while let Some(runner) = &mut self.forwarding
+        while let Some(runner) = &mut self.standby.forwarding
             && let Some(effect) = runner.machine.next_effect()
         {
             self.execute_forwarding(effect);
@@ -227,7 +226,9 @@ impl PartitionState {
             Effect::Send { id, batch, acks } => self.send_to_source(id, &batch, acks),
             Effect::Pause { sender, pause_ms } => {
                 let pause = Duration::from_millis(pause_ms.unsigned_abs());
-                self.myself.send_after(pause, move || PartitionMsg::RepeatTimeout(sender));
+                self.myself.send_after(pause, move || {
+                    PartitionMsg::Standby(StandbyMsg::RepeatTimeout(sender))
+                });
             }
             Effect::RaiseCopyLimit(offset) => self.shared.copy_limit.raise(offset),
             Effect::Acknowledge { request, appended } => {
@@ -247,7 +248,7 @@ impl PartitionState {
     }
 
     fn send_to_source(&self, id: WriteId, batch: &Arc<RecordBatch>, acks: events::Acks) {
-        let Some(runner) = &self.forwarding else { return };
+        let Some(runner) = &self.standby.forwarding else { return };
         let Some(request) = runner.machine.request(id) else { return };
         let original = request.append.original.as_ref();
         let myself = self.myself.clone();
@@ -262,7 +263,7 @@ impl PartitionState {
             records: Arc::downgrade(batch),
             acks,
             reply: Some(Box::new(move |outcome| {
-                send(&myself, PartitionMsg::Forwarded { id, outcome });
+                send(&myself, PartitionMsg::Standby(StandbyMsg::Forwarded { id, outcome }));
             })),
         };
         self.mirror_services.forward(&runner.mirror, forwarded);
@@ -273,7 +274,7 @@ impl PartitionState {
             Failure::Refused(refusal) => Error::with_message(refusal.code, refusal.message),
             Failure::EarlierBatchMissing => ActorRefusal::EarlierBatchRefused.into(),
             Failure::OutdatedBatch => ActorRefusal::OutdatedBatch.into(),
-            Failure::TooFewInSync(isr) => self.too_few_in_sync(isr),
+            Failure::TooFewInSync(isr) => self.too_few_in_sync(isr.in_sync, isr.required),
             Failure::Retry { reason, is_in_doubt } => {
                 ActorRefusal::ForwardingFailed { reason, is_in_doubt }.into()
             }

@@ -11,7 +11,6 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use mirror::DesiredState;
 use protocol::api::Response;
 use protocol::ids::{NodeId, Offset};
 use protocol::messages::ListOffsetsRequest;
@@ -23,7 +22,6 @@ use tokio::time::{Instant, sleep};
 use crate::host::Host;
 use crate::host::peers::Plane;
 use crate::partition::PartitionShared;
-use crate::partition::mirror::MirrorRunner;
 
 /// How long after a restart a whole log waits for the source's end. It may still lack what an
 /// earlier power cut took, but that is too rare to block consumers while the source is down.
@@ -66,17 +64,7 @@ impl LostTail {
 impl PartitionShared {
     /// Whether consumers must wait before they learn where this log ends.
     pub(crate) fn awaits_lost_tail(&self, image: &MetadataImage, log: &ReadView) -> bool {
-        log.high_watermark() < self.lost_tail.end() && image.forwards_writes(self.topic_id)
-    }
-}
-
-impl MirrorRunner {
-    /// Ends the wait if only an operator can make the partition copy again. The tools with which
-    /// the operator does that need the log's end.
-    pub(in crate::partition) fn give_up_lost_tail(&self) {
-        if self.desired != DesiredState::Active || self.failure.is_some() {
-            self.shared.lost_tail.limit_to(Offset::ZERO);
-        }
+        log.high_watermark() < self.standby.lost_tail.end() && image.forwards_writes(self.topic_id)
     }
 }
 
@@ -91,7 +79,7 @@ pub(crate) async fn learn_ends(host: Arc<Host>, mut replicas: Vec<Arc<PartitionS
         for replica in &replicas {
             let leader = image.topics.partition(replica.id()).and_then(|it| it.leader);
             if !image.forwards_writes(replica.topic_id) {
-                replica.lost_tail.limit_to(Offset::ZERO);
+                replica.standby.lost_tail.limit_to(Offset::ZERO);
             } else if let Some(leader) = leader.filter(|leader| *leader != host.node_id()) {
                 by_leader.entry(leader).or_default().push(Arc::clone(replica));
             }
@@ -99,13 +87,15 @@ pub(crate) async fn learn_ends(host: Arc<Host>, mut replicas: Vec<Arc<PartitionS
         let queries = by_leader.into_iter().map(|(node, led)| query_leader(&host, node, led));
         join_all(Vec::from_iter(queries)).await;
         sleep(QUERY_INTERVAL).await;
-        replicas.retain(|replica| replica.lost_tail.end() == Offset(UNKNOWN));
+        replicas.retain(|replica| replica.standby.lost_tail.end() == Offset(UNKNOWN));
     }
 }
 
 async fn query_leader(host: &Host, leader: NodeId, replicas: Vec<Arc<PartitionShared>>) {
     let tails = BTreeMap::from_iter(
-        replicas.iter().map(|it| ((it.topic.as_str(), it.id().partition.0), &it.lost_tail)),
+        replicas
+            .iter()
+            .map(|it| ((it.topic.as_str(), it.id().partition.0), &it.standby.lost_tail)),
     );
     let request = ListOffsetsRequest::for_partitions(tails.keys().copied(), LATEST);
     let response = host.peers.link(leader, Plane::Data).call(request.into(), QUERY_TIMEOUT).await;

@@ -1,17 +1,15 @@
-//! One replica's part in a failback: where its log comes from, and the facts about that log by
-//! which a swap is verified. It decides nothing about the swap.
+//! The facts about a replica's log by which a failback plans its staging logs, and verifies them
+//! before a swap. It decides nothing about the swap.
 
 use protocol::batch::{self, RecordBatch};
 use protocol::ids::{LeaderEpoch, Offset};
-use raft::{MetadataImage, PartitionImage, TopicImage};
-use storage::standby::{Lineage, OldLogFate};
-use storage::{LogId, ReadMode, ReadUpTo, ReadView, ServingRole, WritePriority};
+use storage::{ReadMode, ReadUpTo, ReadView, ServingRole, WritePriority};
 use tokio::sync::oneshot;
 
 use crate::error::Error;
 use crate::host::Host;
+use crate::partition::PartitionShared;
 use crate::partition::reads::read_cached_first;
-use crate::partition::{PartitionShared, PartitionState};
 use crate::runtime::runtimes::run_blocking;
 
 const NO_LOG: Error = Error::NoReply { what: "the log" };
@@ -36,29 +34,6 @@ pub(crate) struct LogFacts {
 }
 
 impl PartitionShared {
-    /// How its log is related to another one on this node.
-    pub(in crate::partition) fn lineage(&self, image: &MetadataImage) -> Lineage {
-        let Some(topic) = image.topics.by_id(self.topic_id) else { return Lineage::None };
-        let log_of = |topic: &TopicImage| LogId {
-            topic: topic.name.clone(),
-            topic_id: topic.id,
-            partition: self.partition,
-            incarnation: Some(topic.log_incarnation),
-        };
-        if let Some(start) = topic.staging_start(self.partition)
-            && let Some(live) = image.topics.by_id(topic.live_id())
-        {
-            return Lineage::Staging { live: log_of(live), divergence: start.divergence };
-        }
-        let Some((swap, partition)) = topic.swap.as_ref().zip(image.topics.partition(self.id()))
-        else {
-            return Lineage::None;
-        };
-        let staging =
-            LogId { topic: swap.staging_name.clone(), topic_id: swap.staging_id, ..log_of(topic) };
-        Lineage::Swapped { staging, verified_end: partition.history.verified_end }
-    }
-
     /// Describes its log, after making it durable up to `sync_end`. With `end`, that includes the
     /// last batch below this offset.
     ///
@@ -118,49 +93,6 @@ impl PartitionShared {
     pub(crate) async fn staging_bytes(&self, divergence: Offset) -> Result<u64, Error> {
         let view = self.view().ok_or(NO_LOG)?;
         Ok(run_blocking(move || view.staging_bytes(divergence)).await.map_err(|_| NO_LOG)??)
-    }
-}
-
-impl PartitionState {
-    /// Decides about the log that a swap has replaced, in case this replica still has it. That may
-    /// be the last copy of acknowledged records, so it is removed only if the new log is known to
-    /// have them. Reaching the verified end proves nothing, because later writes can do that too.
-    pub(in crate::partition) fn dispose_of_old_log(
-        &self,
-        image: &MetadataImage,
-        partition: &PartitionImage,
-    ) {
-        if image.topics.by_id(self.shared.topic_id).is_none_or(|topic| topic.swap.is_none()) {
-            return;
-        }
-        let (me, history) = (self.host.node_id(), &partition.history);
-        let verified_end = history.verified_end;
-        let later_stop = partition.stop.last().filter(|_| !history.is_swapped);
-        let has_lost_records = history.has_truncated_swap
-            || later_stop.is_some_and(|stop| stop.last_mirrored_offset.next() < verified_end)
-            || (partition.leader == Some(me) && self.lease.view.log_end() < verified_end);
-        let fate = match (has_lost_records, partition.is_in_sync(me)) {
-            (true, _) => OldLogFate::SetAside { now: self.host.clock.wall_time() },
-            (false, true) => OldLogFate::Remove { verified_end },
-            (false, false) => return,
-        };
-        if let Ok(log_dir) = self.host.log_dir() {
-            log_dir.dispose_of_old_log(self.shared.log_id(), fate);
-        }
-    }
-
-    /// Raises the high watermark to the end that a swap has verified on this replica. After a
-    /// crash the log may have an older one, and a failover must keep all those records.
-    pub(in crate::partition) fn commit_verified_records(&self) {
-        let (image, me) = (self.host.image(), self.host.node_id());
-        if let Some(partition) = image.topics.partition(self.shared.id())
-            && partition.history.is_swapped
-            && (partition.is_in_sync(me) || partition.eligibility.elr.contains(&me))
-            && self.shared.is_current(&image)
-        {
-            let end = partition.history.verified_end;
-            self.lease.view.advance_high_watermark(self.lease.incarnation, end);
-        }
     }
 }
 

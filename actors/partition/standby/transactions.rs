@@ -10,9 +10,10 @@ use protocol::control::{ControlRecord, TransactionEnd};
 use protocol::ids::Offset;
 use storage::{ReadUpTo, ReadView, Serving};
 
+use super::message::StandbyMsg;
 use crate::host::Host;
 use crate::partition::PartitionHandle;
-use crate::partition::mirror::{MirrorInput, own_log};
+use crate::partition::mirror::own_log;
 use crate::runtime::runtimes::run_blocking;
 
 /// What a ResolveTransaction request asks for, with its number on the wire.
@@ -63,7 +64,7 @@ impl Part<'_> {
                 match self.state(first).await {
                     Some(PartState::Open) if commits => {
                         if !std::mem::replace(&mut is_marker_requested, true) {
-                            self.handle.mirror(MirrorInput::CommitForwarded(self.producer));
+                            self.handle.standby(StandbyMsg::CommitForwarded(self.producer));
                         }
                     }
                     Some(state) => found = Some((state, view.written_end())),
@@ -95,7 +96,8 @@ impl Part<'_> {
         // It gets no marker from the source, and a failover must not wait for its stop.
         let is_deleted = image.is_deleted_copy(image.topics.by_id(shared.topic_id)?);
         // Read before the log, which may get the marker until then.
-        let has_copy_ended = shared.has_copy_ended.load(Ordering::Acquire) || !role.is_read_only();
+        let has_copy_ended =
+            shared.standby.has_copy_ended.load(Ordering::Acquire) || !role.is_read_only();
         let is_swapped = self.host.image().topics.partition(shared.id())?.history.is_swapped;
         let has_first = first < self.view.log_end();
         let Producer { id, epoch } = self.producer;

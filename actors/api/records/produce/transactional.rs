@@ -84,7 +84,12 @@ async fn begin(
     let view = partition.shared().view().ok_or(ActorRefusal::NotLeader)?;
     let host = &context.broker.host;
     if original.is_some() {
-        if host.forwarded_ids.mirror_of(&host.image(), transaction.transactional_id).is_none() {
+        if host
+            .standby
+            .forwarded_ids
+            .mirror_of(&host.image(), transaction.transactional_id)
+            .is_none()
+        {
             // This refuses the batch, unless the partition has been stopped just now.
             partition.begin_verification(batch.header).await?;
         }

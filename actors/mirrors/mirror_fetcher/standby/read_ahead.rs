@@ -170,7 +170,7 @@ fn is_limited_by_round_trips(fetcher: &MirrorFetcherState, id: TopicIdPartition)
         && fetcher.sizing.distant_round_trip().is_some()
         && copy_limit(fetcher, id).is_none()
         && fetcher.running.get(&id).is_some_and(|partition| {
-            partition.shared().blocked_bytes.load(Ordering::Relaxed) >= BLOCKED_BYTES_MIN
+            partition.shared().standby.blocked_bytes.load(Ordering::Relaxed) >= BLOCKED_BYTES_MIN
         })
 }
 

@@ -90,7 +90,7 @@ async fn query_node(context: &MirrorContext, node: NodeId) -> ListGroupsResponse
 }
 
 fn note_refusals(context: &MirrorContext, responses: &[ListGroupsResponse]) {
-    let (owners, image) = (&context.host.offset_owners, context.host.image());
+    let (owners, image) = (&context.host.standby.offset_owners, context.host.image());
     let own = |names: fn(&ListGroupsResponse) -> Vec<String>| {
         let mut groups = BTreeSet::from_iter(responses.iter().flat_map(names));
         groups.retain(|group| owners.mirrors_of(&image, group).contains(&context.shared.name));

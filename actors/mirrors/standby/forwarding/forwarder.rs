@@ -21,7 +21,7 @@ use tokio::sync::mpsc;
 use tokio::task::coop::unconstrained;
 
 use crate::mirrors::shared::MirrorShared;
-use crate::partition::mirror::services::ForwardedBatch;
+use crate::partition::standby::forwarded_batch::ForwardedBatch;
 
 /// Connections to each broker for idempotent batches, and as many for batches without a producer
 /// id. Kafka handles one request of a connection at a time.

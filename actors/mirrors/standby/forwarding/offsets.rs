@@ -45,7 +45,9 @@ pub(super) async fn run(
     let topics = BTreeSet::from_iter(call.step.partitions().iter().map(|id| id.topic_id));
     let has_new_owner = |_: &MetadataImage| {
         let image = host.image();
-        topics.iter().any(|id| host.offset_owners.of(&image, &call.group_id, *id).is_none())
+        topics
+            .iter()
+            .any(|id| host.standby.offset_owners.of(&image, &call.group_id, *id).is_none())
     };
     let stopping = async { while !host.wait_for_image(TIMEOUT, has_new_owner).await {} };
     let is_unanswered = AtomicBool::new(false);
@@ -55,7 +57,7 @@ pub(super) async fn run(
         () = stopping => None,
         result = timeout(TIMEOUT, running) => {
             if result.is_err() && matches!(call.step, OffsetStep::Commit(_)) {
-                host.offset_owners.unserved.add(&call.group_id);
+                host.standby.offset_owners.unserved.add(&call.group_id);
             }
             result.inspect_err(|_| report_timeout(host, &call.group_id)).ok()
         }
@@ -70,7 +72,7 @@ pub(super) async fn run(
 fn report_timeout(host: &Host, group_id: &str) {
     let message = "a group cannot commit or read its offsets, because its coordinator at the \
                    source is unavailable or slow";
-    host.log_limits.forwarded_transactions.admit((group_id, message), host.clock.now(), || {
+    host.standby.log_limit.admit((group_id, message), host.clock.now(), || {
         tracing::warn!(group = ?Shortened(group_id), "{message}");
     });
 }
@@ -86,11 +88,11 @@ async fn run_at_sources(
     let image = host.image();
     let mut parts: BTreeMap<MirrorName, Vec<TopicId>> = BTreeMap::new();
     for topic in topics {
-        let mirror = host.offset_owners.of(&image, group_id, *topic);
+        let mirror = host.standby.offset_owners.of(&image, group_id, *topic);
         parts.entry(mirror.ok_or(OffsetFailure::Unreachable)?).or_default().push(*topic);
     }
     if *step == OffsetStep::DeleteGroup {
-        let all = host.offset_owners.mirrors_of(&image, group_id);
+        let all = host.standby.offset_owners.mirrors_of(&image, group_id);
         parts.extend(all.into_iter().map(|mirror| (mirror, Vec::new())));
     } else if parts.is_empty() {
         return Ok(Default::default());
@@ -252,7 +254,7 @@ impl SourceGroup<'_> {
         if failure != OffsetFailure::Refused(ErrorCode::GroupAuthorizationFailed) {
             return failure;
         }
-        self.context.host.offset_owners.denied.add(self.group_id);
+        self.context.host.standby.offset_owners.denied.add(self.group_id);
         OffsetFailure::Refused(OffsetFailure::RETRY)
     }
 }

@@ -78,7 +78,7 @@ impl SourceTransactions {
         mirror: &'a str,
         request: TxnOffsetCommitRequest,
     ) -> SourceCall<'a> {
-        self.host.forwarded_ids.groups.add(&request.group_id);
+        self.host.standby.forwarded_ids.groups.add(&request.group_id);
         let transactional_id = request.transactional_id.clone();
         let key = (GROUP, request.group_id.clone());
         Box::pin(self.send(Call { mirror, key, transactional_id, request: request.into() }))
@@ -87,7 +87,7 @@ impl SourceTransactions {
     async fn send(&self, call: Call<'_>) -> Option<Result<Producer, ErrorCode>> {
         let host = &self.host;
         let is_stopping =
-            |_: &MetadataImage| !host.forwarded_ids.is_running(&host.image(), call.mirror);
+            |_: &MetadataImage| !host.standby.forwarded_ids.is_running(&host.image(), call.mirror);
         let stopping = async { while !host.wait_for_image(TIMEOUT, is_stopping).await {} };
         let answering = async {
             let mut retries = RETRIES;
@@ -95,8 +95,10 @@ impl SourceTransactions {
                 let answer = Box::pin(self.attempt(&call)).await;
                 if let (GROUP, group) = &call.key {
                     match answer {
-                        Err(code) if is_temporary(code) => host.offset_owners.unserved.add(group),
-                        _ => host.offset_owners.unserved.remove(group),
+                        Err(code) if is_temporary(code) => {
+                            host.standby.offset_owners.unserved.add(group)
+                        }
+                        _ => host.standby.offset_owners.unserved.remove(group),
                     }
                 }
                 match answer {
@@ -160,7 +162,7 @@ impl SourceTransactions {
             }
             _ => return,
         };
-        let (id, limit) = (&call.transactional_id, &self.host.log_limits.forwarded_transactions);
+        let (id, limit) = (&call.transactional_id, &self.host.standby.log_limit);
         limit.admit((id, code.code()), self.host.clock.now(), || {
             tracing::warn!(
                 mirror = call.mirror, transactional_id = ?Shortened(id),

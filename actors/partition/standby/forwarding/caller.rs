@@ -1,8 +1,9 @@
-//! What a leader that holds a forwarded write needs to know about the write's client.
+//! What a leader that forwards a write needs to know about the write and its client.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use bytes::Bytes;
 use net::Grant;
 use tokio_util::sync::CancellationToken;
 
@@ -34,4 +35,17 @@ pub struct Caller {
     pub timeout_ms: i32,
     /// The request's part of the budget for held writes. Without one, its writes are not held.
     pub hold_permit: Option<Grant>,
+}
+
+/// A client's batch as it was sent.
+#[derive(Debug)]
+pub struct OriginalBatch {
+    /// One well-formed batch.
+    pub records: Bytes,
+    /// Whether only the source may store it: it breaks the rules of the topic here, or belongs to
+    /// a forwarded transaction.
+    pub is_only_for_source: bool,
+    /// The id of its transaction, if that is forwarded.
+    pub transactional_id: Option<Arc<str>>,
+    pub caller: Arc<Caller>,
 }

@@ -29,7 +29,7 @@ pub(crate) async fn await_copies(
     group_id: &str,
 ) -> Result<(), ErrorCode> {
     let image = host.image();
-    for mirror in host.offset_owners.mirrors_of(&image, group_id) {
+    for mirror in host.standby.offset_owners.mirrors_of(&image, group_id) {
         let ids = changelogs(host, &image, &mirror, group_id);
         if ids.is_empty() {
             continue;
@@ -38,7 +38,7 @@ pub(crate) async fn await_copies(
         if !timeout(TIMEOUT, copying).await.unwrap_or(false) {
             let message = "a Streams application cannot join its group yet, because the source \
                            may have newer records in its changelogs";
-            let limit = &host.log_limits.forwarded_transactions;
+            let limit = &host.standby.log_limit;
             limit.admit((group_id, message), host.clock.now(), || {
                 tracing::warn!(%mirror, group = ?Shortened(group_id), "{message}");
             });
@@ -58,7 +58,7 @@ fn changelogs(
     let topics = image.mirror_topics(mirror).filter(|topic| {
         let rest = topic.name.as_str().strip_prefix(group_id);
         rest.is_some_and(|rest| rest.starts_with('-') && rest.ends_with("-changelog"))
-            && host.offset_owners.of(image, group_id, topic.id).is_some()
+            && host.standby.offset_owners.of(image, group_id, topic.id).is_some()
     });
     let ids = topics.flat_map(|topic| {
         let topic_id = topic.id;

@@ -29,14 +29,14 @@ impl SourceGroup<'_> {
         }
         let request = self.commit_request(positions);
         let host = &self.context.host;
-        host.forwarded_ids.groups.add(self.group_id);
+        host.standby.forwarded_ids.groups.add(self.group_id);
         let first_error = |response: &OffsetCommitResponse| {
             let results = response.topics.iter().flat_map(|topic| &topic.partitions);
             results.map(|it| it.error_code).find(|code| *code != 0)
         };
         let response = self.call(|_| request.clone().into(), first_error).await;
         let response = response.map_err(|failure| self.hide_denial(failure))?;
-        host.offset_owners.unserved.remove(self.group_id);
+        host.standby.offset_owners.unserved.remove(self.group_id);
         let mut report = self.unanswered(positions.keys());
         for topic in &response.topics {
             for result in &topic.partitions {
@@ -44,8 +44,8 @@ impl SourceGroup<'_> {
                 note(&mut report, id, self.commit_code(ErrorCode::from_code(result.error_code))?);
             }
         }
-        host.offset_owners.conflicting.remove(self.group_id);
-        host.offset_owners.denied.remove(self.group_id);
+        host.standby.offset_owners.conflicting.remove(self.group_id);
+        host.standby.offset_owners.denied.remove(self.group_id);
         Ok(report)
     }
 
@@ -100,7 +100,7 @@ impl SourceGroup<'_> {
             | ErrorCode::IllegalGeneration
             | ErrorCode::StaleMemberEpoch
             | ErrorCode::RebalanceInProgress => {
-                self.context.host.offset_owners.conflicting.add(self.group_id);
+                self.context.host.standby.offset_owners.conflicting.add(self.group_id);
                 self.warn("the source refuses a group's commits, because it has members there");
                 Err(OffsetFailure::Refused(OffsetFailure::RETRY))
             }
@@ -169,7 +169,7 @@ impl SourceGroup<'_> {
     /// These responses have no place for a message, so the log explains the client's error.
     fn warn(&self, message: &'static str) {
         let (host, mirror) = (&self.context.host, self.context.mirror());
-        let limit = &host.log_limits.forwarded_transactions;
+        let limit = &host.standby.log_limit;
         limit.admit((self.group_id, message), host.clock.now(), || {
             tracing::warn!(mirror, group = ?Shortened(self.group_id), "{message}");
         });

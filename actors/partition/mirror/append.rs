@@ -1,0 +1,111 @@
+//! Where a mirrored batch is appended (KIP-1279). The mirror fetcher passes the source's record
+//! batches to the destination's leader, which appends them byte for byte: they keep their offsets,
+//! leader epochs, producer ids and compression. Its followers replicate them as usual.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use mirror::FetchEvent;
+use protocol::batch;
+use protocol::ids::{LeaderEpoch, Offset};
+use protocol::transaction::TransactionGuard;
+use ractor::RpcReplyPort;
+use storage::epochs::EpochStart;
+use storage::{CompactionReach, Origin};
+
+use super::MirrorInput;
+use crate::error::{ActorRefusal, Error};
+use crate::partition::{
+    FollowerPosition, PartitionMsg, PartitionState, Role, SourceBounds, send, standby,
+};
+use crate::runtime::mailbox::respond;
+
+type PositionReply = RpcReplyPort<Result<FollowerPosition, Error>>;
+
+impl PartitionState {
+    /// Appends mirrored batches to the leader's log, with their offsets and bytes untouched.
+    pub(in crate::partition) fn on_mirror_append(
+        &mut self,
+        fetched_for: LeaderEpoch,
+        fetched_from: Offset,
+        batches: Bytes,
+        source: SourceBounds,
+        reply: PositionReply,
+    ) {
+        let leader_epoch = match &self.role {
+            Role::Leader(leader) if leader.covers(fetched_for) => leader.epoch(),
+            Role::Leader(_) | Role::Follower { .. } | Role::Idle => {
+                return respond(reply, Err(ActorRefusal::NotLeader.into()));
+            }
+        };
+        let Some(mirror) = &mut self.mirror else {
+            return respond(reply, Err(ActorRefusal::NotLeader.into()));
+        };
+        mirror.on_source_start(source.log_start);
+        let mut admitted = mirror.check_mirroring();
+        if !batches.is_empty() {
+            admitted = admitted.and_then(|()| self.check_space());
+        }
+        standby::on_source_batches(self, &batches, source.high_watermark);
+        let log_dir = match admitted.and_then(|()| self.host.log_dir()) {
+            Ok(log_dir) => log_dir,
+            Err(error) => return respond(reply, Err(error)),
+        };
+        let now = self.host.clock.wall_time();
+        let view = Arc::clone(&self.lease.view);
+        if batches.is_empty() {
+            return respond(reply, Ok(FollowerPosition::of(&view)));
+        }
+        if !view.compaction_above(view.log_end()).is_empty()
+            && view.is_outdated_by(&epochs_of(&batches), &[source.compacted()])
+        {
+            let event = FetchEvent::Outdated.into();
+            self.on_mirror(MirrorInput::Event { leader_epoch, event });
+            return respond(reply, Err(ActorRefusal::LogUnderRepair.into()));
+        }
+        let myself = self.myself.clone();
+        let (shared, bytes) = (Arc::clone(&self.shared), batches.len() as u64);
+        let origin = Origin::Mirror;
+        let command = storage::Append {
+            batches,
+            leader_epoch,
+            origin,
+            // If the log was truncated meanwhile, these batches would leave a gap.
+            log_end: Some(fetched_from),
+            now,
+            compacted: vec![source.compacted()],
+            crc_verified: false,
+            reset: None,
+            guard: TransactionGuard::None,
+        };
+        log_dir.append(
+            &self.lease,
+            command,
+            Box::new(move |result| {
+                if let Ok(appended) = &result {
+                    shared.mirror_totals.add_copied(appended, bytes);
+                }
+                let position = result.map(|_| FollowerPosition::of(&view)).map_err(Error::from);
+                // This comes first, because producers and consumers wait for the high watermark.
+                send(&myself, PartitionMsg::LogEndMoved);
+                respond(reply, position);
+            }),
+        );
+    }
+}
+
+impl SourceBounds {
+    /// How far compaction there may have read: not above the high watermark.
+    fn compacted(&self) -> CompactionReach {
+        CompactionReach::new(self.high_watermark, self.leader_epoch, true)
+    }
+}
+
+/// The epochs of these batches.
+fn epochs_of(batches: &Bytes) -> Vec<EpochStart> {
+    let batches = batch::split(batches.clone()).map_while(Result::ok);
+    let headers = batches.map(|batch| batch.header);
+    headers
+        .map(|header| EpochStart { epoch: header.leader_epoch, start: header.base_offset })
+        .collect()
+}

@@ -1,0 +1,12 @@
+//! What a leader reports about its mirror partition only for a standby.
+
+use mirror::standby::backfill::BackfillPhase;
+use protocol::messages::describe_mirror_details_response::ForwardingStatus;
+
+/// The standby's part of a [`crate::partition::mirror::MirrorReport`].
+#[derive(Debug, Clone)]
+pub struct StandbyReport {
+    /// How far a stopped partition has been backfilled.
+    pub backfill_phase: Option<BackfillPhase>,
+    pub forwarding: ForwardingStatus,
+}
