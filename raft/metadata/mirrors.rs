@@ -12,7 +12,6 @@ mod bootstrap;
 mod bump_leader_epochs;
 pub(crate) mod history;
 mod hold;
-pub(crate) mod loss;
 pub(crate) mod patterns;
 pub(crate) mod source_ids;
 pub(crate) mod start;

@@ -20,3 +20,4 @@ mod binding;
 mod forwarding;
 mod freeze;
 mod history;
+mod loss;

@@ -52,7 +52,7 @@ impl MetadataImage {
     }
 
     /// The records for those of a broker's findings that are not outdated.
-    pub(super) fn loss_records(
+    pub(crate) fn loss_records(
         &self,
         mirror: &str,
         changes: &[LossChange],
