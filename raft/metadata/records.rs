@@ -16,9 +16,7 @@ pub use eligibility::{
     Eligibility, LastKnownReplica, LogEnd, ReplicaFault, SurvivorElection, TruncationCause,
 };
 pub use mirror_history::{MirrorHistory, MirrorPartitionHistory, Truncation};
-pub use mirror_status::{
-    MirrorHold, MirrorSourceTopicId, MirrorStatus, MirrorStoppedPatterns, MirrorTopicLoss,
-};
+pub use mirror_status::{MirrorHold, MirrorSourceTopicId, MirrorStoppedPatterns};
 pub use mirror_stop::{Failover, MirrorStop};
 
 #[cfg(test)]
@@ -37,7 +35,9 @@ use uuid::Uuid;
 use crate::metadata::acl::{Acl, MirrorAcl, TopicAwaitsAcls};
 use crate::metadata::mirror_name::MirrorName;
 use crate::metadata::quotas::{ClientQuota, MirrorQuota};
-use crate::metadata::standby::records::{MirrorPartitionRestore, StagingRecord, SwapRecord};
+use crate::metadata::standby::records::{
+    MirrorPartitionRestore, MirrorStatus, MirrorTopicLoss, StagingRecord, SwapRecord,
+};
 
 /// One fact the cluster agreed on. A Raft entry carries a batch of these, applied as one.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -12,6 +12,7 @@ pub(crate) mod image;
 pub(crate) mod invariants;
 pub(crate) mod refusals;
 pub(crate) mod replicas;
+pub(crate) mod status;
 
 mod attach;
 mod automatic_failover;

@@ -7,8 +7,9 @@ use mirror::standby::loss::TopicLoss;
 use protocol::ids::TopicId;
 use protocol::messages::record_mirror_status_request::LossChange;
 
+use super::records::MirrorTopicLoss;
 use crate::metadata::image::{MetadataImage, TopicImage};
-use crate::metadata::records::{MetadataRecord, MirrorTopicLoss, ResourceKind};
+use crate::metadata::records::{MetadataRecord, ResourceKind};
 
 impl MetadataImage {
     /// Whether a mirror guards against losses at its source, which it does with a deletion delay.
@@ -52,7 +53,7 @@ impl MetadataImage {
     }
 
     /// The records for those of a broker's findings that are not outdated.
-    pub(crate) fn loss_records(
+    pub(super) fn loss_records(
         &self,
         mirror: &str,
         changes: &[LossChange],
@@ -74,6 +75,6 @@ impl MetadataImage {
     }
 }
 
-pub(crate) fn loss_record(topic_id: TopicId, loss: Option<TopicLoss>) -> MetadataRecord {
+pub(super) fn loss_record(topic_id: TopicId, loss: Option<TopicLoss>) -> MetadataRecord {
     MetadataRecord::MirrorTopicLoss(MirrorTopicLoss { topic_id, loss: TopicLoss::encode(loss) })
 }

@@ -1,12 +1,15 @@
-//! What is recorded of a failback or a restore: its backfill, its staging topics, and the swap
-//! that ends them. `records/numbers.rs` has the numbers of these records too.
+//! What is recorded only for a standby: the backfill, the staging topics and the swap of a
+//! failback, and the facts behind a verdict. `records/numbers.rs` has these records' numbers too.
 
 use std::sync::Arc;
 
 use mirror::standby::backfill::{BackfillPhase, BackfilledRange};
 use mirror::standby::positions::Translation;
+use mirror::standby::protection::Timeline;
 use protocol::ids::{LeaderEpoch, MirrorIncarnation, Offset, PartitionIndex, TopicId, TopicName};
 use serde::{Deserialize, Serialize};
+
+use crate::metadata::mirror_name::MirrorName;
 
 /// Makes a new topic a staging topic, or changes its run or its seal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -93,4 +96,22 @@ pub struct MirrorPartitionRestore {
     pub topic_id: TopicId,
     pub partition: PartitionIndex,
     pub restore: Option<Box<Backfill>>,
+}
+
+/// Updates a mirror's status. A field that is `None` leaves the stored value unchanged.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MirrorStatus {
+    pub mirror: MirrorName,
+    pub timeline: Option<Timeline>,
+    /// A [`mirror::standby::verdict::comparison::Comparison`] as JSON, so that checks can be
+    /// added without a new record. The controller does not read it.
+    pub comparison: Option<Vec<u8>>,
+}
+
+/// What the source has lost of a mirror topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MirrorTopicLoss {
+    pub topic_id: TopicId,
+    /// The result of [`mirror::standby::loss::TopicLoss::encode`].
+    pub loss: i8,
 }
