@@ -31,7 +31,6 @@ use protocol::messages::{
 use raft::acl::{Operation, ResourceType};
 
 use crate::coordinators::served_states;
-use crate::coordinators::standby::unfinished;
 use crate::host::reachability;
 use crate::request::access::Access;
 use crate::request::context::RequestContext;
@@ -472,7 +471,7 @@ apis! {
         ResolveTransaction, Brokers, Cluster(ClusterAction):
             resolve::resolve(&context.broker, request).await;
         CheckForwardedTransactions, Brokers, Cluster(ClusterAction):
-            unfinished::check_here(&context.broker.shards, request).await;
+            standby::check_forwarded::check_here(&context.broker.shards, request).await;
         LocateOffsets, Brokers, Cluster(ClusterAction):
             locate_offsets::locate_offsets(&context.broker, &request).await;
         PreviewTruncations, Brokers, Cluster(ClusterAction):

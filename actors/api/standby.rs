@@ -5,6 +5,7 @@ pub(crate) mod automatic_failover;
 pub(crate) mod backfill;
 pub(crate) mod binding;
 pub(crate) mod certificates;
+pub(crate) mod check_forwarded;
 pub(crate) mod creation;
 pub mod effects;
 pub(crate) mod readiness;

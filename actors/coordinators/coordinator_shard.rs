@@ -22,7 +22,8 @@ use storage::Origin;
 
 use super::ShardKind;
 use super::appends::{self, Outcome, Reports};
-use super::load::{self, LoadSource};
+use super::load;
+use super::load_source::LoadSource;
 use super::markers::MarkerSender;
 use super::sender::Sender;
 use super::shard_machine::ShardMachine;

@@ -15,16 +15,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use protocol::batch::{BatchHeader, RecordBatch};
 use protocol::control::ControlRecord;
-use protocol::ids::{LeaderEpoch, Offset, TopicIdPartition};
+use protocol::ids::{Offset, TopicIdPartition};
 use storage::{ReadUpTo, ReadView, Serving, ServingRole};
 use tokio::time::Instant;
 
-use super::appends::InFlight;
+use super::load_source::LoadSource;
 use super::shard_machine::ShardMachine;
 use crate::host::Host;
+use crate::partition::PartitionShared;
 use crate::partition::min_isr::is_under_min_isr;
 use crate::partition::reads::read_cached_first;
-use crate::partition::{PartitionShared, Partitions};
 use crate::runtime::retries::Retries;
 use crate::runtime::runtimes::run_blocking;
 
@@ -44,20 +44,6 @@ const WARN_EVERY: Duration = Duration::from_secs(10);
 /// How long another replica may take to be in sync and lead a log with a damaged batch. Then the
 /// batch is skipped: without its coordinator, a mirror cannot even be stopped.
 const DAMAGE_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// What to load, and from where.
-#[derive(Debug, Clone)]
-pub struct LoadSource {
-    pub host: Arc<Host>,
-    /// The partitions that run here.
-    pub partitions: Partitions,
-    /// The partition of the internal topic.
-    pub partition: TopicIdPartition,
-    /// The leader epoch in which this node leads it.
-    pub leader_epoch: LeaderEpoch,
-    /// Appends of the shard's earlier incarnation that are in progress.
-    pub in_flight: InFlight,
-}
 
 /// Rebuilds the state machine from the log. Retries forever: the owner aborts it when the
 /// leadership ends.

@@ -17,7 +17,7 @@ use ractor::Message;
 
 use super::ShardKind;
 use super::current_image::CurrentImage;
-use super::load::LoadSource;
+use super::load_source::LoadSource;
 use super::sender::Effort;
 use super::stale::{self, Stale};
 use crate::host::Host;

@@ -18,7 +18,7 @@ use storage::ReadView;
 use tokio::time::timeout;
 
 use super::unfinished::unfinished_producers;
-use crate::coordinators::load::LoadSource;
+use crate::coordinators::load_source::LoadSource;
 use crate::coordinators::markers::MarkerSender;
 use crate::runtime::retries::Retries;
 
