@@ -37,7 +37,7 @@ use crate::api::admin::wait_until_seen;
 use crate::host::controller_client::{self, Forwarding};
 use crate::host::peers::typed;
 use crate::process::cluster::ClusterHandle;
-use crate::process::dev::DevSpec;
+use crate::process::dev::spec::DevSpec;
 use crate::process::internal_client::best_broker;
 use crate::request::broker::Broker;
 

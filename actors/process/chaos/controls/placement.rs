@@ -20,7 +20,7 @@ use crate::coordinators::locate;
 use crate::process::chaos::names::Name;
 use crate::process::chaos::nodes::NodeAction;
 use crate::process::chaos::{Chaos, resolve};
-use crate::process::dev::{self, DevSpec, NODES_MAX, VOTERS_MAX, World};
+use crate::process::dev::spec::{DevSpec, NODES_MAX, VOTERS_MAX, World, node_args};
 use crate::process::{cluster, http};
 
 impl Controls {
@@ -71,9 +71,9 @@ impl Controls {
         spec: &DevSpec,
         id: NodeId,
     ) -> Result<Vec<String>, Error> {
-        let invalid = |error: dev::Error| ErrorKind::Failed.because(error.to_string());
-        let node = dev::node_args(spec, id, &self.cluster).map_err(invalid)?;
-        self.cluster.describe(vec![node]).await.map_err(|error| invalid(error.into()))?;
+        let failed = |error: &dyn std::error::Error| ErrorKind::Failed.because(error.to_string());
+        let node = node_args(spec, id, &self.cluster).map_err(|error| failed(&error))?;
+        self.cluster.describe(vec![node]).await.map_err(|error| failed(&error))?;
         chaos.nodes.apply(NodeAction::Start, &NodeRef::Id(id.0)).await
     }
 

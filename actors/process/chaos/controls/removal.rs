@@ -17,7 +17,7 @@ use raft::MetadataImage;
 use super::{Controls, check_code, not_yet, retry};
 use crate::process::chaos::nodes::NodeAction;
 use crate::process::chaos::{Chaos, resolve};
-use crate::process::dev::World;
+use crate::process::dev::spec::World;
 
 impl Controls {
     /// Returns the node's path, like `node/4`, once no other node knows it any more.
