@@ -282,11 +282,11 @@ apis! {
             repair_partition::repair(&context.broker, request).await;
 
         CreatePartitions, Everybody, Topics(Alter):
-            admin::create_partitions(context, request).await;
+            admin::topics::create_partitions(context, request).await;
         CreateTopics, Everybody, TopicsOrCluster(Create, Create):
-            admin::create_topics(context, request).await;
+            admin::topics::create_topics(context, request).await;
         DeleteTopics, Everybody, TopicsOrCluster(Delete, Delete):
-            admin::delete_topics(context, request).await;
+            admin::topics::delete_topics(context, request).await;
         ElectLeaders, Everybody, Cluster(Alter): admin::elect_leaders(context, request).await;
         UnregisterBroker, Everybody, Cluster(Alter):
             admin::forward::<UnregisterBrokerResponse>(&context, request).await;

@@ -4,30 +4,20 @@
 
 mod deletion;
 pub(crate) mod reassignments;
+pub(crate) mod topics;
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-use config::Described;
 use protocol::api::{Request, Response};
-use protocol::error_code::ErrorCode;
-use protocol::ids::{PartitionIndex, TopicId};
+use protocol::ids::PartitionIndex;
 use protocol::items::ItemRefusal;
-use protocol::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
-use protocol::messages::delete_topics_request::DeleteTopicState;
 use protocol::messages::update_features_response::UpdatableFeatureResult;
 use protocol::messages::{
-    AlterClientQuotasRequest, AlterClientQuotasResponse, CreatePartitionsRequest,
-    CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse, DeleteTopicsRequest,
-    DeleteTopicsResponse, ElectLeadersRequest, ElectLeadersResponse, UpdateFeaturesRequest,
-    UpdateFeaturesResponse,
+    AlterClientQuotasRequest, AlterClientQuotasResponse, ElectLeadersRequest,
+    ElectLeadersResponse, UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
-use raft::acl::{Operation, ResourceType};
-use raft::{ExplicitSettings, MetadataImage, ResourceKind};
-use tokio::time::Instant;
+use raft::MetadataImage;
 
-use super::cluster::await_topics::{SERVED_WAIT, wait_until_served};
-use super::configs::describe_configs::is_listed;
 use crate::controller::formats;
 use crate::controller::requests::ForController;
 use crate::error::Error;
@@ -38,9 +28,6 @@ use crate::request::context::RequestContext;
 
 /// How long a response waits for this broker's image to show the change.
 const SEEN_WAIT: Duration = Duration::from_secs(2);
-
-/// First version with TOPIC_DELETION_DISABLED.
-const DELETION_CODE_FROM: i16 = 3;
 
 /// First version of UpdateFeatures whose response has no result for each feature.
 const NO_FEATURE_RESULTS_FROM: i16 = 2;
@@ -84,128 +71,6 @@ pub(crate) async fn wait_until_seen(host: &Host, seen: impl Fn(&MetadataImage) -
     if !host.wait_for_image(SEEN_WAIT, seen).await {
         tracing::debug!(node = %host.node_id(), "the image lags behind the controller");
     }
-}
-
-/// The time that is left to wait for new partitions. The wait ends halfway through the request's
-/// timeout, if it has one, so that it never makes the client give up.
-fn served_wait(arrived: Instant, timeout_ms: i32) -> Duration {
-    match u64::try_from(timeout_ms) {
-        Ok(0) | Err(_) => SERVED_WAIT,
-        Ok(ms) => Duration::from_millis(ms / 2).saturating_sub(arrived.elapsed()).min(SERVED_WAIT),
-    }
-}
-
-/// Handles a CreateTopics request.
-pub async fn create_topics(
-    context: RequestContext,
-    request: CreateTopicsRequest,
-) -> CreateTopicsResponse {
-    let (arrived, timeout_ms) = (Instant::now(), request.timeout_ms);
-    let mut response = super::standby::creation::create_topics(&context, request).await;
-    // A topic that was only validated has no id.
-    let (created, names): (Vec<TopicId>, Vec<&str>) = response
-        .topics
-        .iter()
-        .filter(|topic| topic.error_code == 0)
-        .map(|topic| (TopicId(topic.topic_id), topic.name.as_str()))
-        .filter(|(id, _)| !id.is_zero())
-        .collect();
-    wait_until_seen(&context.broker.host, |image| {
-        created.iter().all(|id| image.topics.by_id(*id).is_some())
-    })
-    .await;
-    wait_until_served(&context.broker.host, &names, served_wait(arrived, timeout_ms)).await;
-    for topic in response.topics.iter_mut().filter(|topic| topic.error_code == 0) {
-        show_settings(&context, topic);
-    }
-    response
-}
-
-/// Lists all settings of a new topic, not only those it was created with (KIP-525).
-fn show_settings(context: &RequestContext, topic: &mut CreatableTopicResult) {
-    if !context.access().allows(Operation::DescribeConfigs, ResourceType::Topic, &topic.name) {
-        topic.topic_config_error_code = ErrorCode::TopicAuthorizationFailed.code();
-        (topic.num_partitions, topic.replication_factor) = (-1, -1);
-        topic.configs = Some(Vec::new());
-        return;
-    }
-    let own: ExplicitSettings = topic
-        .configs
-        .take()
-        .into_iter()
-        .flatten()
-        .filter_map(|config| Some((config.name, config.value?)))
-        .collect();
-    let settings = context.broker.host.settings();
-    let all = config::describe_topic(&own, settings.broker()).into_iter();
-    let shown = all.filter(|setting| is_listed(ResourceKind::Topic.code(), setting));
-    topic.configs = Some(shown.map(shown_setting).collect());
-}
-
-fn shown_setting(described: Described) -> CreatableTopicConfigs {
-    CreatableTopicConfigs {
-        name: described.name.into_owned(),
-        value: described.value,
-        read_only: described.read_only,
-        config_source: described.source.id(),
-        is_sensitive: described.sensitive,
-    }
-}
-
-/// Handles a DeleteTopics request.
-pub async fn delete_topics(
-    context: RequestContext,
-    mut request: DeleteTopicsRequest,
-) -> DeleteTopicsResponse {
-    // The newest version is forwarded, which has no plain list of names.
-    let names = std::mem::take(&mut request.topic_names).into_iter();
-    let named =
-        names.map(|name| DeleteTopicState { name: Some(name), ..DeleteTopicState::default() });
-    request.topics.extend(named);
-    if !context.broker.host.config.delete_topic_enable {
-        let code = if context.version < DELETION_CODE_FROM {
-            ErrorCode::InvalidRequest
-        } else {
-            ErrorCode::TopicDeletionDisabled
-        };
-        return refuse(&context, &request.into(), &Error::from_code(code));
-    }
-    let response = deletion::delete_topics(&context, request).await;
-    let done = response.responses.iter().filter(|topic| topic.error_code == 0);
-    let gone: Vec<TopicId> = done.map(|topic| TopicId(topic.topic_id)).collect();
-    wait_until_seen(&context.broker.host, |image| {
-        gone.iter().all(|id| image.topics.by_id(*id).is_none())
-    })
-    .await;
-    response
-}
-
-/// Handles a CreatePartitions request.
-pub async fn create_partitions(
-    context: RequestContext,
-    request: CreatePartitionsRequest,
-) -> CreatePartitionsResponse {
-    let requested: Vec<(String, i32)> =
-        request.topics.iter().map(|topic| (topic.name.clone(), topic.count)).collect();
-    let validate_only = request.validate_only;
-    let (arrived, timeout_ms) = (Instant::now(), request.timeout_ms);
-    let response = super::standby::creation::create_partitions(&context, request).await;
-    if !validate_only {
-        let done = response.results.iter().filter(|result| result.error_code == 0);
-        let done: BTreeSet<&str> = done.map(|result| result.name.as_str()).collect();
-        let grown: Vec<&(String, i32)> =
-            requested.iter().filter(|(name, _)| done.contains(name.as_str())).collect();
-        let count = |image: &MetadataImage, name: &str| {
-            image.topics.by_name(name).map_or(i32::MAX, |topic| topic.partition_count())
-        };
-        wait_until_seen(&context.broker.host, |image| {
-            grown.iter().all(|(name, target)| count(image, name) >= *target)
-        })
-        .await;
-        let names = Vec::from_iter(done);
-        wait_until_served(&context.broker.host, &names, served_wait(arrived, timeout_ms)).await;
-    }
-    response
 }
 
 /// Handles an ElectLeaders request.

@@ -5,6 +5,7 @@ mod checks;
 pub(crate) mod describe_configs;
 pub(crate) mod list_config_resources;
 pub(crate) mod loggers;
+pub(crate) mod refusals;
 
 /// `ConfigOperation`: set.
 const SET: i8 = 0;

@@ -7,6 +7,7 @@
 pub(crate) mod admin_listener;
 pub(crate) mod bootstrap_ports;
 pub(crate) mod copies;
+pub(crate) mod credentials;
 pub(crate) mod describe;
 pub(crate) mod descriptions;
 pub(crate) mod drain_lease;
@@ -26,22 +27,18 @@ mod states;
 mod topic_notes;
 mod write_gaps;
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use protocol::error_code::ErrorCode;
-use protocol::messages::incremental_alter_configs_request::AlterConfigsResource;
-use protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use protocol::messages::list_mirrors_response::ListedMirror;
 use protocol::messages::{
     CreateMirrorRequest, CreateMirrorResponse, DeleteMirrorRequest, DeleteMirrorResponse,
     ListMirrorsResponse,
 };
 use raft::acl::{Operation, ResourceType};
-use raft::{ExplicitSettings, MetadataImage, MirrorDesired, ResourceKind};
+use raft::{ExplicitSettings, MirrorDesired};
 
 use super::admin;
-use crate::host::Host;
 use crate::limits::log_limit::Shortened;
 use crate::mirrors::source;
 use crate::request::context::RequestContext;
@@ -60,7 +57,7 @@ pub async fn create(
     // The controller reports invalid settings.
     let config = requested_config(&request);
     if let Some(config) = &config
-        && let Err(message) = check_files(&context.broker.host, config).await
+        && let Err(message) = credentials::check_files(&context.broker.host, config).await
     {
         return CreateMirrorResponse {
             error_code: ErrorCode::InvalidConfig.code(),
@@ -107,70 +104,6 @@ pub async fn delete(
         admin::wait_until_seen(&context.broker.host, |image| !image.mirror_exists(&name)).await;
     }
     response
-}
-
-/// Checks that this broker can read the certificates and secrets in a mirror's settings.
-async fn check_files(host: &Host, config: &config::MirrorConfig) -> Result<(), String> {
-    if let Some(tls) = &config.security.tls {
-        let checked = source::tls_connector(host, tls.clone()).check_stores().await;
-        checked.map_err(|error| format!("The source's TLS settings are not usable: {error}."))?;
-    }
-    if let Some(sasl) = &config.security.sasl {
-        let checked = source::check_login(host, sasl).await;
-        checked.map_err(|error| format!("The brokers cannot use the login: {error}."))?;
-    }
-    Ok(())
-}
-
-/// Takes changes of mirrors out of a request over a listener where mirrors are not administered.
-pub fn refuse_other_listeners(
-    context: &RequestContext,
-    resources: &mut Vec<AlterConfigsResource>,
-) -> Vec<AlterConfigsResourceResponse> {
-    let Err(error) = admin_listener::check(context) else { return Vec::new() };
-    let mirrors = resources.extract_if(.., |it| it.resource_type == ResourceKind::Mirror.code());
-    mirrors.map(|it| refused_change(&it, ErrorCode::PolicyViolation, error.to_string())).collect()
-}
-
-/// The result for a resource whose change is refused.
-pub(super) fn refused_change(
-    resource: &AlterConfigsResource,
-    code: ErrorCode,
-    why: String,
-) -> AlterConfigsResourceResponse {
-    AlterConfigsResourceResponse {
-        error_code: code.code(),
-        error_message: Some(why),
-        resource_type: resource.resource_type,
-        resource_name: resource.resource_name.clone(),
-    }
-}
-
-/// Takes changes of mirrors out of a request whose certificates or keys this broker cannot read:
-/// they would end a connection that works. Other changes pass, since a failover may need them
-/// after the files are gone.
-pub async fn refuse_unreadable_stores(
-    host: &Host,
-    image: &MetadataImage,
-    resources: &mut Vec<AlterConfigsResource>,
-) -> Vec<AlterConfigsResourceResponse> {
-    let mut refused = Vec::new();
-    for resource in resources.iter() {
-        // The controller reports invalid settings.
-        if resource.resource_type == ResourceKind::Mirror.code()
-            && resource.configs.iter().any(|entry| config::is_connection_setting(&entry.name))
-            && let Ok(settings) = image.settings_after(resource)
-            && let Ok(config) = config::MirrorConfig::from_settings(&settings)
-            && let Err(message) = check_files(host, &config).await
-        {
-            refused.push(refused_change(resource, ErrorCode::InvalidConfig, message));
-        }
-    }
-    let names = BTreeSet::from_iter(refused.iter().map(|one| &one.resource_name));
-    resources.retain(|one| {
-        one.resource_type != ResourceKind::Mirror.code() || !names.contains(&one.resource_name)
-    });
-    refused
 }
 
 fn requested_config(request: &CreateMirrorRequest) -> Option<config::MirrorConfig> {

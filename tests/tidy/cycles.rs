@@ -17,6 +17,9 @@ const CYCLE_FILES_MAX: usize = 8;
 const MIRROR_STATES: &str = "src/broker/mirror/machine/";
 const MIRROR_STATES_MAX: usize = 10;
 
+/// The layers of `actors/` that have no import cycle of any size.
+const LAYERS_WITHOUT_CYCLES: [&str; 3] = ["api", "coordinators", "process"];
+
 /// Ends the search for a definition, which a `use` in an inline module could lead in a circle.
 const RE_EXPORTS_MAX: usize = 8;
 
@@ -207,6 +210,21 @@ fn import_cycles_are_small_in_every_crate() {
     assert!(
         large.is_empty(),
         "too many files import each other: move what they share into a file below them\n{large:#?}"
+    );
+}
+
+#[test]
+fn some_layers_have_no_import_cycle() {
+    let files = tree();
+    let directories = crate_directories(&metadata());
+    let mut found = cycles(&crates(&files, &directories)["actors/"]);
+    found.retain(|cycle| {
+        let mut layers = cycle.iter().filter_map(|module| module.split('/').next());
+        layers.any(|layer| LAYERS_WITHOUT_CYCLES.contains(&layer))
+    });
+    assert!(
+        found.is_empty(),
+        "these files import each other: move what they share into a file below them\n{found:#?}"
     );
 }
 

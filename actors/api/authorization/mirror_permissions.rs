@@ -28,7 +28,7 @@ use raft::{ExplicitSettings, Listing, ResourceKind, TopicImage};
 
 use super::Divided;
 use crate::api::configs::DELETE;
-use crate::api::configs::alter_configs::refuse_repeated;
+use crate::api::configs::refusals::refuse_repeated;
 use crate::limits::log_limit::Shortened;
 use crate::request::access::Access;
 

@@ -4,17 +4,15 @@
 use std::collections::BTreeSet;
 
 use protocol::api::Response;
-use protocol::error_code::ErrorCode;
 use protocol::messages::incremental_alter_configs_request::AlterConfigsResource;
-use protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use protocol::messages::{
     AlterConfigsRequest, AlterConfigsResponse, IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse, alter_configs_response,
 };
 use raft::{MetadataImage, ResourceKind};
 
-use super::{DELETE, SET, checks, loggers};
-use crate::api::{admin, merging, mirrors};
+use super::{DELETE, SET, checks, loggers, refusals};
+use crate::api::{admin, merging};
 use crate::controller::requests::ForController;
 use crate::request::context::RequestContext;
 
@@ -73,15 +71,15 @@ pub async fn alter(
         return IncrementalAlterConfigsResponse { responses: local, ..Default::default() };
     }
     let image = context.broker.host.image();
-    local.extend(mirrors::refuse_other_listeners(context, &mut request.resources));
-    local.extend(refuse_repeated(&mut request.resources));
+    local.extend(refusals::refuse_other_listeners(context, &mut request.resources));
+    local.extend(refusals::refuse_repeated(&mut request.resources));
     let host = &context.broker.host;
-    local.extend(mirrors::refuse_unreadable_stores(host, &image, &mut request.resources).await);
+    local.extend(refusals::refuse_unreadable_stores(host, &image, &mut request.resources).await);
     let checked_from = local.len();
     for resource in std::mem::take(&mut request.resources) {
         match checks::check(context, &resource, false).await {
             Ok(()) => request.resources.push(resource),
-            Err((code, why)) => local.push(mirrors::refused_change(&resource, code, why)),
+            Err((code, why)) => local.push(refusals::refused_change(&resource, code, why)),
         }
     }
     local[checked_from..].sort_by_key(|result| result.resource_type);
@@ -94,18 +92,6 @@ pub async fn alter(
         .await;
     response.responses.extend(local);
     response
-}
-
-/// Removes and refuses the resources that appear more than once, as the controller would. The
-/// checks of one resource can cost far more than the few bytes that repeat it.
-pub(crate) fn refuse_repeated(
-    resources: &mut Vec<AlterConfigsResource>,
-) -> Vec<AlterConfigsResourceResponse> {
-    let key = |one: &AlterConfigsResource| (one.resource_type, one.resource_name.clone());
-    let repeated = merging::repeated(resources.iter().map(key));
-    let (code, why) = (ErrorCode::InvalidRequest, "Each resource must appear at most once.");
-    let refused = resources.extract_if(.., |one| repeated.contains(&key(one)));
-    refused.map(|one| mirrors::refused_change(&one, code, why.to_owned())).collect()
 }
 
 /// Forwards a request, and waits for the `awaited` changes of those resources that `succeeded`

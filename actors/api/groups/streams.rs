@@ -25,7 +25,7 @@ use raft::is_internal;
 
 use super::modern::{self, check_enabled, check_topics, check_visible};
 use super::{CALL_TIMEOUT, GroupError, call_coordinator, client_identity};
-use crate::api::standby::creation::create_topics;
+use crate::api::admin::topics::create_without_waiting;
 use crate::mirrors::standby::forwarding::offsets::changelogs;
 use crate::request::context::RequestContext;
 
@@ -128,7 +128,8 @@ async fn create_internal_topics(
     // Use the newest version of CreateTopics, which refuses topics beyond the client's quota.
     let newest_version = *ApiKey::CreateTopics.versions().end();
     let creator = context.with_request(newest_version, context.client_id.clone());
-    let creation = create_topics(&creator, CreateTopicsRequest { topics, ..Default::default() });
+    let creation =
+        create_without_waiting(&creator, CreateTopicsRequest { topics, ..Default::default() });
     let Ok(CreateTopicsResponse { topics, .. }) =
         tokio::time::timeout(CREATION_WAIT, creation).await
     else {

@@ -4,7 +4,7 @@
 //! other DescribeMirrorDetails, with a field that limits the response to what the receiver knows
 //! itself.
 
-mod rows;
+pub(super) mod rows;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,14 +27,13 @@ use ractor::RpcReplyPort;
 use raft::{MetadataImage, MirrorRole};
 use tokio::sync::oneshot;
 
-use self::rows::{frozen_phase, row_of, stored_row};
+use self::rows::{Rows, frozen_phase, row_of, stored_row};
 use super::{source_ends, topic_notes, write_gaps};
 use crate::api::standby::certificates;
 use crate::coordinators::standby::unfinished::check_everywhere;
 use crate::coordinators::{locate, mirror_states};
-use crate::host::Host;
-use crate::host::leader_client;
 use crate::host::reachability::lost_quorum;
+use crate::host::{Host, leader_client};
 use crate::mirrors::MirrorHandle;
 use crate::mirrors::standby::check::comparison;
 use crate::mirrors::throttled::is_throttled;
@@ -53,9 +52,6 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Timeout for reading states from the coordinators.
 const STATES_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// Rows by mirror, topic name and partition.
-pub type Rows = BTreeMap<(String, String, PartitionIndex), DescribedMirrorPartition>;
 
 /// Information about whole mirrors, by mirror name.
 type Overviews = BTreeMap<String, Overview>;

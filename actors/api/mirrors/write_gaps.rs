@@ -10,7 +10,7 @@ use raft::MetadataImage;
 use storage::{ReadMode, ReadView};
 use tokio::time::Instant;
 
-use super::describe::Rows;
+use super::describe::rows::Rows;
 use crate::request::broker::Broker;
 
 /// These count however old they are: few enough to forget how a busy topic once began.

@@ -20,7 +20,7 @@ use protocol::messages::{
 use raft::{Listing, MetadataImage, MirrorName};
 use tokio::time::{Instant, sleep};
 
-use crate::api::admin::{forward, forward_request};
+use crate::api::admin::forward_request;
 use crate::mirrors::error::Error;
 use crate::mirrors::standby::forwarding::reserved_names::ReservedNames;
 use crate::mirrors::standby::forwarding::source_admin::{SourceAdmin, until_failover};
@@ -37,7 +37,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Why a topic of a forwarding mirror is not sent to the source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
-enum ForwardingRefusal {
+pub enum ForwardingRefusal {
     #[error(
         "This cluster forwards the request to a mirror's source, which has other brokers. Leave \
          out the replica assignment, or send the request to the source."
@@ -63,17 +63,14 @@ impl ForwardingRefusal {
 type PartitionCounts = BTreeMap<String, i32>;
 
 /// The topics of a request that are not for the controller, by their mirror or their refusal.
-type Routes = BTreeMap<Result<MirrorName, ForwardingRefusal>, PartitionCounts>;
+pub type Routes = BTreeMap<Result<MirrorName, ForwardingRefusal>, PartitionCounts>;
 
 /// Creates topics here or at a source. The results list only explicit settings.
-pub(crate) async fn create_topics(
+pub async fn create_topics(
     context: &RequestContext,
     mut request: CreateTopicsRequest,
+    routes: Routes,
 ) -> CreateTopicsResponse {
-    let routes = topic_routes(&context.broker.host.image(), &request);
-    if routes.is_empty() {
-        return forward(context, request).await;
-    }
     let creation = Creation::new(context, request.timeout_ms, request.validate_only);
     request.timeout_ms = wire_millis(creation.wait);
     let mut response: CreateTopicsResponse = Box::pin(creation.run(request.into(), routes)).await;
@@ -89,20 +86,18 @@ pub(crate) async fn create_topics(
 }
 
 /// Adds partitions here or at a source.
-pub(in crate::api) async fn create_partitions(
+pub async fn create_partitions(
     context: &RequestContext,
     mut request: CreatePartitionsRequest,
+    routes: Routes,
 ) -> CreatePartitionsResponse {
-    let routes = partition_routes(&context.broker.host.image(), &request);
-    if routes.is_empty() {
-        return forward(context, request).await;
-    }
     let creation = Creation::new(context, request.timeout_ms, request.validate_only);
     request.timeout_ms = wire_millis(creation.wait);
     Box::pin(creation.run(request.into(), routes)).await
 }
 
-fn topic_routes(image: &MetadataImage, request: &CreateTopicsRequest) -> Routes {
+/// The routes of new topics; empty if the whole request is for the controller.
+pub fn topic_routes(image: &MetadataImage, request: &CreateTopicsRequest) -> Routes {
     let reserved = ReservedNames::new(image);
     let mut routes = Routes::new();
     for topic in request.topics.iter().filter(|topic| topic.mirror_info.is_none()) {
@@ -123,9 +118,9 @@ fn topic_routes(image: &MetadataImage, request: &CreateTopicsRequest) -> Routes 
     routes
 }
 
-/// A paused topic cannot follow its source, and neither can the copy of a deleted one. The
-/// controller gets those, and refuses.
-fn partition_routes(image: &MetadataImage, request: &CreatePartitionsRequest) -> Routes {
+/// The same for new partitions. A paused topic cannot follow its source, and neither can the copy
+/// of a deleted one. The controller gets those, and refuses.
+pub fn partition_routes(image: &MetadataImage, request: &CreatePartitionsRequest) -> Routes {
     let mut routes = Routes::new();
     for requested in &request.topics {
         if let Some(topic) = image.topics.by_name(&requested.name)

@@ -1,5 +1,7 @@
 //! Builds a partition's row of DescribeMirrorDetails from its role, its state and its lag.
 
+use std::collections::BTreeMap;
+
 use mirror::describe::{Lag, LagTracker};
 use mirror::problem::Problem;
 use mirror::standby::backfill::BackfillPhase;
@@ -8,6 +10,9 @@ use protocol::error_code::ErrorCode;
 use protocol::ids::{Offset, PartitionIndex, TopicIdPartition};
 use protocol::messages::describe_mirror_details_response::DescribedMirrorPartition;
 use raft::{MetadataImage, MirrorDesired, MirrorRole, MirrorStop};
+
+/// Rows by mirror, topic name and partition.
+pub type Rows = BTreeMap<(String, String, PartitionIndex), DescribedMirrorPartition>;
 
 /// Builds a partition's row from its stored state and the offsets that its leader has reported.
 pub(super) fn stored_row(

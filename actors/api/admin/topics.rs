@@ -1,0 +1,168 @@
+//! CreateTopics, DeleteTopics and CreatePartitions. The controller decides, and the response waits
+//! until this broker's image shows the change and the new partitions are served.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use config::Described;
+use protocol::error_code::ErrorCode;
+use protocol::ids::TopicId;
+use protocol::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
+use protocol::messages::delete_topics_request::DeleteTopicState;
+use protocol::messages::{
+    CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
+    DeleteTopicsRequest, DeleteTopicsResponse,
+};
+use raft::acl::{Operation, ResourceType};
+use raft::{ExplicitSettings, MetadataImage, ResourceKind};
+use tokio::time::Instant;
+
+use super::{deletion, forward, refuse, wait_until_seen};
+use crate::api::cluster::await_topics::{SERVED_WAIT, wait_until_served};
+use crate::api::configs::describe_configs::is_listed;
+use crate::api::standby;
+use crate::error::Error;
+use crate::request::context::RequestContext;
+
+/// First version with TOPIC_DELETION_DISABLED.
+const DELETION_CODE_FROM: i16 = 3;
+
+/// The time that is left to wait for new partitions. The wait ends halfway through the request's
+/// timeout, if it has one, so that it never makes the client give up.
+fn served_wait(arrived: Instant, timeout_ms: i32) -> Duration {
+    match u64::try_from(timeout_ms) {
+        Ok(0) | Err(_) => SERVED_WAIT,
+        Ok(ms) => Duration::from_millis(ms / 2).saturating_sub(arrived.elapsed()).min(SERVED_WAIT),
+    }
+}
+
+/// Handles a CreateTopics request.
+pub async fn create_topics(
+    context: RequestContext,
+    request: CreateTopicsRequest,
+) -> CreateTopicsResponse {
+    let (arrived, timeout_ms) = (Instant::now(), request.timeout_ms);
+    let mut response = create_without_waiting(&context, request).await;
+    // A topic that was only validated has no id.
+    let (created, names): (Vec<TopicId>, Vec<&str>) = response
+        .topics
+        .iter()
+        .filter(|topic| topic.error_code == 0)
+        .map(|topic| (TopicId(topic.topic_id), topic.name.as_str()))
+        .filter(|(id, _)| !id.is_zero())
+        .collect();
+    wait_until_seen(&context.broker.host, |image| {
+        created.iter().all(|id| image.topics.by_id(*id).is_some())
+    })
+    .await;
+    wait_until_served(&context.broker.host, &names, served_wait(arrived, timeout_ms)).await;
+    for topic in response.topics.iter_mut().filter(|topic| topic.error_code == 0) {
+        show_settings(&context, topic);
+    }
+    response
+}
+
+/// Creates topics without waiting until they are served. The results list only explicit settings.
+pub async fn create_without_waiting(
+    context: &RequestContext,
+    request: CreateTopicsRequest,
+) -> CreateTopicsResponse {
+    let routes = standby::creation::topic_routes(&context.broker.host.image(), &request);
+    if routes.is_empty() {
+        forward(context, request).await
+    } else {
+        standby::creation::create_topics(context, request, routes).await
+    }
+}
+
+/// Lists all settings of a new topic, not only those it was created with (KIP-525).
+fn show_settings(context: &RequestContext, topic: &mut CreatableTopicResult) {
+    if !context.access().allows(Operation::DescribeConfigs, ResourceType::Topic, &topic.name) {
+        topic.topic_config_error_code = ErrorCode::TopicAuthorizationFailed.code();
+        (topic.num_partitions, topic.replication_factor) = (-1, -1);
+        topic.configs = Some(Vec::new());
+        return;
+    }
+    let own: ExplicitSettings = topic
+        .configs
+        .take()
+        .into_iter()
+        .flatten()
+        .filter_map(|config| Some((config.name, config.value?)))
+        .collect();
+    let settings = context.broker.host.settings();
+    let all = config::describe_topic(&own, settings.broker()).into_iter();
+    let shown = all.filter(|setting| is_listed(ResourceKind::Topic.code(), setting));
+    topic.configs = Some(shown.map(shown_setting).collect());
+}
+
+fn shown_setting(described: Described) -> CreatableTopicConfigs {
+    CreatableTopicConfigs {
+        name: described.name.into_owned(),
+        value: described.value,
+        read_only: described.read_only,
+        config_source: described.source.id(),
+        is_sensitive: described.sensitive,
+    }
+}
+
+/// Handles a DeleteTopics request.
+pub async fn delete_topics(
+    context: RequestContext,
+    mut request: DeleteTopicsRequest,
+) -> DeleteTopicsResponse {
+    // The newest version is forwarded, which has no plain list of names.
+    let names = std::mem::take(&mut request.topic_names).into_iter();
+    let named =
+        names.map(|name| DeleteTopicState { name: Some(name), ..DeleteTopicState::default() });
+    request.topics.extend(named);
+    if !context.broker.host.config.delete_topic_enable {
+        let code = if context.version < DELETION_CODE_FROM {
+            ErrorCode::InvalidRequest
+        } else {
+            ErrorCode::TopicDeletionDisabled
+        };
+        return refuse(&context, &request.into(), &Error::from_code(code));
+    }
+    let response = deletion::delete_topics(&context, request).await;
+    let done = response.responses.iter().filter(|topic| topic.error_code == 0);
+    let gone: Vec<TopicId> = done.map(|topic| TopicId(topic.topic_id)).collect();
+    wait_until_seen(&context.broker.host, |image| {
+        gone.iter().all(|id| image.topics.by_id(*id).is_none())
+    })
+    .await;
+    response
+}
+
+/// Handles a CreatePartitions request.
+pub async fn create_partitions(
+    context: RequestContext,
+    request: CreatePartitionsRequest,
+) -> CreatePartitionsResponse {
+    let requested: Vec<(String, i32)> =
+        request.topics.iter().map(|topic| (topic.name.clone(), topic.count)).collect();
+    let validate_only = request.validate_only;
+    let (arrived, timeout_ms) = (Instant::now(), request.timeout_ms);
+    let routes = standby::creation::partition_routes(&context.broker.host.image(), &request);
+    let response: CreatePartitionsResponse = if routes.is_empty() {
+        forward(&context, request).await
+    } else {
+        standby::creation::create_partitions(&context, request, routes).await
+    };
+    if !validate_only {
+        let done = response.results.iter().filter(|result| result.error_code == 0);
+        let done: BTreeSet<&str> = done.map(|result| result.name.as_str()).collect();
+        let grown: Vec<&(String, i32)> =
+            requested.iter().filter(|(name, _)| done.contains(name.as_str())).collect();
+        let count = |image: &MetadataImage, name: &str| {
+            image.topics.by_name(name).map_or(i32::MAX, |topic| topic.partition_count())
+        };
+        wait_until_seen(&context.broker.host, |image| {
+            grown.iter().all(|(name, target)| count(image, name) >= *target)
+        })
+        .await;
+        let names = Vec::from_iter(done);
+        wait_until_served(&context.broker.host, &names, served_wait(arrived, timeout_ms)).await;
+    }
+    response
+}
