@@ -47,7 +47,6 @@ use load_source::LoadSource;
 pub(crate) use locate::Shards;
 use markers::MarkerSender;
 use stale::{Stale, StaleTopics};
-use standby::forwarding::{Forwarder, SourceCoordinators};
 
 /// Which machine a shard runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -108,8 +107,8 @@ pub(crate) struct CoordinatorsArgs {
     pub partitions: Partitions,
     /// The running coordinators, for the rest of the node.
     pub shards: Registry<ShardId, ShardHandle>,
-    /// The coordinators of the mirrors' sources.
-    pub sources: Arc<dyn SourceCoordinators>,
+    /// The coordinators of a standby's sources.
+    pub standby: Arc<dyn standby::SourceCoordinators>,
 }
 
 /// The actor; everything mutable is in [`CoordinatorsState`].
@@ -133,7 +132,7 @@ pub(crate) struct CoordinatorsState {
     /// Outlives the shards: a restarted shard waits for its predecessor's appends.
     in_flight: BTreeMap<ShardId, InFlight>,
     markers: MarkerSender,
-    forwarder: Forwarder,
+    standby: Arc<dyn standby::SourceCoordinators>,
 }
 
 impl Supervisor for CoordinatorsState {
@@ -142,13 +141,13 @@ impl Supervisor for CoordinatorsState {
     type Child = ShardId;
 
     async fn start(myself: ActorRef<CoordinatorsMsg>, args: Self::Args) -> ActorResult<Self> {
-        let CoordinatorsArgs { host, partitions, shards, sources } = args;
+        let CoordinatorsArgs { host, partitions, shards, standby } = args;
         host.subscribe(Part::Coordinators, &myself, CoordinatorsMsg::ImageChanged);
         let name = Part::Coordinators.name();
         let children =
             host.children(name, &myself, CoordinatorsMsg::Child, |_| RestartPolicy::ThenEscalate);
         let mut state = CoordinatorsState {
-            forwarder: Forwarder { host: Arc::clone(&host), sources },
+            standby,
             markers: MarkerSender::new(Arc::clone(&host)),
             host,
             partitions,
@@ -298,7 +297,7 @@ impl CoordinatorsState {
         let args = CoordinatorShardArgs {
             source,
             markers: self.markers.clone(),
-            forwarder: self.forwarder.clone(),
+            standby: Arc::clone(&self.standby),
         };
         // Returns at once: the shard loads after its start.
         let change = match id.kind {

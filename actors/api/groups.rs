@@ -92,8 +92,7 @@ async fn call_coordinator(
     let shard = shard.map_err(|refusal| refusal.code())?;
     let response = shard.call_for(context.sender(), command, timeout).await;
     match response.map_err(|error| client_code(&context.broker.host, group_id, &error))? {
-        GroupResponse::Sealed => Err(ErrorCode::CoordinatorLoadInProgress),
-        GroupResponse::NotForwarded(code) => Err(code),
+        GroupResponse::Standby(refusal) => Err(refusal.code()),
         response => Ok(response),
     }
 }

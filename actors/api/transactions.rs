@@ -13,6 +13,7 @@ pub(crate) mod write_txn_markers;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use coordinator::transactions::standby::StandbyResponse;
 use coordinator::transactions::{Producer, ProducerRequest, TransactionProtocol};
 use coordinator::{TransactionCommand, TransactionMachine, TransactionResponse};
 use protocol::control::TransactionEnd;
@@ -55,7 +56,7 @@ async fn call_coordinator(
         .map_err(|error| error.code())?
     {
         TransactionResponse::Refused(code) => Err(code),
-        TransactionResponse::OldProtocol => {
+        TransactionResponse::Standby(StandbyResponse::OldProtocol) => {
             report_old_protocol(&context.broker.host, transactional_id);
             Err(ErrorCode::PolicyViolation)
         }

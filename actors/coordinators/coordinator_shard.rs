@@ -11,16 +11,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use coordinator::events::Events;
-use coordinator::standby::forwarding_call::ForwardingResult;
+use coordinator::standby::Call;
 use coordinator::{Effect, Machine, Markers, RequestId, Token};
-use futures_util::future::BoxFuture;
 use net::Grant;
 use protocol::ids::{LeaderEpoch, TimestampMs};
 use protocol::transaction::TransactionGuard;
 use ractor::{ActorRef, RpcReplyPort};
 use storage::Origin;
 
-use super::ShardKind;
 use super::appends::{self, Outcome, Reports};
 use super::load;
 use super::load_source::LoadSource;
@@ -28,8 +26,7 @@ use super::markers::MarkerSender;
 use super::sender::Sender;
 use super::shard_machine::ShardMachine;
 use super::stale::Stale;
-use super::standby::forwarding::Forwarder;
-use super::standby::hanging_offsets;
+use super::standby;
 use super::timers::Timers;
 use crate::error::{ActorRefusal, Error};
 use crate::host::Host;
@@ -85,13 +82,8 @@ pub enum CoordinatorShardMsg<M: ShardMachine> {
         /// Which markers.
         token: Token,
     },
-    /// A call to a mirror's source has ended.
-    Forwarded {
-        /// The generation in which it began.
-        generation: u64,
-        token: Token,
-        result: ForwardingResult,
-    },
+    /// A call to the source of a standby has ended.
+    Standby(standby::CallEnded),
     /// The earliest timer is due.
     TimerTimeout {
         /// The generation in which it was set.
@@ -119,7 +111,8 @@ pub struct CoordinatorShardArgs {
     pub source: LoadSource,
     /// Sends transaction markers.
     pub markers: MarkerSender,
-    pub forwarder: Forwarder,
+    /// The coordinators of a standby's sources.
+    pub(super) standby: Arc<dyn standby::SourceCoordinators>,
 }
 
 /// The actor; everything mutable is in [`CoordinatorShardState`].
@@ -130,9 +123,9 @@ pub struct CoordinatorShardState<M: ShardMachine> {
     host: Arc<Host>,
     source: LoadSource,
     markers: MarkerSender,
-    forwarder: Forwarder,
     myself: ActorRef<CoordinatorShardMsg<M>>,
     phase: Phase<M>,
+    standby: standby::ShardStandby,
     /// Load generation; events from earlier loads are ignored.
     generation: u64,
     waiting: BTreeMap<RequestId, PendingRequest<M>>,
@@ -155,12 +148,10 @@ struct Serving<M: ShardMachine> {
     machine: M,
     timers: Timers<M::Timer>,
     reports: Reports,
-    /// The tasks for markers and forwarding. They end with the state machine that waits for them.
+    /// The tasks for markers and calls. They end with the state machine that waits for them.
     tasks: BTreeMap<Token, AbortOnDrop>,
     /// The scheduled wake-up, and when it comes.
     wake: Option<(TimestampMs, AbortOnDrop)>,
-    /// A group coordinator's search for pending offsets that will never get a marker.
-    _hanging_offsets: Option<AbortOnDrop>,
 }
 
 struct PendingRequest<M: ShardMachine> {
@@ -179,7 +170,7 @@ impl<M: ShardMachine> Worker for CoordinatorShardState<M> {
             host: Arc::clone(&args.source.host),
             source: args.source.clone(),
             markers: args.markers,
-            forwarder: args.forwarder,
+            standby: standby::ShardStandby::new(Arc::clone(&args.source.host), args.standby),
             phase: start_load(args.source, myself.clone(), generation),
             myself,
             generation,
@@ -214,9 +205,7 @@ impl<M: ShardMachine> Worker for CoordinatorShardState<M> {
             CoordinatorShardMsg::MarkersWritten { generation, token } => {
                 self.on_markers_written(generation, token);
             }
-            CoordinatorShardMsg::Forwarded { generation, token, result } => {
-                self.on_forwarded(generation, token, result);
-            }
+            CoordinatorShardMsg::Standby(ended) => self.on_standby_call_ended(ended),
             CoordinatorShardMsg::TimerTimeout { generation } => self.on_timer_timeout(generation),
             CoordinatorShardMsg::LeaderEpochChanged { leader_epoch, continued } => {
                 self.on_leader_epoch_changed(leader_epoch, continued);
@@ -292,11 +281,8 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
             reports: Reports::default(),
             tasks: BTreeMap::new(),
             wake: None,
-            _hanging_offsets: (M::KIND == ShardKind::Group).then(|| {
-                let search = hanging_offsets::abort_all(self.source.clone(), self.markers.clone());
-                AbortOnDrop::new(self.host.runtimes.spawn_data(Box::pin(search)))
-            }),
         });
+        self.standby.on_loaded(M::KIND, &self.source, &self.markers);
         let effects = serving.machine.on_loaded(self.host.clock.wall_time());
         self.phase = Phase::Serving(serving);
         self.execute(effects);
@@ -376,12 +362,14 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
         }
     }
 
-    fn on_forwarded(&mut self, generation: u64, token: Token, result: ForwardingResult) {
+    fn on_standby_call_ended(&mut self, ended: standby::CallEnded) {
+        let standby::CallEnded { generation, token, result } = ended;
         if generation == self.generation
             && let Phase::Serving(serving) = &mut self.phase
         {
             serving.tasks.remove(&token);
-            let effects = serving.machine.on_forwarded(self.host.clock.wall_time(), token, result);
+            let now = self.host.clock.wall_time();
+            let effects = serving.machine.on_standby_result(now, token, result);
             self.execute(effects);
         }
     }
@@ -419,6 +407,7 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
         self.resign();
         self.generation += 1;
         self.phase = start_load(self.source.clone(), self.myself.clone(), self.generation);
+        self.standby.on_reload();
     }
 
     /// Completes all pending requests, and keeps unfinished removals for the next load.
@@ -457,12 +446,7 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
                 }
                 Effect::Reply { to, response } => self.reply(to, response),
                 Effect::WriteMarkers { markers, token } => self.write_markers(markers, token),
-                Effect::Forward { call, token } => {
-                    self.forward(self.forwarder.start(*call), token)
-                }
-                Effect::ForwardOffsets { call, token } => {
-                    self.forward(self.forwarder.start_offsets(*call), token);
-                }
+                Effect::Standby { call, token } => self.start_standby_call(*call, token),
                 Effect::SetTimer { timer, after_ms } => {
                     if let Phase::Serving(serving) = &mut self.phase {
                         let at = TimestampMs(self.host.clock.now().0 + i64::from(after_ms));
@@ -533,14 +517,16 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
         serving.tasks.insert(token, AbortOnDrop::new(task));
     }
 
-    fn forward(&mut self, running: BoxFuture<'static, ForwardingResult>, token: Token) {
+    fn start_standby_call(&mut self, call: Call, token: Token) {
         let Phase::Serving(serving) = &mut self.phase else {
             return;
         };
-        let (myself, generation) = (self.myself.clone(), self.generation);
+        let running = self.standby.run(call);
+        let myself = self.myself.clone();
+        let generation = self.generation;
         let task = self.host.runtimes.spawn_data(async move {
-            let result = running.await;
-            if myself.cast(CoordinatorShardMsg::Forwarded { generation, token, result }).is_err() {
+            let ended = standby::CallEnded { generation, token, result: running.await };
+            if myself.cast(CoordinatorShardMsg::Standby(ended)).is_err() {
                 tracing::trace!("the coordinator ended before a call to a mirror's source");
             }
         });

@@ -41,55 +41,12 @@ impl MirroredPartitions for CurrentImage {
         self.0.image().truncation_of_epoch(id, epoch, now)
     }
 
-    fn recent_swap(&self, id: TopicIdPartition, now: TimestampMs) -> Option<i32> {
-        Some(self.0.image().topics.partition(id)?.history.recent_swap(now)?.number)
-    }
-
-    fn is_sealed(&self, topic_id: TopicId) -> bool {
-        self.0.image().is_sealed(topic_id)
-    }
-
     fn leader_epoch(&self, id: TopicIdPartition) -> Option<LeaderEpoch> {
         self.0.image().topics.partition(id).map(|found| found.leader_epoch)
     }
 
     fn is_mirrored(&self, id: TopicIdPartition) -> bool {
         self.0.image().mirror_of(id.topic_id, id.partition).is_some_and(|role| role.is_read_only())
-    }
-
-    fn is_forwarded(&self, id: TopicIdPartition) -> bool {
-        let image = self.0.image();
-        let membership = image.topics.by_id(id.topic_id).and_then(|topic| topic.mirror.as_ref());
-        membership.is_some_and(|member| {
-            config::standby::forwards_writes(
-                image.configs.settings(ResourceKind::Mirror, &member.mirror),
-            ) && self.is_mirrored(id)
-        })
-    }
-
-    fn source_owns(&self, group_id: &str, topic_id: TopicId) -> bool {
-        self.0.standby.offset_owners.of(&self.0.image(), group_id, topic_id).is_some()
-    }
-
-    fn forwards_group(&self, group_id: &str) -> bool {
-        !self.0.standby.offset_owners.mirrors_of(&self.0.image(), group_id).is_empty()
-    }
-
-    fn excludes_group(&self, group_id: &str, topic_id: TopicId) -> bool {
-        self.0.standby.offset_owners.excludes(&self.0.image(), group_id, topic_id)
-    }
-
-    fn next_version(&self) -> i64 {
-        self.0.standby.offset_owners.next_version()
-    }
-
-    fn has_swapped_records(&self, id: TopicIdPartition) -> bool {
-        let image = self.0.image();
-        let membership = image.topics.by_id(id.topic_id).and_then(|topic| topic.mirror.as_ref());
-        image.topics.partition(id).is_some_and(|found| found.history.is_swapped)
-            && membership.is_some_and(|it| {
-                !self.0.standby.offset_owners.has_truncated_swap(&image, &it.mirror)
-            })
     }
 
     fn last_mirrored(&self, id: TopicIdPartition, now: TimestampMs) -> TimestampMs {
@@ -121,23 +78,6 @@ impl TransactionMetadata for CurrentImage {
         let topic = image.topics.by_name(&at.topic);
         let partition = topic.and_then(|topic| topic.partitions.get(&at.partition));
         partition.map_or(0, |found| found.history.last_truncation())
-    }
-
-    fn forwarding_mirror(&self, transactional_id: &str) -> Option<String> {
-        let mirror = self.0.standby.forwarded_ids.mirror_of(&self.0.image(), transactional_id);
-        mirror.map(|mirror| mirror.to_string())
-    }
-
-    fn is_mirror_running(&self, mirror: &str) -> bool {
-        self.0.standby.forwarded_ids.is_running(&self.0.image(), mirror)
-    }
-
-    fn is_forwarded(&self, mirror: &str, at: &TopicPartition) -> bool {
-        self.0.image().is_forwarded_by(mirror, &at.topic)
-    }
-
-    fn is_draining(&self, mirror: &str) -> bool {
-        self.0.drains.holds_transactions(&self.0.image(), mirror)
     }
 }
 

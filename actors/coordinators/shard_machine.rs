@@ -15,11 +15,11 @@ use protocol::error_code::ErrorCode;
 use protocol::inspect::{Inspect, Value};
 use ractor::Message;
 
-use super::ShardKind;
 use super::current_image::CurrentImage;
 use super::load_source::LoadSource;
 use super::sender::Effort;
 use super::stale::{self, Stale};
+use super::{ShardKind, standby};
 use crate::host::Host;
 use crate::runtime::clock::{millis, wire_millis};
 
@@ -125,7 +125,7 @@ impl ShardMachine for GroupMachine {
     }
 
     fn prerequisite(source: &LoadSource, command: &GroupCommand) -> Option<GroupCommand> {
-        super::standby::hanging_offsets::abort_before(source, command)
+        standby::hanging_offsets::abort_before(source, command)
     }
 
     fn remove_stale(&self, host: &Host, stale: &Stale) -> Option<GroupCommand> {

@@ -123,7 +123,8 @@ pub(super) async fn spawn(
         Part::Replicas => spawner.spawn(Replicas::default(), wiring.replicas()).await,
         Part::Coordinators => {
             let sources = Arc::new(SourceTransactions::new(&host, &broker.mirrors));
-            let args = CoordinatorsArgs { host, partitions, shards: wiring.shards, sources };
+            let args =
+                CoordinatorsArgs { host, partitions, shards: wiring.shards, standby: sources };
             spawner.spawn(Coordinators::default(), args).await
         }
         Part::Shares => {

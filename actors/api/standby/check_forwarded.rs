@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator::transactions::TransactionFilter;
+use coordinator::transactions::standby::{StandbyCommand, StandbyResponse};
 use coordinator::{TransactionCommand, TransactionMachine, TransactionResponse};
 use futures_util::future::join_all;
 use protocol::ids::{PartitionIndex, TopicPartition};
@@ -52,15 +53,17 @@ pub(crate) async fn check_here(shards: &Shards, request: CheckRequest) -> CheckR
     let all = Arc::new(BTreeSet::from_iter(stopping.iter().cloned()));
     let calls = request.coordinators.clone().into_iter();
     let calls = calls.map(|index| {
-        let command = TransactionCommand::CheckForwarded(Arc::clone(&all));
+        let command =
+            TransactionCommand::Standby(StandbyCommand::CheckForwarded(Arc::clone(&all)));
         call_shard(shards, &image, PartitionIndex(index), command)
     });
     let replies = join_all(calls).await;
     for (coordinator, reply) in request.coordinators.iter().zip(&replies) {
         let (has_any, blocked) = match reply {
-            Some(TransactionResponse::Unfinished { has_any, blocked }) => {
-                (*has_any, Some(blocked))
-            }
+            Some(TransactionResponse::Standby(StandbyResponse::Unfinished {
+                has_any,
+                blocked,
+            })) => (*has_any, Some(blocked)),
             Some(_) | None => (true, None),
         };
         response.is_drained &= !has_any;

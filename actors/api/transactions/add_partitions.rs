@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinator::transactions::standby::StandbyResponse;
 use coordinator::transactions::{Producer, ProducerRequest, TransactionProtocol};
 use coordinator::{TransactionCommand, TransactionResponse};
 use futures_util::{StreamExt, stream};
@@ -73,7 +74,9 @@ async fn add(
     let topic_results = match joining(context, id, &topics_of(&transaction)) {
         Ok(partitions) => {
             let outcome = add_or_verify(context, &transaction, partitions).await;
-            if let Ok(TransactionResponse::Forwarded { mirror }) = &outcome {
+            if let Ok(TransactionResponse::Standby(StandbyResponse::Forwarded { mirror })) =
+                &outcome
+            {
                 forwarding_mirror.clone_from(mirror);
                 context.broker.host.standby.forwarded_ids.refused.remove(id);
             }

@@ -10,7 +10,9 @@ use coordinator::standby::forwarding_call::{
     FirstOffsets, ForwardingCall, ForwardingResult, ForwardingStep, PartState, SourceAnswer,
 };
 use coordinator::standby::offset_call::{OffsetCall, OffsetResult};
+use coordinator::standby::{Call, CallResult};
 use coordinator::transactions::Producer;
+use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
 use protocol::error_code::ErrorCode;
 use protocol::ids::{NodeId, Offset, TopicPartition};
@@ -45,27 +47,24 @@ pub(crate) trait SourceCoordinators: fmt::Debug + Send + Sync {
 /// Yields the identity that the producer continues with, or the source's error.
 pub(crate) type SourceCall<'a> = BoxFuture<'a, Option<Result<Producer, ErrorCode>>>;
 
-/// Serves all coordinators of a node.
+/// Carries out a coordinator's calls.
 #[derive(Debug, Clone)]
-pub struct Forwarder {
-    pub(in crate::coordinators) host: Arc<Host>,
-    pub(in crate::coordinators) sources: Arc<dyn SourceCoordinators>,
+pub(super) struct Forwarder {
+    pub(super) host: Arc<Host>,
+    pub(super) sources: Arc<dyn SourceCoordinators>,
 }
 
 impl Forwarder {
-    pub(in crate::coordinators) fn start(
-        &self,
-        call: ForwardingCall,
-    ) -> BoxFuture<'static, ForwardingResult> {
-        Box::pin(self.clone().run(call))
-    }
-
-    pub(in crate::coordinators) fn start_offsets(
-        &self,
-        call: OffsetCall,
-    ) -> BoxFuture<'static, ForwardingResult> {
-        let sources = Arc::clone(&self.sources);
-        Box::pin(async move { ForwardingResult::Offsets(sources.offsets(call).await) })
+    pub(super) fn start(&self, call: Call) -> BoxFuture<'static, CallResult> {
+        match call {
+            Call::Transaction(call) => {
+                Box::pin(self.clone().run(call).map(CallResult::Transaction))
+            }
+            Call::Offsets(call) => {
+                let sources = Arc::clone(&self.sources);
+                Box::pin(async move { CallResult::Offsets(sources.offsets(call).await) })
+            }
+        }
     }
 
     async fn run(self, call: ForwardingCall) -> ForwardingResult {

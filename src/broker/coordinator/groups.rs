@@ -5,6 +5,7 @@ mod cluster_metadata;
 mod commands;
 mod consumer;
 mod consumer_protocol;
+mod copies;
 mod dispatch;
 mod disruption;
 mod group;
@@ -23,7 +24,7 @@ mod records;
 mod refusals;
 mod removal;
 mod share;
-mod standby;
+pub mod standby;
 mod streams;
 mod sync;
 mod topics_deleted;
@@ -41,7 +42,7 @@ use crate::events::Events;
 use crate::machine::{
     CoordinatorRecord, Effect, Effects, Machine, RequestId, Token, UnreadableRecord,
 };
-use crate::standby::forwarding_call::ForwardingResult;
+use crate::standby::CallResult;
 pub use cluster_metadata::{ClusterMetadata, GroupTiming, StreamsSettings};
 pub use commands::{
     ClientIdentity, ConsumerHeartbeat, Disruption, GroupCommand, GroupResponse, RegexMatches,
@@ -62,7 +63,6 @@ pub use records::GroupRecord;
 use refusals::join_refusal;
 use removal::{Removal, RemovalReply};
 use share::{Share, ShareGroup};
-use standby::forwarding::{Forwarding, Versions};
 use streams::{Streams, StreamsGroup};
 
 /// The limits of a group coordinator, each with the name of its Kafka setting.
@@ -142,11 +142,8 @@ pub enum GroupTimer {
         /// The group.
         group_id: String,
     },
-    /// Time to compare a group's offsets with those of the mirror's source that owns them.
-    Repair {
-        /// The group.
-        group_id: String,
-    },
+    /// The timer of a group whose offsets the source of a standby owns.
+    Standby(standby::RepairTimer),
     /// Time to check for expired offsets.
     Expiry,
 }
@@ -207,7 +204,7 @@ pub struct GroupMachine {
     metadata: Box<dyn ClusterMetadata>,
     groups: Groups,
     offsets: OffsetStore,
-    forwarding: Forwarding,
+    standby: standby::StandbyState,
     observers: Observers,
     pending: BTreeMap<Token, Pending>,
     last_token: u64,
@@ -337,7 +334,7 @@ impl GroupMachine {
             metadata,
             groups: Groups::default(),
             offsets: OffsetStore::default(),
-            forwarding: Forwarding::default(),
+            standby: standby::StandbyState::default(),
             observers: Observers::default(),
             pending: BTreeMap::new(),
             last_token: 0,
@@ -398,8 +395,7 @@ impl Machine for GroupMachine {
     }
 
     fn on_loaded(&mut self, now: TimestampMs) -> Effects<Self> {
-        self.forwarding.versions = Versions::since(self.mirrored.next_version());
-        let timers = self.track_running_groups();
+        let timers = standby::on_loaded(self);
         let (groups, mut cx) = self.split(now);
         cx.set_timer(GroupTimer::Expiry, cx.config.offsets_retention_check_interval_ms);
         for group in groups.classic.values() {
@@ -418,11 +414,14 @@ impl Machine for GroupMachine {
         request: RequestId,
         command: GroupCommand,
     ) -> Effects<Self> {
-        self.route(now, request, command)
+        match standby::queue_of(self, &command) {
+            Some(group_id) => standby::enqueue(self, now, &group_id, request, command),
+            None => self.handle_here(now, request, command),
+        }
     }
 
     fn needs_sync(&self, token: Token) -> bool {
-        self.forwarding.synced_appends.contains(&token)
+        self.standby.needs_sync(token)
     }
 
     fn on_appended(
@@ -431,19 +430,20 @@ impl Machine for GroupMachine {
         token: Token,
         result: Result<(), ErrorCode>,
     ) -> Effects<Self> {
-        self.after_append(now, token, result)
+        let Some(pending) = self.pending.remove(&token) else { return Vec::new() };
+        let waiting_groups = standby::on_append_ended(self, token, &pending);
+        let mut out = self.complete(now, token, pending, result);
+        out.extend(standby::resume(self, now, &waiting_groups));
+        out
     }
 
-    fn on_forwarded(
+    fn on_standby_result(
         &mut self,
         now: TimestampMs,
         token: Token,
-        result: ForwardingResult,
+        result: CallResult,
     ) -> Effects<Self> {
-        let ForwardingResult::Offsets(result) = result else {
-            unreachable!("a group coordinator forwards only offsets");
-        };
-        self.on_call_ended(now, token, &result)
+        standby::on_result(self, now, token, &result)
     }
 
     fn events(&mut self) -> Option<&mut Events> {
@@ -481,7 +481,7 @@ impl Machine for GroupMachine {
                 }
                 group_id
             }
-            GroupTimer::Repair { group_id } => return self.on_repair_timeout(now, &group_id),
+            GroupTimer::Standby(timer) => return standby::on_timer(self, now, &timer),
             GroupTimer::Expiry => return self.on_expiry_check(now),
         };
         groups.drop_if_pristine(&group_id);
@@ -490,7 +490,7 @@ impl Machine for GroupMachine {
 
     fn on_resigned(&mut self) -> Effects<Self> {
         let pending = std::mem::take(&mut self.pending);
-        let forwarding = std::mem::take(&mut self.forwarding);
+        let standby = std::mem::take(&mut self.standby);
         let revocations = std::mem::take(&mut self.observers.revocations);
         let (groups, mut cx) = self.split(TimestampMs(0));
         let code = ErrorCode::NotCoordinator;
@@ -498,9 +498,7 @@ impl Machine for GroupMachine {
             let why = "its coordinator has moved in the middle of the rebalance".to_owned();
             cx.reply(revocation.to, GroupResponse::Refused(code, why));
         }
-        for to in forwarding.into_requests() {
-            cx.reply(to, GroupResponse::NotForwarded(code));
-        }
+        standby.refuse_all(&mut cx, code);
         for group in groups.classic.values_mut() {
             for member in group.members.values_mut() {
                 member.fail_waiting(&mut cx, code);

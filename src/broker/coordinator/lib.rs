@@ -23,8 +23,8 @@
 //!    does no harm.
 //! 5. sends the markers of an [`Effect::WriteMarkers`] to the leaders of their partitions until
 //!    each is written or no longer needed, and then calls [`Machine::on_markers_written`].
-//!    Likewise, it reports the result of an [`Effect::Forward`] or [`Effect::ForwardOffsets`]
-//!    to [`Machine::on_forwarded`].
+//!    Likewise, it reports the result of an [`Effect::Standby`] to
+//!    [`Machine::on_standby_result`].
 //! 6. calls [`Machine::on_resigned`] when its broker stops leading, sends the replies that it
 //!    returns, and drops the machine. Appends still pending are not reported.
 //!

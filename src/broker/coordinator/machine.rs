@@ -10,8 +10,7 @@ use protocol::ids::{ProducerEpoch, ProducerId, TimestampMs, TopicPartition};
 use protocol::transaction::TransactionGuard;
 
 use crate::events::Events;
-use crate::standby::forwarding_call::{ForwardingCall, ForwardingResult};
-use crate::standby::offset_call::OffsetCall;
+use crate::standby;
 
 /// Identifies a request until its response. Assigned by the actor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -94,17 +93,10 @@ pub enum Effect<Response, Timer> {
         /// Identifies them in the report.
         token: Token,
     },
-    /// Carry out a step of a forwarded transaction, and report its result under this token.
-    Forward {
+    /// Call the source of a standby, and report the result under this token.
+    Standby {
         /// What to do.
-        call: Box<ForwardingCall>,
-        /// Identifies the call in the report.
-        token: Token,
-    },
-    /// Like [`Effect::Forward`], for offsets that a mirror's source owns.
-    ForwardOffsets {
-        /// What to do.
-        call: Box<OffsetCall>,
+        call: Box<standby::Call>,
         /// Identifies the call in the report.
         token: Token,
     },
@@ -212,12 +204,12 @@ pub trait Machine: Sized {
         Vec::new()
     }
 
-    /// Called with the result of an [`Effect::Forward`] or an [`Effect::ForwardOffsets`].
-    fn on_forwarded(
+    /// Called with the result of an [`Effect::Standby`].
+    fn on_standby_result(
         &mut self,
         _now: TimestampMs,
         _token: Token,
-        _result: ForwardingResult,
+        _result: standby::CallResult,
     ) -> Effects<Self> {
         Vec::new()
     }

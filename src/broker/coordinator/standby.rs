@@ -3,3 +3,22 @@
 
 pub mod forwarding_call;
 pub mod offset_call;
+
+use forwarding_call::{ForwardingCall, ForwardingResult};
+use offset_call::{OffsetCall, OffsetResult};
+
+/// What the actor carries out for a machine, mostly at a mirror's source.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Call {
+    /// A step of a forwarded transaction.
+    Transaction(ForwardingCall),
+    /// A step for the offsets that the source owns.
+    Offsets(OffsetCall),
+}
+
+/// The result of the [`Call`] with the same name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CallResult {
+    Transaction(ForwardingResult),
+    Offsets(OffsetResult),
+}

@@ -13,7 +13,7 @@
 mod command;
 mod listing;
 mod records;
-mod standby;
+pub mod standby;
 #[cfg(test)]
 mod tests;
 mod transaction;
@@ -28,7 +28,7 @@ use protocol::ids::{TimestampMs, TopicPartition};
 use crate::events::{Event, Events};
 use crate::machine::{Effect, Effects, Machine, RequestId, Token, UnreadableRecord, client_code};
 use crate::record_form::KEY_STRING_BYTES_MAX;
-use crate::standby::forwarding_call::{ForwardingResult, ForwardingStep};
+use crate::standby::CallResult;
 
 pub use crate::producer::Producer;
 pub use command::{ProducerRequest, TransactionCommand, TransactionProtocol, TransactionResponse};
@@ -42,7 +42,7 @@ const HOLD_MS: i32 = 500;
 const ABORT_RETRY_MS: i32 = 100;
 
 /// What the cluster's metadata says about transactions.
-pub trait TransactionMetadata: Debug + Send {
+pub trait TransactionMetadata: standby::StandbyMetadata + Debug + Send {
     /// The level of the feature `transaction.version`.
     fn transaction_version(&self) -> i16;
 
@@ -51,18 +51,6 @@ pub trait TransactionMetadata: Debug + Send {
 
     /// How often mirrors have truncated the partition. A stop counts as a truncation.
     fn truncations(&self, partition: &TopicPartition) -> i32;
-
-    /// The running mirror whose `mirror.transactional.ids` matches the id.
-    fn forwarding_mirror(&self, transactional_id: &str) -> Option<String>;
-
-    /// False once a stop of all of the mirror's topics has been requested.
-    fn is_mirror_running(&self, mirror: &str) -> bool;
-
-    /// Whether the mirror forwards writes to the partition.
-    fn is_forwarded(&self, mirror: &str, partition: &TopicPartition) -> bool;
-
-    /// Whether a drain holds the mirror's new transactions.
-    fn is_draining(&self, mirror: &str) -> bool;
 }
 
 /// The broker's settings for transactions.
@@ -81,8 +69,8 @@ pub struct TransactionLimits {
 pub enum TransactionTimer {
     /// The open transaction of this id is to be aborted.
     Abort(String),
-    /// The forwarded transaction of this id is to be decided again.
-    Decision(String),
+    /// The timer of a transaction that a standby shares with its source.
+    Standby(standby::DecisionTimer),
     /// The requests of this id have been held long enough.
     Hold(String),
     /// Unused ids are to be removed.
@@ -98,21 +86,6 @@ struct Transition {
     to: Option<RequestId>,
 }
 
-/// A step of a forwarded transaction that is in progress.
-#[derive(Debug)]
-struct PendingCall {
-    token: Token,
-    init: Option<PendingInit>,
-}
-
-/// An InitProducerId request that waits for the source.
-#[derive(Debug)]
-struct PendingInit {
-    to: RequestId,
-    timeout_ms: i32,
-    current: Option<Producer>,
-}
-
 /// The machine behind one partition of `__transaction_state`.
 #[derive(Debug)]
 pub struct TransactionMachine {
@@ -125,7 +98,7 @@ pub struct TransactionMachine {
     appends: BTreeMap<Token, Vec<String>>,
     /// The ids whose markers are being written, or that have a call.
     tasks: BTreeMap<Token, String>,
-    calls: BTreeMap<String, PendingCall>,
+    standby: standby::Calls,
     held: BTreeMap<String, VecDeque<(RequestId, ProducerRequest)>>,
     last_token: u64,
     /// The effects of the current event.
@@ -144,7 +117,7 @@ impl TransactionMachine {
             transitions: BTreeMap::new(),
             appends: BTreeMap::new(),
             tasks: BTreeMap::new(),
-            calls: BTreeMap::new(),
+            standby: standby::Calls::default(),
             held: BTreeMap::new(),
             last_token: 0,
             effects: Vec::new(),
@@ -190,7 +163,11 @@ impl TransactionMachine {
         }
         let step = match self.transactions.get(id) {
             Some(open) if self.is_overtaken_by_mirror(open) => RequestAction::Abort,
-            known => standby::forwarding::decide(&*self.metadata, now, id, known, request),
+            known if standby::is_involved(&*self.metadata, id, known) => {
+                standby::decide(&*self.metadata, now, id, known, request)
+            }
+            Some(known) => known.decide(now, request),
+            None => Transaction::decide_unknown(now, request),
         };
         match step {
             RequestAction::Reply(response) => self.reply(to, response),
@@ -207,23 +184,14 @@ impl TransactionMachine {
                 self.write(id, next, None);
                 return false;
             }
-            RequestAction::Forward(
-                mirror,
-                step @ ForwardingStep::Init { timeout_ms, current },
-            ) => {
-                self.call(id, mirror, step, Some(PendingInit { to, timeout_ms, current }));
-            }
-            RequestAction::Forward(mirror, step) => {
-                self.call(id, mirror, step, None);
-                return false;
-            }
+            RequestAction::Standby(step) => return standby::call_for(self, id, to, step),
         }
         true
     }
 
     /// Whether the id waits for an append or a call.
     fn is_busy(&self, id: &str) -> bool {
-        self.transitions.contains_key(id) || self.calls.contains_key(id)
+        self.transitions.contains_key(id) || self.standby.has_call(id)
     }
 
     /// Runs the held requests of an id, up to the first that has to wait again.
@@ -248,12 +216,14 @@ impl TransactionMachine {
     }
 
     /// Whether the transaction is open, and a mirror has taken over one of its partitions. That
-    /// mirror may have stopped again before any coordinator saw it. A forwarded transaction is
-    /// overtaken by its mirror's stop instead. A truncation may have cost either kind its records.
+    /// mirror may have stopped again before any coordinator saw it. A transaction that a standby
+    /// shares with its source is overtaken by the mirror's stop instead. A truncation may have
+    /// cost either kind its records.
     fn is_overtaken_by_mirror(&self, transaction: &Transaction) -> bool {
-        let has_moved = || match &transaction.forwarding {
-            Some(forwarding) => !forwarding.covers(&*self.metadata, &transaction.partitions),
-            None => transaction.partitions.iter().any(|at| self.metadata.is_read_only(at)),
+        let Transaction { standby, partitions, .. } = transaction;
+        let has_moved = || match standby.has_lost_its_mirror(&*self.metadata, partitions) {
+            Some(is_lost) => is_lost,
+            None => partitions.iter().any(|at| self.metadata.is_read_only(at)),
         };
         transaction.phase == Phase::Ongoing
             && (has_moved() || self.truncations(transaction) > transaction.mirror_truncations)
@@ -274,15 +244,12 @@ impl TransactionMachine {
         // Under version 2 a producer may recover from such an abort. After a failback it must
         // not: the application now runs in the other cluster.
         let protocol = match self.is_overtaken_by_mirror(open) {
-            _ if open.forwarding.is_some() => TransactionProtocol::EpochPerTransaction,
+            _ if open.standby.involves_source() => TransactionProtocol::EpochPerTransaction,
             true => TransactionProtocol::Classic,
             false => TransactionProtocol::of_level(self.metadata.transaction_version()),
         };
         let next = open.fenced(now, protocol);
-        // A commit may be locating it. The source has not been asked yet.
-        if let Some(call) = self.calls.remove(id) {
-            self.tasks.remove(&call.token);
-        }
+        standby::cancel_call(self, id);
         self.write(id, next, None);
     }
 
@@ -350,7 +317,7 @@ impl TransactionMachine {
         match (transition.to, from, next) {
             (Some(to), _, _) => self.reply(to, TransactionResponse::Refused(code)),
             (None, Some(Phase::AwaitingSource), _) => {
-                self.set_timer(TransactionTimer::Decision(id.to_owned()), ABORT_RETRY_MS);
+                standby::decide_later(self, id);
             }
             (None, Some(Phase::Ongoing), Some(Phase::Prepare(_))) => {
                 self.set_timer(TransactionTimer::Abort(id.to_owned()), ABORT_RETRY_MS);
@@ -361,11 +328,20 @@ impl TransactionMachine {
         self.refuse_held(id, code);
     }
 
+    /// Takes the next step of a transaction in the phase AwaitingSource or Prepare.
+    fn proceed(&mut self, id: &str) {
+        if self.transactions[id].standby.involves_source() {
+            standby::proceed(self, id);
+        } else {
+            self.write_markers(id);
+        }
+    }
+
     fn write_markers(&mut self, id: &str) {
         if let Some(markers) = self.transactions.get(id).and_then(Transaction::markers) {
             assert!(!self.is_busy(id), "markers are written only once the outcome is durable");
             debug_assert!(
-                self.transactions[id].forwarding.is_none(),
+                !self.transactions[id].standby.involves_source(),
                 "a forwarded transaction releases its offsets only after its steps at the source"
             );
             let token = self.next_token();
@@ -449,7 +425,9 @@ impl Machine for TransactionMachine {
             }
             TransactionCommand::Verify { transactional_id, producer, partitions } => {
                 let response = match self.transactions.get(&transactional_id) {
-                    Some(known) if known.forwarding.is_some() => TransactionResponse::OldProtocol,
+                    Some(known) if known.standby.involves_source() => {
+                        TransactionResponse::Standby(standby::StandbyResponse::OldProtocol)
+                    }
                     Some(known) => known.verify(producer, partitions),
                     None => TransactionResponse::Refused(ErrorCode::InvalidProducerIdMapping),
                 };
@@ -468,16 +446,16 @@ impl Machine for TransactionMachine {
             }
             TransactionCommand::AbortMirrored => {
                 self.abort_mirrored(now);
-                self.release_identities();
+                standby::release_identities(self);
                 // A stop ends the hold of its drain.
                 for id in Vec::from_iter(self.held.keys().cloned()) {
                     self.run_held(now, &id);
                 }
                 self.reply(to, TransactionResponse::Aborting);
             }
-            TransactionCommand::CheckForwarded(stopping) => {
-                let response = self.check_forwarded(now, &stopping);
-                self.reply(to, response);
+            TransactionCommand::Standby(command) => {
+                let response = standby::handle(self, now, &command);
+                self.reply(to, TransactionResponse::Standby(response));
             }
         }
         std::mem::take(&mut self.effects)
@@ -510,13 +488,13 @@ impl Machine for TransactionMachine {
         std::mem::take(&mut self.effects)
     }
 
-    fn on_forwarded(
+    fn on_standby_result(
         &mut self,
         now: TimestampMs,
         token: Token,
-        result: ForwardingResult,
+        result: CallResult,
     ) -> Effects<Self> {
-        self.on_result(now, token, result);
+        standby::on_result(self, now, token, result);
         std::mem::take(&mut self.effects)
     }
 
@@ -527,7 +505,7 @@ impl Machine for TransactionMachine {
     fn on_timer(&mut self, now: TimestampMs, timer: TransactionTimer) -> Effects<Self> {
         match timer {
             TransactionTimer::Abort(id) => self.abort(now, &id),
-            TransactionTimer::Decision(id) => self.on_decision_timeout(&id),
+            TransactionTimer::Standby(timer) => standby::on_timer(self, &timer),
             TransactionTimer::Hold(id) => self.refuse_held(&id, ErrorCode::ConcurrentTransactions),
             TransactionTimer::ExpiryCheck => self.remove_expired(now),
         }
@@ -538,8 +516,8 @@ impl Machine for TransactionMachine {
         let writing = std::mem::take(&mut self.transitions).into_values().filter_map(|it| it.to);
         let held = std::mem::take(&mut self.held).into_values().flatten().map(|(to, _)| to);
         let response = || TransactionResponse::Refused(ErrorCode::NotCoordinator);
-        let calling = std::mem::take(&mut self.calls).into_values().filter_map(|it| it.init);
-        let waiting = writing.chain(held).chain(calling.map(|init| init.to));
+        let calling = std::mem::take(&mut self.standby).into_requests();
+        let waiting = writing.chain(held).chain(calling);
         waiting.map(|to| Effect::Reply { to, response: response() }).collect()
     }
 }

@@ -25,6 +25,7 @@ use protocol::transaction::TransactionGuard;
 use uuid::Uuid;
 
 use super::listing::GroupFilter;
+use super::standby::OffsetRefusal;
 use crate::machine::TransactionalProducer;
 
 /// The sender of a request.
@@ -157,10 +158,8 @@ pub enum Disruption {
 /// A group coordinator's response.
 #[derive(Clone, Debug, PartialEq)]
 pub enum GroupResponse {
-    /// To a commit or a fetch of offsets in a sealed topic. The client has to retry.
-    Sealed,
-    /// To a request for offsets that a mirror's source owns, which has failed as a whole.
-    NotForwarded(ErrorCode),
+    /// To a request for offsets that a standby cannot serve.
+    Standby(OffsetRefusal),
     /// To JoinGroup.
     JoinGroup(JoinGroupResponse),
     /// To SyncGroup.

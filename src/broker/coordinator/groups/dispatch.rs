@@ -7,7 +7,7 @@ use protocol::ids::TimestampMs;
 
 use super::join::{self, Join};
 use super::offsets::{self, Sender};
-use super::{GroupCommand, GroupMachine, GroupResponse, Pending, disruption, removal};
+use super::{GroupCommand, GroupMachine, GroupResponse, Pending, disruption, removal, standby};
 use crate::machine::{Effect, Effects, RequestId, Token};
 
 impl GroupMachine {
@@ -20,7 +20,9 @@ impl GroupMachine {
     ) -> Effects<Self> {
         let reply = |response| vec![Effect::Reply { to: request, response }];
         match command {
-            _ if self.names_sealed_topic(&command) => reply(GroupResponse::Sealed),
+            _ if standby::names_sealed_topic(self, &command) => {
+                reply(GroupResponse::Standby(standby::OffsetRefusal::Sealed))
+            }
             GroupCommand::JoinGroup { request: body, api_version, client, fresh_id } => {
                 let join = Join { to: request, request: body, api_version, client, fresh_id };
                 self.on_join(now, join)

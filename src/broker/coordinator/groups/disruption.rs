@@ -13,7 +13,7 @@ use super::group::{Group, GroupState};
 use super::modern::GroupRefusal;
 use super::observers::Revocation;
 use super::{Context, Disruption, GroupCommand, GroupKind, GroupMachine, GroupResponse, Groups};
-use crate::machine::{Effects, RequestId};
+use crate::machine::{Effects, Machine, RequestId};
 use crate::record_form;
 
 /// The assignor of Kafka Streams in the classic protocol. It repeats a member's partitions in its
@@ -48,7 +48,7 @@ pub(super) fn disrupt(
             cx.observers.rewound.insert(group_id.to_owned());
             let mut effects = cx.out;
             let commit = GroupCommand::CommitOffsets { request, api_version: i16::MAX };
-            effects.extend(machine.route(now, to, commit));
+            effects.extend(machine.handle(now, to, commit));
             effects
         }
     }

@@ -16,10 +16,10 @@ use protocol::offset_origin::OffsetOrigin;
 use uuid::Uuid;
 
 use super::offset_store::CommittedOffset;
-use super::{GroupCommand, GroupMachine, Pending};
+use super::standby::StandbyMetadata;
 
 /// What the cluster's metadata says about the mirroring of partitions.
-pub trait MirroredPartitions: Debug + Send {
+pub trait MirroredPartitions: StandbyMetadata + Debug + Send {
     /// The number of the last truncation; 0 without one.
     fn last_truncation(&self, partition: TopicIdPartition) -> i32;
 
@@ -45,11 +45,6 @@ pub trait MirroredPartitions: Debug + Send {
         None
     }
 
-    /// The number of the swap of the last few minutes, unless a stop has followed it.
-    fn recent_swap(&self, _partition: TopicIdPartition, _now: TimestampMs) -> Option<i32> {
-        None
-    }
-
     /// The origin of an offset that the mirror copies. Soon after a swap it is protected like the
     /// swapped one, because a crash of the source could still lose both.
     fn origin_of_copy(
@@ -63,44 +58,8 @@ pub trait MirroredPartitions: Debug + Send {
         OffsetOrigin { is_swapped, ..OffsetOrigin::of_copy(offset, self.stopped_at(partition)) }
     }
 
-    /// Whether a failback is about to swap the topic's logs.
-    fn is_sealed(&self, _topic_id: TopicId) -> bool {
-        false
-    }
-
     /// Whether it is a mirror partition that has not been stopped.
     fn is_mirrored(&self, partition: TopicIdPartition) -> bool;
-
-    /// Whether it is mirrored by a mirror that forwards writes.
-    fn is_forwarded(&self, _partition: TopicIdPartition) -> bool {
-        false
-    }
-
-    /// Whether a mirror's source owns the group's offsets in a topic.
-    fn source_owns(&self, _group_id: &str, _topic_id: TopicId) -> bool {
-        false
-    }
-
-    /// Whether that is true of any topic.
-    fn forwards_group(&self, _group_id: &str) -> bool {
-        false
-    }
-
-    /// Whether a mirror's source would own the group's offsets in a topic, if the mirror included
-    /// the group.
-    fn excludes_group(&self, _group_id: &str, _topic_id: TopicId) -> bool {
-        false
-    }
-
-    /// Advances the node's counter that orders forwarded changes and the reads of a mirror's sync.
-    fn next_version(&self) -> i64 {
-        1
-    }
-
-    /// Whether its log comes from a swap, and its mirror still has all records of that failback.
-    fn has_swapped_records(&self, _partition: TopicIdPartition) -> bool {
-        false
-    }
 
     /// The last wall time at which it was mirrored: `now` until its stop, `NONE` if it never was.
     fn last_mirrored(&self, partition: TopicIdPartition, now: TimestampMs) -> TimestampMs;
@@ -144,46 +103,6 @@ pub trait MirroredPartitions: Debug + Send {
         } else {
             previous.after_commit_while_writable()
         }
-    }
-}
-
-impl GroupMachine {
-    /// Whether a command commits or fetches an offset in a sealed topic. Another node may already
-    /// serve the new log, in which that offset would mean another record. A consumer names its
-    /// partitions, while tools and mirrors fetch all offsets of a group. Those wait only for the
-    /// commits that were accepted before the seal, and have yet to take effect.
-    pub(super) fn names_sealed_topic(&self, command: &GroupCommand) -> bool {
-        let is_sealed = |topic_id| self.mirrored.is_sealed(TopicId(topic_id));
-        if let GroupCommand::FetchOffsets(request) | GroupCommand::FetchStableOffsets(request) =
-            command
-        {
-            match &request.topics {
-                Some(topics) => topics.iter().any(|topic| is_sealed(topic.topic_id)),
-                None => self.pending_topics(&request.group_id).into_iter().any(is_sealed),
-            }
-        } else if let GroupCommand::CommitOffsets { request, .. }
-        | GroupCommand::CommitInTransaction { request, .. }
-        | GroupCommand::CopyOffsets(request) = command
-        {
-            request.topics.iter().any(|topic| is_sealed(topic.topic_id))
-        } else {
-            false
-        }
-    }
-
-    /// The topics of a group's offsets that are being appended, or wait for a transaction's end.
-    fn pending_topics(&self, group: &str) -> Vec<Uuid> {
-        let open = self.offsets.transactional.of(group);
-        let mut topics =
-            Vec::from_iter(open.filter_map(|(place, _)| Some(self.metadata.topic(&place.0)?.0)));
-        for pending in self.pending.values() {
-            if let Pending::Offsets { group_id, commit, .. } = pending
-                && group_id == group
-            {
-                topics.extend(commit.offsets(group).map(|(_, offset)| offset.topic_id));
-            }
-        }
-        topics
     }
 }
 
@@ -258,6 +177,9 @@ impl FakeMirror {
         (partition == partition_id(Uuid::from_u128(1), 0)).then_some(self)
     }
 }
+
+#[cfg(test)]
+impl StandbyMetadata for FakeMirror {}
 
 #[cfg(test)]
 impl MirroredPartitions for FakeMirror {

@@ -152,7 +152,7 @@ impl GroupMachine {
                 place.1 = partition.partition_index;
                 if find(&place).is_some_and(|it| it.may_be_outdated(place.1, &*self.mirrored)) {
                     let id = partition_id(topic.topic_id, place.1);
-                    partition.local_version = self.forwarding.versions.of(&offsets.group_id, id);
+                    partition.local_version = self.standby.version_of(&offsets.group_id, id);
                     mirrored.insert(id);
                 }
             }

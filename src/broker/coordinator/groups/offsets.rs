@@ -18,6 +18,7 @@ use protocol::transaction::TransactionGuard;
 use super::commands::Committer;
 use super::mirrored::partition_id;
 use super::offset_store::{CommittedOffset, Place, name_of};
+use super::standby::NewOffset;
 use super::{Context, GroupMachine, GroupResponse, Groups, OffsetName, Pending, records};
 use crate::machine::{
     Effect, Effects, RequestId, TransactionalAppend, TransactionalProducer, client_code,
@@ -295,8 +296,7 @@ pub(super) fn places_in_transactions(cx: &Context<'_>, group: &str) -> BTreeSet<
     places
 }
 
-/// The origin of an offset that replaces `previous`. Returns `None` for a copy that was read
-/// before a forwarded transaction committed, or that only repeats that transaction's offset.
+/// The origin of an offset that replaces `previous`; `None` for a copy that must be skipped.
 fn next_origin(
     cx: &Context<'_>,
     sender: Sender,
@@ -305,31 +305,20 @@ fn next_origin(
     offset: i64,
     previous: Option<&CommittedOffset>,
 ) -> Option<OffsetOrigin> {
-    let mut floor = previous
-        .and_then(|stored| stored.transaction_offset(id.partition.0, cx.mirrored))
-        .filter(|_| cx.mirrored.is_forwarded(id));
     let previous_origin = previous.map(|stored| stored.origin).unwrap_or_default();
     let origin = if matches!(sender, Sender::Mirror) {
-        let is_unchanged = previous.is_some_and(|stored| stored.offset == offset);
-        if floor.is_some_and(|floor| offset < floor || (offset == floor && is_unchanged)) {
-            return None;
-        }
-        if previous.is_some_and(|stored| stored.offset < offset) {
-            // The group has continued at the source, so that is where its operator will reset it.
-            floor = None;
-        }
         cx.mirrored.origin_of_copy(id, offset, cx.now, previous_origin)
-    } else if cx.mirrored.is_forwarded(id) && !cx.mirrored.excludes_group(group_id, id.topic_id) {
-        previous_origin.after_commit_while_forwarding(cx.mirrored.stopped_at(id))
     } else {
         cx.mirrored.origin_after_commit(id, previous_origin)
     };
-    let transaction_offset = if sender.producer().is_some() && cx.mirrored.is_forwarded(id) {
-        offset
-    } else {
-        floor.filter(|floor| *floor <= offset).unwrap_or(-1)
-    };
-    Some(OffsetOrigin { transaction_offset, ..origin })
+    let origin = OffsetOrigin { transaction_offset: -1, ..origin };
+    // A standby adjusts the origin while its source owns the partition.
+    let new = NewOffset { id, offset, origin, previous };
+    match sender {
+        Sender::Mirror => new.origin_as_copy(cx.mirrored),
+        Sender::Client => Some(new.origin_as_commit(cx.mirrored, group_id)),
+        Sender::Transaction(_) => Some(new.origin_in_transaction(cx.mirrored, group_id)),
+    }
 }
 
 /// Stores copied offsets again, with the time for which their source has lacked them. Skips those

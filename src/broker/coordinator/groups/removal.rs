@@ -16,6 +16,7 @@ use super::offset_access::Retention;
 use super::offset_store::{CommittedOffset, Place, first_name_of, name_of};
 use super::{
     Context, GroupMachine, GroupResponse, GroupTimer, Groups, OffsetName, Pending, records,
+    standby,
 };
 use crate::machine::{CoordinatorRecord, Effects, RequestId, client_code};
 
@@ -143,7 +144,12 @@ impl Context<'_> {
     }
 
     /// Whether the group has members or offsets, or is about to get offsets.
-    fn knows(&self, groups: &Groups, group_id: &str, pending: &BTreeSet<Place>) -> bool {
+    pub(super) fn knows(
+        &self,
+        groups: &Groups,
+        group_id: &str,
+        pending: &BTreeSet<Place>,
+    ) -> bool {
         groups.contains(group_id) || self.offsets.has_group(group_id) || !pending.is_empty()
     }
 
@@ -211,25 +217,6 @@ impl GroupMachine {
         cx.out
     }
 
-    /// Follows the source that owns the group's offsets. A member that has joined in the meantime
-    /// keeps the group, without the offsets.
-    pub(super) fn on_group_deleted_at_source(
-        &mut self,
-        now: TimestampMs,
-        to: RequestId,
-        group_id: &str,
-    ) -> Effects<Self> {
-        let (groups, mut cx) = self.split(now);
-        if cx.knows(groups, group_id, &cx.pending_places(group_id))
-            && !groups.has_members(group_id)
-        {
-            return self.on_delete_group(now, to, group_id);
-        }
-        let offsets = cx.offsets.of(group_id).map(|(place, _)| name_of(group_id, place)).collect();
-        cx.remove(Removal { offsets, ..Removal::default() }, RemovalReply::DeleteGroup(to));
-        cx.out
-    }
-
     /// `at_source` has the results for the offsets that a mirror's source owns. They are final.
     pub(super) fn on_delete_offsets(
         &mut self,
@@ -283,9 +270,7 @@ impl GroupMachine {
 
     /// Removes the offsets that have expired, and the groups that are left with nothing.
     pub(super) fn on_expiry_check(&mut self, now: TimestampMs) -> Effects<Self> {
-        self.forwarding.versions.sweep(now, self.mirrored.next_version());
-        // Forwarding may have been turned on under a group whose topics are quiet.
-        let timers = self.track_running_groups();
+        let timers = standby::on_expiry_check(self, now);
         let (groups, mut cx) = self.split(now);
         cx.set_timer(GroupTimer::Expiry, cx.config.offsets_retention_check_interval_ms);
         let retention_ms = cx.config.offsets_retention_ms;

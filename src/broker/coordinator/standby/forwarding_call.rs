@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{Offset, TopicPartition};
 
-use super::offset_call::OffsetResult;
 use crate::producer::Producer;
 
 /// Where a transaction begins in each partition.
@@ -46,8 +45,6 @@ pub enum ForwardingResult {
     Asked(SourceAnswer, BTreeMap<TopicPartition, PartState>),
     Aborted(SourceAnswer),
     CommitsWritten,
-    /// The result of a group coordinator's call.
-    Offsets(OffsetResult),
 }
 
 /// The source's answer to EndTxn.

@@ -10,6 +10,7 @@ use protocol::ids::{ProducerId, TopicPartition};
 use protocol::messages::{describe_transactions_response, list_transactions_response};
 
 use super::listing::TransactionFilter;
+use super::standby::{StandbyCommand, StandbyResponse};
 use crate::producer::Producer;
 
 /// How a producer's transactions are distinguished.
@@ -63,11 +64,10 @@ pub enum TransactionCommand {
     /// ListTransactions. The caller applies the pattern.
     List(Arc<TransactionFilter>),
     /// Abort the open transactions that include a partition which a mirror has taken over, and
-    /// the forwarded ones whose mirror is stopping.
+    /// those that a standby's stopping mirror has sent to its source.
     AbortMirrored,
-    /// Like `AbortMirrored`, and also abort the open forwarded transactions that include one of
-    /// these stopping partitions. Report what is unfinished.
-    CheckForwarded(Arc<BTreeSet<TopicPartition>>),
+    /// A request that only a standby gets.
+    Standby(StandbyCommand),
     /// Abort an open transaction as if it had timed out.
     Expire {
         /// Its id.
@@ -120,20 +120,8 @@ pub enum TransactionResponse {
     Refused(ErrorCode),
     /// To Change: the id and epoch that the producer continues with.
     Done(Producer),
-    /// To Change: the partitions are in a transaction that this mirror forwards.
-    Forwarded {
-        /// The mirror's name.
-        mirror: String,
-    },
-    /// To Change and Verify: the id is forwarded, which the caller's protocol does not allow.
-    OldProtocol,
-    /// To CheckForwarded.
-    Unfinished {
-        /// Whether any forwarded transaction is unfinished.
-        has_any: bool,
-        /// The stopping partitions that have to wait for one.
-        blocked: BTreeSet<TopicPartition>,
-    },
+    /// To Change, Verify and Standby, if the source of a standby takes part in transactions.
+    Standby(StandbyResponse),
     /// To Change: repeat the request with a fresh producer id.
     NeedsProducerId,
     /// To Verify.

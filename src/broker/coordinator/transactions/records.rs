@@ -3,12 +3,13 @@
 
 use bytes::Bytes;
 use protocol::control::TransactionEnd::{Abort, Commit};
-use protocol::ids::{Offset, ProducerId, TimestampMs, TopicPartition};
+use protocol::ids::{ProducerId, TimestampMs, TopicPartition};
 use protocol::messages::transaction_log_value::PartitionsSchema;
 use protocol::messages::{TransactionLogKey, TransactionLogValue};
 
 use super::command::TransactionProtocol;
-use super::transaction::{Forwarding, Issuer, LAST_EPOCH, Phase, Transaction};
+use super::standby::{Issuer, StandbyState};
+use super::transaction::{LAST_EPOCH, Phase, Transaction};
 use crate::machine::{CoordinatorRecord, UnreadableRecord};
 use crate::producer::Producer;
 use crate::record_form;
@@ -50,12 +51,7 @@ pub(super) fn record(
 ) -> CoordinatorRecord {
     let topics = state.topics().into_iter();
     let topics = topics.map(|(topic, partition_ids)| PartitionsSchema { topic, partition_ids });
-    let forwarding = state.forwarding.as_ref();
-    let located = forwarding.map(|it| &it.first_offsets).filter(|offsets| !offsets.is_empty());
-    let first_offsets = located.into_iter().flat_map(|offsets| {
-        state.partitions.iter().map(|at| offsets.get(at).map_or(-1, |offset| offset.0))
-    });
-    let value = TransactionLogValue {
+    let mut value = TransactionLogValue {
         producer_id: state.producer.id.0,
         previous_producer_id: state.previous.map_or(ProducerId::NONE, |it| it.id).0,
         previous_producer_epoch: state.previous.map_or(LAST_EPOCH, |it| it.epoch).0,
@@ -68,15 +64,13 @@ pub(super) fn record(
         transaction_start_timestamp_ms: state.started.0,
         client_transaction_version: state.protocol.level().into(),
         mirror_truncations: state.mirror_truncations,
-        issuer: state.issuer as i8,
-        forwarding_mirror: forwarding.map(|it| it.mirror.clone()).unwrap_or_default(),
         is_awaiting_source: state.phase == Phase::AwaitingSource,
-        first_offsets: first_offsets.collect(),
         ..TransactionLogValue::default()
     };
+    state.standby.write(&state.partitions, &mut value);
     let has_tagged_fields = state.previous.is_some()
         || state.next_id.is_some()
-        || state.issuer != Issuer::Local
+        || state.standby.issuer != Issuer::Local
         || state.protocol != TransactionProtocol::Classic
         || state.mirror_truncations != 0;
     let version = i16::from(level >= 1 || has_tagged_fields);
@@ -98,29 +92,25 @@ pub(super) fn read(
     Ok((key.transactional_id, state.transpose()?))
 }
 
-fn state_of(value: TransactionLogValue) -> Result<Transaction, UnreadableRecord> {
+fn state_of(mut value: TransactionLogValue) -> Result<Transaction, UnreadableRecord> {
     let status = value.transaction_status;
     let phase = Phase::of_status(status).ok_or_else(|| UnreadableRecord::Malformed {
         record_type: RECORD_TYPE,
         reason: format!("transaction status {status} is never stored"),
     })?;
-    let partitions = value.transaction_partitions.into_iter().flatten().flat_map(|of| {
+    let partitions = value.transaction_partitions.take().into_iter().flatten().flat_map(|of| {
         of.partition_ids.into_iter().map(move |index| TopicPartition::new(&of.topic, index))
     });
     let partitions = Vec::from_iter(partitions);
-    let offsets = partitions.iter().cloned().zip(value.first_offsets.into_iter().map(Offset));
-    let first_offsets = offsets.filter(|(_, offset)| *offset != Offset::NONE).collect();
-    let mirror = Some(value.forwarding_mirror).filter(|mirror| !mirror.is_empty());
-    let issuer = Issuer::ALL.into_iter().find(|issuer| *issuer as i8 == value.issuer);
-    let issuer = issuer.ok_or_else(|| UnreadableRecord::Malformed {
+    let standby = StandbyState::read(&value, &partitions);
+    let standby = standby.ok_or_else(|| UnreadableRecord::Malformed {
         record_type: RECORD_TYPE,
         reason: format!("issuer {} is never stored", value.issuer),
     })?;
     let known = |id| Some(ProducerId(id)).filter(|id| *id != ProducerId::NONE);
     Ok(Transaction {
         producer: Producer::new(value.producer_id, value.producer_epoch),
-        issuer,
-        forwarding: mirror.map(|mirror| Forwarding { mirror, first_offsets }),
+        standby,
         previous: known(value.previous_producer_id)
             .map(|id| Producer::new(id.0, value.previous_producer_epoch)),
         next_id: known(value.next_producer_id),

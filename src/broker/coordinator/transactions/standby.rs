@@ -1,4 +1,18 @@
-//! What a transaction coordinator does only for a standby.
+//! What a transaction coordinator does only for a standby: it shares the transactions of some ids
+//! with the coordinator of the mirror's source. The rest of the coordinator uses what is exported
+//! here.
 
 mod calls;
-pub(super) mod forwarding;
+mod forwarding;
+mod messages;
+mod metadata;
+mod state;
+
+pub(super) use calls::{
+    Calls, call_for, cancel_call, decide_later, handle, on_result, on_timer, proceed,
+    release_identities,
+};
+pub(super) use forwarding::{decide, is_involved};
+pub use messages::{DecisionTimer, StandbyCommand, StandbyResponse};
+pub use metadata::StandbyMetadata;
+pub(super) use state::{Issuer, SourceStep, StandbyState};

@@ -14,18 +14,13 @@ use super::TransactionProtocol::{Classic, EpochPerTransaction};
 use super::TransactionResponse::{Done, NeedsProducerId, Refused};
 use super::*;
 use crate::machine::{CoordinatorRecord, Markers};
-use crate::standby::forwarding_call::ForwardingCall;
+use crate::standby::Call;
 
 const ID: &str = "app";
 const TIMEOUT_MS: i32 = 60_000;
 const EXPIRATION_MS: i32 = 100_000_000;
 const LAST_EPOCH: i16 = i16::MAX - 1;
 const PROTOCOLS: [TransactionProtocol; 2] = [Classic, EpochPerTransaction];
-
-const MIRROR: &str = "main";
-
-/// The only topic that the mirror does not forward.
-const UNMIRRORED: &str = "unmirrored";
 
 /// The topic that fails back.
 const RETURNING: &str = "returning";
@@ -35,8 +30,7 @@ struct Cluster {
     level: i16,
     has_failed_back: Arc<AtomicBool>,
     stops: Arc<AtomicI32>,
-    forwards: Arc<AtomicBool>,
-    is_draining: Arc<AtomicBool>,
+    standby: standby::Mirror,
 }
 
 impl TransactionMetadata for Cluster {
@@ -54,22 +48,6 @@ impl TransactionMetadata for Cluster {
             false => 0,
         }
     }
-
-    fn forwarding_mirror(&self, _transactional_id: &str) -> Option<String> {
-        self.is_mirror_running(MIRROR).then(|| MIRROR.to_owned())
-    }
-
-    fn is_mirror_running(&self, _mirror: &str) -> bool {
-        self.forwards.load(Ordering::Relaxed)
-    }
-
-    fn is_forwarded(&self, mirror: &str, at: &TopicPartition) -> bool {
-        self.is_mirror_running(mirror) && at.topic != UNMIRRORED
-    }
-
-    fn is_draining(&self, _mirror: &str) -> bool {
-        self.is_draining.load(Ordering::Relaxed)
-    }
 }
 
 struct World {
@@ -82,7 +60,7 @@ struct World {
     appends: VecDeque<(Token, Vec<CoordinatorRecord>)>,
     unwritten: VecDeque<(Token, Markers)>,
     written: Vec<Markers>,
-    calls: VecDeque<(Token, ForwardingCall)>,
+    calls: VecDeque<(Token, Call)>,
     timers: BTreeMap<TransactionTimer, TimestampMs>,
     replies: BTreeMap<RequestId, TransactionResponse>,
 }
@@ -171,8 +149,7 @@ impl World {
                     self.timers.insert(timer, TimestampMs(self.now.0 + i64::from(after_ms)));
                 }
                 Effect::CancelTimer { timer } => drop(self.timers.remove(&timer)),
-                Effect::ForwardOffsets { .. } => panic!("only groups forward offsets"),
-                Effect::Forward { call, token } => self.calls.push_back((token, *call)),
+                Effect::Standby { call, token } => self.calls.push_back((token, *call)),
                 Effect::WriteMarkers { markers, token } => {
                     self.unwritten.push_back((token, markers));
                 }

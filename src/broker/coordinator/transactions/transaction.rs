@@ -11,7 +11,7 @@
 //! | Prepare | all markers are written | Complete |
 //!
 //! No producer gets the highest epoch, so that each can be fenced. It gets a new id instead.
-//! `forwarding.rs` has the rules for ids whose transactions go to the source of a mirror.
+//! `standby/` has the rules for ids whose transactions go to the source of a mirror.
 
 use std::collections::BTreeSet;
 
@@ -21,9 +21,9 @@ use protocol::ids::{ProducerEpoch, ProducerId, TimestampMs, TopicPartition};
 
 use super::command::TransactionProtocol::{self, Classic, EpochPerTransaction};
 use super::command::{ProducerRequest, TransactionResponse};
+use super::standby::{Issuer, SourceStep, StandbyState};
 use crate::machine::Markers;
 use crate::producer::Producer;
-use crate::standby::forwarding_call::{FirstOffsets, ForwardingStep};
 
 /// The highest epoch that a producer gets.
 pub(super) const LAST_EPOCH: ProducerEpoch = ProducerEpoch(i16::MAX - 1);
@@ -35,7 +35,7 @@ pub(super) enum Phase {
     Empty,
     /// It is open.
     Ongoing,
-    /// It is forwarded, and the source may have been asked to commit. Nothing here can abort it.
+    /// The source of a standby may have been asked to commit it. Nothing here can abort it.
     AwaitingSource,
     /// Its outcome is decided, and its markers are being written.
     Prepare(TransactionEnd),
@@ -50,42 +50,11 @@ impl Phase {
     }
 }
 
-/// Where a producer's id and epoch come from, with the number that is stored.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[repr(i8)]
-pub(super) enum Issuer {
-    /// This cluster.
-    Local = 0,
-    /// A mirror's source. Only such a producer may begin a forwarded transaction.
-    Source = 1,
-    /// The id is a source's, but epochs are counted here now. It is replaced at the next
-    /// opportunity: after a failback the source continues with its own, lower epochs, which our
-    /// markers in `__consumer_offsets` would fence.
-    FormerSource = 2,
-    /// The source has refused the producer, which has to initialize again.
-    Revoked = 3,
-}
-
-impl Issuer {
-    pub(super) const ALL: [Issuer; 4] =
-        [Issuer::Local, Issuer::Source, Issuer::FormerSource, Issuer::Revoked];
-}
-
-/// What a forwarded transaction has until only the markers of its groups are missing.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Forwarding {
-    pub(super) mirror: String,
-    /// The partitions that are awaited: in AwaitingSource for their state, and then for our
-    /// COMMIT.
-    pub(super) first_offsets: FirstOffsets,
-}
-
 /// The state of a transactional id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Transaction {
     pub(super) producer: Producer,
-    pub(super) issuer: Issuer,
-    pub(super) forwarding: Option<Forwarding>,
+    pub(super) standby: StandbyState,
     /// The id that was replaced, with the epoch of its last transaction.
     pub(super) previous: Option<Producer>,
     /// The id that takes over when this transaction is complete.
@@ -116,8 +85,8 @@ pub(super) enum RequestAction {
     Abort,
     /// Write this state, and then decide again.
     WriteFirst(Transaction),
-    /// Carry out a step for this mirror. InitProducerId gets its result; EndTxn is decided again.
-    Forward(String, ForwardingStep),
+    /// Call the source of a standby. InitProducerId gets its result; EndTxn is decided again.
+    Standby(SourceStep),
 }
 
 pub(super) fn refuse(code: ErrorCode) -> RequestAction {
@@ -149,8 +118,7 @@ impl Transaction {
     pub(super) fn empty(now: TimestampMs, producer: Producer, timeout_ms: i32) -> Transaction {
         Transaction {
             producer,
-            issuer: Issuer::Local,
-            forwarding: None,
+            standby: StandbyState::LOCAL,
             previous: None,
             next_id: None,
             predecessor: None,
@@ -186,12 +154,8 @@ impl Transaction {
             }
             Phase::Prepare(_) => unreachable!("the outcome of a transaction never changes"),
         }
-        if to == Phase::Ongoing && self.forwarding.is_some() {
-            assert_eq!(
-                (self.issuer, self.protocol),
-                (Issuer::Source, EpochPerTransaction),
-                "a forwarded transaction has an epoch of its own, which the source has issued"
-            );
+        if to == Phase::Ongoing {
+            self.standby.check_open(self.protocol);
         }
     }
 
@@ -252,7 +216,10 @@ impl Transaction {
             ..Transaction::empty(now, producer, timeout_ms)
         };
         let producer = if is_owner { next_epoch(self.producer) } else { self.producer };
-        if producer.epoch > LAST_EPOCH || producer.id < first_id || self.issuer != Issuer::Local {
+        if producer.epoch > LAST_EPOCH
+            || producer.id < first_id
+            || self.standby.issuer != Issuer::Local
+        {
             let previous = Producer { epoch: LAST_EPOCH, ..producer };
             return with_fresh_id(fresh_id, |id| empty(first_epoch(id), Some(previous)));
         }
@@ -309,14 +276,14 @@ impl Transaction {
     ) -> RequestAction {
         if let Some(decided) = self.outcome_for(producer) {
             // The source may never have seen this transaction, and so may issue the next epoch.
-            let is_ahead_of_source = self.issuer == Issuer::FormerSource
+            let is_ahead_of_source = self.standby.issuer == Issuer::FormerSource
                 && decided == TransactionEnd::Abort
                 && self.successor().id == producer.id;
             return match self.phase {
                 // Flink would take PRODUCER_FENCED to mean that its commit had succeeded before.
                 _ if decided != end
                     && end == TransactionEnd::Commit
-                    && self.issuer != Issuer::Local =>
+                    && self.standby.issuer != Issuer::Local =>
                 {
                     refuse(ErrorCode::InvalidProducerIdMapping)
                 }
@@ -357,9 +324,12 @@ impl Transaction {
             started,
             ..self.prepared(now, end, EpochPerTransaction)
         };
-        if producer.epoch == LAST_EPOCH || self.issuer != Issuer::Local {
-            let issuer = Issuer::Local;
-            return with_fresh_id(fresh_id, |id| Transaction { issuer, ..prepared(Some(id)) });
+        if producer.epoch == LAST_EPOCH || self.standby.issuer != Issuer::Local {
+            return with_fresh_id(fresh_id, |id| {
+                let mut next = prepared(Some(id));
+                next.standby.issuer = Issuer::Local;
+                next
+            });
         }
         RequestAction::Write(prepared(None))
     }
@@ -392,7 +362,7 @@ impl Transaction {
 
     /// Checks that the caller is the current producer.
     pub(super) fn check(&self, caller: Producer) -> Result<(), ErrorCode> {
-        if self.issuer == Issuer::Revoked {
+        if self.standby.issuer == Issuer::Revoked {
             Err(ErrorCode::InvalidProducerIdMapping)
         } else if caller == self.successor() && caller.epoch <= LAST_EPOCH {
             Ok(())
@@ -409,10 +379,8 @@ impl Transaction {
 
     /// The response to the request that has led to this state.
     pub(super) fn response(&self) -> TransactionResponse {
-        match self.forwarding.as_ref().filter(|_| self.phase == Phase::Ongoing) {
-            Some(forwarding) => {
-                TransactionResponse::Forwarded { mirror: forwarding.mirror.clone() }
-            }
+        match self.standby.response().filter(|_| self.phase == Phase::Ongoing) {
+            Some(response) => TransactionResponse::Standby(response),
             None => TransactionResponse::Done(self.successor()),
         }
     }
@@ -453,7 +421,7 @@ impl Transaction {
         let Phase::Prepare(end) = self.phase else { return None };
         Some(Transaction {
             producer: self.successor(),
-            forwarding: None,
+            standby: self.standby.completed(),
             previous: self.next_id.map_or(self.previous, |_| Some(previous_epoch(self.producer))),
             next_id: None,
             phase: Phase::Complete(end),

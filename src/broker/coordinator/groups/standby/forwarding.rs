@@ -6,6 +6,7 @@
 //! commit of the previous one. Neighbours in the queue that are of one kind share a call.
 
 mod changes;
+pub(super) mod copies;
 mod late_commits;
 mod reads;
 mod versions;
@@ -16,15 +17,18 @@ use protocol::control::TransactionEnd;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{TimestampMs, TopicId, TopicIdPartition};
 
+use super::refusal::OffsetRefusal;
+use super::seals::names_sealed_topic;
 use crate::groups::mirrored::partition_id;
 use crate::groups::offset_store::Place;
 use crate::groups::offsets::Commit;
-use crate::groups::{GroupCommand, GroupMachine, GroupTimer, Pending};
+use crate::groups::{Context, GroupCommand, GroupMachine, GroupResponse, GroupTimer, Pending};
 use crate::machine::{Effect, Effects, RequestId, Token};
 use crate::partition_for;
+use crate::standby;
 use crate::standby::offset_call::{OffsetCall, OffsetFailure, OffsetResult, OffsetStep};
 use late_commits::LateCommits;
-pub(in crate::groups) use versions::Versions;
+use versions::Versions;
 
 /// How often the offsets of a group with members are compared with the source's.
 const REPAIR_INTERVAL_MS: i32 = 10_000;
@@ -38,12 +42,18 @@ const MERGED_PARTITIONS_MAX: usize = 200;
 
 /// A coordinator's state of forwarding. None of it is stored.
 #[derive(Debug, Default)]
-pub(in crate::groups) struct Forwarding {
+pub struct StandbyState {
     groups: BTreeMap<String, ForwardedGroup>,
     calls: BTreeMap<Token, Call>,
-    pub versions: Versions,
+    versions: Versions,
     /// The appends whose loss in a power cut would look as if the source had lost commits.
-    pub synced_appends: BTreeSet<Token>,
+    synced_appends: BTreeSet<Token>,
+}
+
+/// Time to compare a group's offsets with those of the mirror's source that owns them.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RepairTimer {
+    pub(in crate::groups) group_id: String,
 }
 
 #[derive(Debug, Default)]
@@ -88,44 +98,113 @@ fn queued_group(command: &GroupCommand) -> Option<&str> {
     }
 }
 
-impl GroupMachine {
-    /// Handles a request, behind the earlier ones of its group if the source is involved.
-    pub(in crate::groups) fn route(
-        &mut self,
-        now: TimestampMs,
-        to: RequestId,
-        command: GroupCommand,
-    ) -> Effects<Self> {
-        let is_forwarded = |id: &&str| {
-            self.forwarding.groups.contains_key(*id) || self.mirrored.forwards_group(id)
-        };
-        let Some(group_id) = queued_group(&command).filter(is_forwarded).map(str::to_owned) else {
-            return self.handle_here(now, to, command);
-        };
-        let mut out = self.track(&group_id);
-        let group = self.forwarded_group(&group_id);
-        group.idle_intervals = 0;
-        group.waiting.push_back((to, command));
-        out.extend(self.advance(now, &group_id));
-        out
-    }
+/// Begins to track changes and groups, once the coordinator has loaded.
+pub fn on_loaded(machine: &mut GroupMachine) -> Effects<GroupMachine> {
+    machine.standby.versions = Versions::since(machine.mirrored.next_version());
+    machine.track_running_groups()
+}
 
+/// Forgets old changes, and looks for groups to track.
+pub fn on_expiry_check(machine: &mut GroupMachine, now: TimestampMs) -> Effects<GroupMachine> {
+    machine.standby.versions.sweep(now, machine.mirrored.next_version());
+    // Forwarding may have been turned on under a group whose topics are quiet.
+    machine.track_running_groups()
+}
+
+/// The group in whose queue a request has to wait, if the source is involved.
+pub fn queue_of(machine: &GroupMachine, command: &GroupCommand) -> Option<String> {
+    let is_forwarded = |id: &&str| {
+        machine.standby.groups.contains_key(*id) || machine.mirrored.forwards_group(id)
+    };
+    queued_group(command).filter(is_forwarded).map(str::to_owned)
+}
+
+/// Handles a request behind the earlier ones of its group.
+pub fn enqueue(
+    machine: &mut GroupMachine,
+    now: TimestampMs,
+    group_id: &str,
+    to: RequestId,
+    command: GroupCommand,
+) -> Effects<GroupMachine> {
+    let mut out = machine.track(group_id);
+    let group = machine.forwarded_group(group_id);
+    group.idle_intervals = 0;
+    group.waiting.push_back((to, command));
+    out.extend(machine.advance(now, group_id));
+    out
+}
+
+/// Compares a group's offsets with the source's, as soon as it has no other call.
+pub fn on_timer(
+    machine: &mut GroupMachine,
+    now: TimestampMs,
+    timer: &RepairTimer,
+) -> Effects<GroupMachine> {
+    let group_id = &timer.group_id;
+    let Some(group) = machine.standby.groups.get_mut(group_id) else { return Vec::new() };
+    group.is_repair_due = true;
+    group.idle_intervals = group.idle_intervals.saturating_add(1);
+    group.late_commits.on_interval();
+    let timer = repair_timer(group_id);
+    let mut out = vec![Effect::SetTimer { timer, after_ms: REPAIR_INTERVAL_MS }];
+    out.extend(machine.advance(now, group_id));
+    out
+}
+
+/// Notes that the result of an append is about to be applied. Returns the groups whose queues have
+/// waited for it.
+pub(in crate::groups) fn on_append_ended(
+    machine: &mut GroupMachine,
+    token: Token,
+    pending: &Pending,
+) -> Vec<String> {
+    machine.standby.synced_appends.remove(&token);
+    if let Pending::Marker { producer_id, end: TransactionEnd::Commit, .. } = pending {
+        machine.note_committed_transaction(*producer_id);
+    }
+    machine.groups_awaiting(pending)
+}
+
+/// Serves the queues of these groups again.
+pub fn resume(
+    machine: &mut GroupMachine,
+    now: TimestampMs,
+    group_ids: &[String],
+) -> Effects<GroupMachine> {
+    group_ids.iter().flat_map(|group_id| machine.advance(now, group_id)).collect()
+}
+
+/// Completes the requests that have waited for a call, and serves the rest of their queue.
+pub fn on_result(
+    machine: &mut GroupMachine,
+    now: TimestampMs,
+    token: Token,
+    result: &standby::CallResult,
+) -> Effects<GroupMachine> {
+    let standby::CallResult::Offsets(result) = result else {
+        unreachable!("a group coordinator forwards only offsets");
+    };
+    machine.on_call_ended(now, token, result)
+}
+
+impl GroupMachine {
     fn forwarded_group(&mut self, group_id: &str) -> &mut ForwardedGroup {
-        self.forwarding.groups.get_mut(group_id).expect("only an idle group is forgotten")
+        self.standby.groups.get_mut(group_id).expect("only an idle group is forgotten")
     }
 
     /// Begins to track a group. The first delay spreads the groups' repairs over the interval.
     fn track(&mut self, group_id: &str) -> Effects<Self> {
-        if self.forwarding.groups.contains_key(group_id) {
+        if self.standby.groups.contains_key(group_id) {
             return Vec::new();
         }
-        self.forwarding.groups.insert(group_id.to_owned(), ForwardedGroup::default());
+        self.standby.groups.insert(group_id.to_owned(), ForwardedGroup::default());
         let after_ms = partition_for(group_id, REPAIR_INTERVAL_MS / 100).0 * 100;
         vec![Effect::SetTimer { timer: repair_timer(group_id), after_ms }]
     }
 
     /// Tracks the groups whose members may never send a request, because their topics are quiet.
-    pub(in crate::groups) fn track_running_groups(&mut self) -> Effects<Self> {
+    fn track_running_groups(&mut self) -> Effects<Self> {
         let running = self.groups.ids().filter(|id| self.is_running_forwarded(id));
         Vec::from_iter(running.cloned()).iter().flat_map(|id| self.track(id)).collect()
     }
@@ -134,52 +213,12 @@ impl GroupMachine {
         self.groups.has_members(group_id) && self.mirrored.forwards_group(group_id)
     }
 
-    pub(in crate::groups) fn on_repair_timeout(
-        &mut self,
-        now: TimestampMs,
-        group_id: &str,
-    ) -> Effects<Self> {
-        let Some(group) = self.forwarding.groups.get_mut(group_id) else { return Vec::new() };
-        group.is_repair_due = true;
-        group.idle_intervals = group.idle_intervals.saturating_add(1);
-        group.late_commits.on_interval();
-        let timer = repair_timer(group_id);
-        let mut out = vec![Effect::SetTimer { timer, after_ms: REPAIR_INTERVAL_MS }];
-        out.extend(self.advance(now, group_id));
-        out
-    }
-
-    /// Applies the result of an append, and serves the queues that have waited for it.
-    pub(in crate::groups) fn after_append(
-        &mut self,
-        now: TimestampMs,
-        token: Token,
-        result: Result<(), ErrorCode>,
-    ) -> Effects<Self> {
-        self.forwarding.synced_appends.remove(&token);
-        let Some(pending) = self.pending.remove(&token) else { return Vec::new() };
-        if let Pending::Marker { producer_id, end: TransactionEnd::Commit, .. } = pending {
-            self.note_committed_transaction(producer_id);
-        }
-        let awaiting = self.groups_awaiting(&pending);
-        let mut out = self.complete(now, token, pending, result);
-        for group_id in awaiting {
-            out.extend(self.advance(now, &group_id));
-        }
-        out
-    }
-
     /// The tracked groups that an append holds up.
     fn groups_awaiting(&self, pending: &Pending) -> Vec<String> {
         if let Pending::Offsets { group_id, .. } = pending {
-            Vec::from_iter(self.forwarding.groups.contains_key(group_id).then(|| group_id.clone()))
+            Vec::from_iter(self.standby.groups.contains_key(group_id).then(|| group_id.clone()))
         } else if let Pending::Removal { removal, .. } = pending {
-            self.forwarding
-                .groups
-                .keys()
-                .filter(|id| removal.has_offsets_of(id))
-                .cloned()
-                .collect()
+            self.standby.groups.keys().filter(|id| removal.has_offsets_of(id)).cloned().collect()
         } else {
             Vec::new()
         }
@@ -201,19 +240,19 @@ impl GroupMachine {
         if self.forwarded_group(group_id).has_call || self.is_storing(group_id) {
             return out;
         }
-        self.forwarding.versions.end_changes(group_id, self.mirrored.next_version());
+        self.standby.versions.end_changes(group_id, self.mirrored.next_version());
         let is_repair_due = std::mem::take(&mut self.forwarded_group(group_id).is_repair_due);
         let repair = is_repair_due.then(|| self.begin_repair(now, group_id)).flatten();
         if let Some(call) = repair.or_else(|| self.next_call(now, group_id, &mut out)) {
             self.last_token += 1;
             let (token, step) = (Token(self.last_token), call.step.clone());
-            self.forwarding.versions.begin_changes(group_id, &step);
-            self.forwarding.calls.insert(token, call);
+            self.standby.versions.begin_changes(group_id, &step);
+            self.standby.calls.insert(token, call);
             self.forwarded_group(group_id).has_call = true;
-            let call = Box::new(OffsetCall { group_id: group_id.to_owned(), step });
-            out.push(Effect::ForwardOffsets { call, token });
+            let call = OffsetCall { group_id: group_id.to_owned(), step };
+            out.push(Effect::Standby { call: Box::new(standby::Call::Offsets(call)), token });
         } else if !self.is_worth_tracking(group_id) {
-            self.forwarding.groups.remove(group_id);
+            self.standby.groups.remove(group_id);
             out.push(Effect::CancelTimer { timer: repair_timer(group_id) });
         }
         out
@@ -221,7 +260,7 @@ impl GroupMachine {
 
     /// Clients can invent group ids, so a group without offsets or members is forgotten at once.
     fn is_worth_tracking(&self, group_id: &str) -> bool {
-        let group = &self.forwarding.groups[group_id];
+        let group = &self.standby.groups[group_id];
         let is_recent = group.idle_intervals < INTERVALS_REMEMBERED;
         let has_state = self.offsets.has_group(group_id) || !group.late_commits.is_empty();
         self.mirrored.forwards_group(group_id)
@@ -258,7 +297,7 @@ impl GroupMachine {
         if matches!(command, GroupCommand::DeleteGroup { .. }) {
             return self.is_deleted_at_source(group_id).then_some(OffsetStep::DeleteGroup);
         }
-        if self.names_sealed_topic(command) || self.owned_partitions(group_id, command).is_empty()
+        if names_sealed_topic(self, command) || self.owned_partitions(group_id, command).is_empty()
         {
             return None;
         }
@@ -275,7 +314,7 @@ impl GroupMachine {
     /// Takes the next waiting request, if it can share the call.
     fn take_next_for(&mut self, call: &Call) -> Option<(RequestId, GroupCommand)> {
         let (_, first) = call.requests.first()?;
-        let (_, next) = self.forwarding.groups[&call.group_id].waiting.front()?;
+        let (_, next) = self.standby.groups[&call.group_id].waiting.front()?;
         let fits = matches!(call.step, OffsetStep::Commit(_) | OffsetStep::Read { .. })
             && std::mem::discriminant(first) == std::mem::discriminant(next)
             && call.step.partitions().len() < MERGED_PARTITIONS_MAX
@@ -337,13 +376,13 @@ impl GroupMachine {
         owned
     }
 
-    pub(in crate::groups) fn on_call_ended(
+    fn on_call_ended(
         &mut self,
         now: TimestampMs,
         token: Token,
         result: &OffsetResult,
     ) -> Effects<Self> {
-        let Some(call) = self.forwarding.calls.remove(&token) else { return Vec::new() };
+        let Some(call) = self.standby.calls.remove(&token) else { return Vec::new() };
         let (group_id, mut out) = (call.group_id.clone(), Vec::new());
         let is_owned = |id: &TopicIdPartition| self.mirrored.source_owns(&group_id, id.topic_id);
         let has_same_owner = call.step.partitions().iter().all(is_owned);
@@ -353,7 +392,7 @@ impl GroupMachine {
         if matches!(result, Err(OffsetFailure::Unreachable | OffsetFailure::Refused(_)))
             && !is_deleted_here
         {
-            self.forwarding.versions.cancel_changes(&group_id);
+            self.standby.versions.cancel_changes(&group_id);
         }
         let group = self.forwarded_group(&group_id);
         group.has_call = false;
@@ -391,14 +430,36 @@ impl Call {
     }
 }
 
-impl Forwarding {
-    /// Every request that waits, in a queue or for a call.
-    pub(in crate::groups) fn into_requests(self) -> impl Iterator<Item = RequestId> {
+impl StandbyState {
+    /// Whether an append has to be synced to the leader's disk.
+    pub fn needs_sync(&self, token: Token) -> bool {
+        self.synced_appends.contains(&token)
+    }
+
+    /// Has the appends among these effects synced.
+    pub fn sync_appends(&mut self, effects: &Effects<GroupMachine>) {
+        for effect in effects {
+            if let Effect::Append { token, .. } = effect {
+                self.synced_appends.insert(*token);
+            }
+        }
+    }
+
+    /// The version of an offset's last forwarded change; 0 if there was none recently.
+    pub fn version_of(&self, group_id: &str, id: TopicIdPartition) -> i64 {
+        self.versions.of(group_id, id)
+    }
+
+    /// Refuses every request that waits, in a queue or for a call.
+    pub(in crate::groups) fn refuse_all(self, cx: &mut Context<'_>, code: ErrorCode) {
         let called = self.calls.into_values().flat_map(|call| call.requests);
-        called.chain(self.groups.into_values().flat_map(|group| group.waiting)).map(|(to, _)| to)
+        let queued = self.groups.into_values().flat_map(|group| group.waiting);
+        for (to, _) in called.chain(queued) {
+            cx.reply(to, GroupResponse::Standby(OffsetRefusal::NotForwarded(code)));
+        }
     }
 }
 
 fn repair_timer(group_id: &str) -> GroupTimer {
-    GroupTimer::Repair { group_id: group_id.to_owned() }
+    GroupTimer::Standby(RepairTimer { group_id: group_id.to_owned() })
 }

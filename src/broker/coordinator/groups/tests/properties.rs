@@ -184,9 +184,7 @@ impl World {
                     self.timers.retain(|set| *set != timer);
                     self.timers.push(timer);
                 }
-                Effect::WriteMarkers { .. }
-                | Effect::Forward { .. }
-                | Effect::ForwardOffsets { .. } => {
+                Effect::WriteMarkers { .. } | Effect::Standby { .. } => {
                     unreachable!("groups send no markers")
                 }
                 Effect::CancelTimer { timer } => self.timers.retain(|set| *set != timer),

@@ -260,9 +260,7 @@ impl Script {
                     writeln!(out, "set {timer:?} at {at}")
                         .expect("writing to a String cannot fail");
                 }
-                Effect::WriteMarkers { .. }
-                | Effect::Forward { .. }
-                | Effect::ForwardOffsets { .. } => {
+                Effect::WriteMarkers { .. } | Effect::Standby { .. } => {
                     unreachable!("groups send no markers")
                 }
                 Effect::CancelTimer { timer } => {
@@ -534,8 +532,7 @@ fn show(response: GroupResponse) -> String {
         GroupResponse::TopicsDeleted(ErrorCode::None) => "topics deleted".into(),
         GroupResponse::TopicsDeleted(code) => format!("topics not deleted: {code:?}"),
         GroupResponse::Refused(code, why) => format!("refused {code:?}: {why}"),
-        other @ (GroupResponse::Sealed
-        | GroupResponse::NotForwarded(_)
+        other @ (GroupResponse::Standby(_)
         | GroupResponse::ShareHeartbeat(..)
         | GroupResponse::DescribeShareGroup(_)
         | GroupResponse::DeleteShareState(_)

@@ -54,9 +54,7 @@ impl World {
                 }
                 Effect::Reply { to, response } => self.replies.push((to, response)),
                 Effect::SetTimer { timer, .. } | Effect::CancelTimer { timer } => match timer {},
-                Effect::WriteMarkers { .. }
-                | Effect::Forward { .. }
-                | Effect::ForwardOffsets { .. } => {
+                Effect::WriteMarkers { .. } | Effect::Standby { .. } => {
                     unreachable!("only transactions have markers")
                 }
             }

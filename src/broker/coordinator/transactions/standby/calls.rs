@@ -1,70 +1,170 @@
 //! Orders the steps of forwarded transactions. An id has at most one call at a time, and its
 //! requests are held meanwhile. A new coordinator repeats the call that the stored phase needs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::error_code::ErrorCode;
 use protocol::ids::{Offset, TimestampMs, TopicPartition};
 
-use crate::machine::{Effect, Token};
+use super::messages::{DecisionTimer, StandbyCommand, StandbyResponse};
+use super::state::{Issuer, SourceStep, StandbyState};
+use crate::machine::{Effect, RequestId, Token};
 use crate::producer::Producer;
 use crate::standby::forwarding_call::{
     FirstOffsets, ForwardingCall, ForwardingResult, ForwardingStep, SourceAnswer,
 };
+use crate::standby::{Call, CallResult};
 use crate::transactions::command::TransactionResponse;
-use crate::transactions::transaction::{Issuer, Phase, Transaction};
-use crate::transactions::{PendingCall, PendingInit, TransactionMachine};
+use crate::transactions::transaction::{Phase, Transaction};
+use crate::transactions::{ABORT_RETRY_MS, TransactionMachine, TransactionTimer};
+
+/// A coordinator's calls that are in progress.
+#[derive(Debug, Default)]
+pub struct Calls {
+    by_id: BTreeMap<String, PendingCall>,
+}
+
+/// A step of a forwarded transaction that is in progress.
+#[derive(Debug)]
+struct PendingCall {
+    token: Token,
+    init: Option<PendingInit>,
+}
+
+/// An InitProducerId request that waits for the source.
+#[derive(Debug)]
+struct PendingInit {
+    to: RequestId,
+    timeout_ms: i32,
+    current: Option<Producer>,
+}
+
+impl Calls {
+    /// Whether a transactional id waits for a call.
+    pub fn has_call(&self, id: &str) -> bool {
+        self.by_id.contains_key(id)
+    }
+
+    /// The requests that the calls would have completed.
+    pub fn into_requests(self) -> impl Iterator<Item = RequestId> {
+        self.by_id.into_values().filter_map(|call| Some(call.init?.to))
+    }
+}
+
+/// Begins the step that a request needs. Returns false if the request has to be decided again
+/// after the step.
+pub fn call_for(
+    machine: &mut TransactionMachine,
+    id: &str,
+    to: RequestId,
+    step: SourceStep,
+) -> bool {
+    let SourceStep { mirror, step } = step;
+    if let ForwardingStep::Init { timeout_ms, current } = step {
+        machine.call(id, mirror, step, Some(PendingInit { to, timeout_ms, current }));
+        true
+    } else {
+        machine.call(id, mirror, step, None);
+        false
+    }
+}
+
+/// Begins the step that the stored phase of a forwarded transaction needs.
+pub fn proceed(machine: &mut TransactionMachine, id: &str) {
+    if let Some((mirror, step)) = machine.transactions[id].next_step() {
+        machine.call(id, mirror, step, None);
+    }
+}
+
+/// Forgets the call of an open transaction that is aborted. A commit may be locating it, but the
+/// source has not been asked yet.
+pub fn cancel_call(machine: &mut TransactionMachine, id: &str) {
+    if let Some(call) = machine.standby.by_id.remove(id) {
+        machine.tasks.remove(&call.token);
+    }
+}
+
+/// Continues a transaction with the result of its call.
+pub fn on_result(
+    machine: &mut TransactionMachine,
+    now: TimestampMs,
+    token: Token,
+    result: CallResult,
+) {
+    let CallResult::Transaction(result) = result else {
+        unreachable!("only groups forward offsets");
+    };
+    let Some(id) = machine.tasks.remove(&token) else { return };
+    let call =
+        machine.standby.by_id.remove(&id).expect("a call is removed together with its task");
+    match result {
+        ForwardingResult::Initialized(result) => {
+            let init = call.init.expect("only a request initializes a producer");
+            machine.on_initialized(now, &id, &init, result);
+        }
+        ForwardingResult::Located(Some(offsets)) => machine.on_located(now, &id, offsets),
+        ForwardingResult::Located(None) => {
+            machine.refuse_held(&id, ErrorCode::ConcurrentTransactions);
+        }
+        ForwardingResult::Asked(answer, parts) => {
+            let next = machine.transactions[&id].decided(now, answer, &parts);
+            machine.write(&id, next, None);
+        }
+        ForwardingResult::Aborted(answer) => machine.end_forwarding(&id, Some(answer)),
+        ForwardingResult::CommitsWritten => machine.end_forwarding(&id, None),
+    }
+    machine.run_held(now, &id);
+}
+
+/// Has the source asked again after a pause, because the decision could not be written.
+pub fn decide_later(machine: &mut TransactionMachine, id: &str) {
+    machine.set_timer(TransactionTimer::Standby(DecisionTimer(id.to_owned())), ABORT_RETRY_MS);
+}
+
+/// Asks the source again, unless the transaction has been decided meanwhile.
+pub fn on_timer(machine: &mut TransactionMachine, DecisionTimer(id): &DecisionTimer) {
+    let phase = machine.transactions.get(id).map(|transaction| transaction.phase);
+    if phase == Some(Phase::AwaitingSource) && !machine.is_busy(id) {
+        machine.proceed(id);
+    }
+}
+
+/// Makes idle ids local once their mirror has stopped, so that they have to initialize again after
+/// a failback. The records are not awaited: the source checks its own epochs anyway.
+pub fn release_identities(machine: &mut TransactionMachine) {
+    let released = machine.transactions.iter().filter(|(id, transaction)| {
+        transaction.standby.issuer == Issuer::Source
+            && !transaction.standby.involves_source()
+            && !machine.is_busy(id)
+            && machine.metadata.forwarding_mirror(id).is_none()
+    });
+    let released: Vec<_> = released.map(|(id, known)| (id.clone(), known.clone())).collect();
+    for (id, mut next) in released {
+        next.standby.issuer = Issuer::FormerSource;
+        machine.append(&id, &next);
+        machine.transactions.insert(id, next);
+    }
+}
+
+/// Handles a command.
+pub fn handle(
+    machine: &mut TransactionMachine,
+    now: TimestampMs,
+    command: &StandbyCommand,
+) -> StandbyResponse {
+    match command {
+        StandbyCommand::CheckForwarded(stopping) => machine.check_forwarded(now, stopping),
+    }
+}
 
 impl TransactionMachine {
-    pub(in crate::transactions) fn call(
-        &mut self,
-        id: &str,
-        mirror: String,
-        step: ForwardingStep,
-        init: Option<PendingInit>,
-    ) {
+    fn call(&mut self, id: &str, mirror: String, step: ForwardingStep, init: Option<PendingInit>) {
         assert!(!self.is_busy(id), "the source is called only once the previous step is durable");
         let token = self.next_token();
         self.tasks.insert(token, id.to_owned());
-        self.calls.insert(id.to_owned(), PendingCall { token, init });
-        let call = Box::new(ForwardingCall { mirror, transactional_id: id.to_owned(), step });
-        self.effects.push(Effect::Forward { call, token });
-    }
-
-    /// Takes the next step of a transaction in the phase AwaitingSource or Prepare.
-    pub(in crate::transactions) fn proceed(&mut self, id: &str) {
-        match self.transactions.get(id).and_then(Transaction::next_step) {
-            Some((mirror, step)) => self.call(id, mirror, step, None),
-            None => self.write_markers(id),
-        }
-    }
-
-    pub(in crate::transactions) fn on_result(
-        &mut self,
-        now: TimestampMs,
-        token: Token,
-        result: ForwardingResult,
-    ) {
-        let Some(id) = self.tasks.remove(&token) else { return };
-        let call = self.calls.remove(&id).expect("a call is removed together with its task");
-        match result {
-            ForwardingResult::Initialized(result) => {
-                let init = call.init.expect("only a request initializes a producer");
-                self.on_initialized(now, &id, &init, result);
-            }
-            ForwardingResult::Located(Some(offsets)) => self.on_located(now, &id, offsets),
-            ForwardingResult::Located(None) => {
-                self.refuse_held(&id, ErrorCode::ConcurrentTransactions);
-            }
-            ForwardingResult::Asked(answer, parts) => {
-                let next = self.transactions[&id].decided(now, answer, &parts);
-                self.write(&id, next, None);
-            }
-            ForwardingResult::Aborted(answer) => self.end_forwarding(&id, Some(answer)),
-            ForwardingResult::CommitsWritten => self.end_forwarding(&id, None),
-            ForwardingResult::Offsets(_) => unreachable!("only groups forward offsets"),
-        }
-        self.run_held(now, &id);
+        self.standby.by_id.insert(id.to_owned(), PendingCall { token, init });
+        let call = ForwardingCall { mirror, transactional_id: id.to_owned(), step };
+        self.effects.push(Effect::Standby { call: Box::new(Call::Transaction(call)), token });
     }
 
     fn on_initialized(
@@ -77,7 +177,7 @@ impl TransactionMachine {
         match result {
             Ok(producer) => {
                 let next = Transaction {
-                    issuer: Issuer::Source,
+                    standby: StandbyState { issuer: Issuer::Source, forwarding: None },
                     predecessor: init.current,
                     ..Transaction::empty(now, producer, init.timeout_ms)
                 };
@@ -107,40 +207,23 @@ impl TransactionMachine {
         self.write_markers(id);
     }
 
-    /// Makes idle ids local once their mirror has stopped, so that they have to initialize again
-    /// after a failback. The records are not awaited: the source checks its own epochs anyway.
-    pub(in crate::transactions) fn release_identities(&mut self) {
-        let released = self.transactions.iter().filter(|(id, it)| {
-            it.issuer == Issuer::Source
-                && it.forwarding.is_none()
-                && !self.is_busy(id)
-                && self.metadata.forwarding_mirror(id).is_none()
-        });
-        let local = |it: &Transaction| Transaction { issuer: Issuer::FormerSource, ..it.clone() };
-        for (id, next) in Vec::from_iter(released.map(|(id, it)| (id.clone(), local(it)))) {
-            self.append(&id, &next);
-            self.transactions.insert(id, next);
-        }
-    }
-
     /// Aborts what the stops of these partitions need aborted, and says which have to wait.
-    pub(in crate::transactions) fn check_forwarded(
+    fn check_forwarded(
         &mut self,
         now: TimestampMs,
         stopping: &BTreeSet<TopicPartition>,
-    ) -> TransactionResponse {
+    ) -> StandbyResponse {
         self.abort_mirrored(now);
         // A start may have followed the stop, so that the metadata no longer shows the stop.
-        let affected = self
-            .transactions
-            .iter()
-            .filter(|(_, it)| it.forwarding.is_some() && !it.partitions.is_disjoint(stopping));
+        let affected = self.transactions.iter().filter(|(_, it)| {
+            it.standby.forwarding.is_some() && !it.partitions.is_disjoint(stopping)
+        });
         for id in Vec::from_iter(affected.map(|(id, _)| id.clone())) {
             self.abort(now, &id);
         }
         let writing = self.transitions.values().filter_map(|it| it.next.as_ref());
         let all = self.transactions.values().chain(writing);
-        let unfinished = Vec::from_iter(all.filter(|it| it.forwarding.is_some()));
+        let unfinished = Vec::from_iter(all.filter(|it| it.standby.forwarding.is_some()));
         let is_aborting = unfinished.iter().any(|it| self.is_overtaken_by_mirror(it));
         let blocked = match is_aborting {
             true => stopping.clone(),
@@ -150,15 +233,6 @@ impl TransactionMachine {
                 awaited.cloned().collect()
             }
         };
-        TransactionResponse::Unfinished { has_any: !unfinished.is_empty(), blocked }
-    }
-
-    /// Asks again, because the decision could not be written.
-    pub(in crate::transactions) fn on_decision_timeout(&mut self, id: &str) {
-        let is_awaiting_source =
-            self.transactions.get(id).is_some_and(|it| it.phase == Phase::AwaitingSource);
-        if is_awaiting_source && !self.is_busy(id) {
-            self.proceed(id);
-        }
+        StandbyResponse::Unfinished { has_any: !unfinished.is_empty(), blocked }
     }
 }

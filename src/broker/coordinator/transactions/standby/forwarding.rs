@@ -14,22 +14,34 @@
 //!
 //! From there on, the groups get their markers as in a local transaction.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use protocol::control::TransactionEnd::{self, Abort, Commit};
 use protocol::error_code::ErrorCode;
 use protocol::ids::{ProducerEpoch, TimestampMs, TopicPartition};
 
+use super::messages::StandbyResponse;
+use super::state::{Forwarding, Issuer, SourceStep, StandbyState, is_group_partition};
 use crate::producer::Producer;
 use crate::standby::forwarding_call::{FirstOffsets, ForwardingStep, PartState, SourceAnswer};
 use crate::transactions::TransactionMetadata;
 use crate::transactions::command::TransactionProtocol::{Classic, EpochPerTransaction};
 use crate::transactions::command::{ProducerRequest, TransactionResponse};
 use crate::transactions::transaction::{
-    Forwarding, Issuer, LAST_EPOCH, Phase, RequestAction, Transaction, previous_epoch, refuse,
+    LAST_EPOCH, Phase, RequestAction, Transaction, previous_epoch, refuse,
 };
 
-/// Decides on a request for any id. A transaction ends where it began, whatever the settings say
+/// Whether a mirror forwards the id's transactions, or the id has something from a source.
+pub(in crate::transactions) fn is_involved(
+    metadata: &dyn TransactionMetadata,
+    id: &str,
+    known: Option<&Transaction>,
+) -> bool {
+    known.is_some_and(|known| known.standby != StandbyState::LOCAL)
+        || metadata.forwarding_mirror(id).is_some()
+}
+
+/// Decides on a request for an id. A transaction ends where it began, whatever the settings say
 /// by then.
 pub(in crate::transactions) fn decide(
     metadata: &dyn TransactionMetadata,
@@ -38,7 +50,7 @@ pub(in crate::transactions) fn decide(
     known: Option<&Transaction>,
     request: &ProducerRequest,
 ) -> RequestAction {
-    let begun = known.and_then(|known| known.forwarding.as_ref());
+    let begun = known.and_then(|known| known.standby.forwarding.as_ref());
     let mirror = match begun {
         Some(forwarding) => Some(forwarding.mirror.clone()),
         None if known.is_some_and(|known| !known.phase.is_idle()) => None,
@@ -50,38 +62,26 @@ pub(in crate::transactions) fn decide(
             _,
             ProducerRequest::AddPartitions { protocol: Classic, .. }
             | ProducerRequest::End { protocol: Classic, .. },
-        ) => RequestAction::Reply(TransactionResponse::OldProtocol),
+        ) => RequestAction::Reply(TransactionResponse::Standby(StandbyResponse::OldProtocol)),
         (Some(mirror), Some(known), _) => known.decide_forwarded(metadata, now, mirror, request),
         (Some(mirror), None, &ProducerRequest::Init { timeout_ms, current, .. }) => {
-            RequestAction::Forward(mirror, ForwardingStep::Init { timeout_ms, current })
+            forward(mirror, ForwardingStep::Init { timeout_ms, current })
         }
         (None, Some(known), _) => known.decide_local(metadata, now, request),
         (_, None, _) => Transaction::decide_unknown(now, request),
     }
 }
 
-/// Whether a partition of a transaction holds offsets, rather than the producer's own records.
-fn is_group_partition(at: &TopicPartition) -> bool {
-    at.topic == "__consumer_offsets"
-}
-
-impl Forwarding {
-    fn by(mirror: String) -> Forwarding {
-        Forwarding { mirror, first_offsets: FirstOffsets::new() }
-    }
-
-    /// Whether the mirror still forwards a transaction with these partitions.
-    pub(in crate::transactions) fn covers(
-        &self,
-        metadata: &dyn TransactionMetadata,
-        partitions: &BTreeSet<TopicPartition>,
-    ) -> bool {
-        let is_covered = |at| is_group_partition(at) || metadata.is_forwarded(&self.mirror, at);
-        metadata.is_mirror_running(&self.mirror) && partitions.iter().all(is_covered)
-    }
+fn forward(mirror: String, step: ForwardingStep) -> RequestAction {
+    RequestAction::Standby(SourceStep { mirror, step })
 }
 
 impl Transaction {
+    fn forwarded(mut self, forwarding: Forwarding) -> Transaction {
+        self.standby.forwarding = Some(forwarding);
+        self
+    }
+
     fn decide_local(
         &self,
         metadata: &dyn TransactionMetadata,
@@ -90,13 +90,13 @@ impl Transaction {
     ) -> RequestAction {
         let mut step = self.decide(now, request);
         if let RequestAction::Write(next) = &mut step
-            && matches!(next.issuer, Issuer::Source | Issuer::FormerSource)
+            && matches!(next.standby.issuer, Issuer::Source | Issuer::FormerSource)
         {
             // A drain has held this request until the stop, which has not finished yet.
             if next.partitions.iter().any(|at| metadata.is_read_only(at)) {
                 return refuse(ErrorCode::ConcurrentTransactions);
             }
-            next.issuer = Issuer::FormerSource;
+            next.standby.issuer = Issuer::FormerSource;
         }
         step
     }
@@ -136,9 +136,9 @@ impl Transaction {
         current: Option<Producer>,
     ) -> RequestAction {
         // An epoch that was counted here could be that of a live producer at the source.
-        let is_from_source = self.issuer == Issuer::Source;
+        let is_from_source = self.standby.issuer == Issuer::Source;
         if current.is_none() || is_from_source && current == Some(self.producer) {
-            RequestAction::Forward(mirror, ForwardingStep::Init { timeout_ms, current })
+            forward(mirror, ForwardingStep::Init { timeout_ms, current })
         } else if is_from_source && current == self.predecessor {
             RequestAction::Reply(self.response())
         } else {
@@ -157,10 +157,10 @@ impl Transaction {
         let is_held = self.phase.is_idle() && metadata.is_draining(&forwarding.mirror);
         if is_held || !metadata.is_mirror_running(&forwarding.mirror) {
             RequestAction::Wait
-        } else if self.issuer != Issuer::Source {
+        } else if self.standby.issuer != Issuer::Source {
             refuse(ErrorCode::InvalidProducerIdMapping)
         } else if is_covered {
-            RequestAction::Write(Transaction { forwarding: Some(forwarding), ..next })
+            RequestAction::Write(next.forwarded(forwarding))
         } else {
             refuse(ErrorCode::PolicyViolation)
         }
@@ -173,25 +173,27 @@ impl Transaction {
         end: TransactionEnd,
     ) -> RequestAction {
         match end {
-            _ if self.issuer != Issuer::Source => refuse(ErrorCode::InvalidProducerIdMapping),
-            Abort => RequestAction::WriteFirst(Transaction {
-                forwarding: Some(Forwarding::by(mirror)),
-                ..self.fenced(now, EpochPerTransaction)
-            }),
+            _ if self.standby.issuer != Issuer::Source => {
+                refuse(ErrorCode::InvalidProducerIdMapping)
+            }
+            Abort => {
+                let aborted = self.fenced(now, EpochPerTransaction);
+                RequestAction::WriteFirst(aborted.forwarded(Forwarding::by(mirror)))
+            }
             // A power cut may have taken the transaction's start. Applications recover from this
             // error, but INVALID_TXN_STATE is fatal to them.
             Commit if self.phase.is_idle() => refuse(ErrorCode::InvalidProducerIdMapping),
             Commit => {
                 let written = self.partitions.iter().filter(|at| !is_group_partition(at));
                 let step = ForwardingStep::Locate(self.producer, written.cloned().collect());
-                RequestAction::Forward(mirror, step)
+                forward(mirror, step)
             }
         }
     }
 
     /// The step that a stored phase needs next, if it is forwarded.
-    pub(in crate::transactions) fn next_step(&self) -> Option<(String, ForwardingStep)> {
-        let Forwarding { mirror, first_offsets } = self.forwarding.clone()?;
+    pub(super) fn next_step(&self) -> Option<(String, ForwardingStep)> {
+        let Forwarding { mirror, first_offsets } = self.standby.forwarding.clone()?;
         let ended = previous_epoch(self.producer);
         let step = match self.phase {
             Phase::AwaitingSource => ForwardingStep::Ask(self.producer, first_offsets),
@@ -203,17 +205,16 @@ impl Transaction {
     }
 
     /// The open transaction, once its partitions have located it.
-    pub(in crate::transactions) fn asking(
-        &self,
-        now: TimestampMs,
-        first_offsets: FirstOffsets,
-    ) -> Transaction {
-        let forwarding = self.forwarding.clone().map(|it| Forwarding { first_offsets, ..it });
-        Transaction { phase: Phase::AwaitingSource, forwarding, updated: now, ..self.clone() }
+    pub(super) fn asking(&self, now: TimestampMs, first_offsets: FirstOffsets) -> Transaction {
+        let mut next = Transaction { phase: Phase::AwaitingSource, updated: now, ..self.clone() };
+        if let Some(forwarding) = &mut next.standby.forwarding {
+            forwarding.first_offsets = first_offsets;
+        }
+        next
     }
 
     /// The decision that ends AwaitingSource.
-    pub(in crate::transactions) fn decided(
+    pub(super) fn decided(
         &self,
         now: TimestampMs,
         answer: SourceAnswer,
@@ -228,7 +229,7 @@ impl Transaction {
         }
         next.phase = Phase::Prepare(Commit);
         next.take_answer(answer);
-        if let Some(forwarding) = &mut next.forwarding {
+        if let Some(forwarding) = &mut next.standby.forwarding {
             forwarding.first_offsets.retain(|at, _| parts.get(at) == Some(&PartState::Open));
         }
         if !has(PartState::Open) {
@@ -238,7 +239,7 @@ impl Transaction {
     }
 
     /// Takes the identity for the next transaction from the source's answer to EndTxn.
-    pub(in crate::transactions) fn take_answer(&mut self, answer: SourceAnswer) {
+    pub(super) fn take_answer(&mut self, answer: SourceAnswer) {
         match answer {
             SourceAnswer::Accepted(next) if next == self.producer && next.epoch <= LAST_EPOCH => {}
             SourceAnswer::Accepted(next)
@@ -246,15 +247,17 @@ impl Transaction {
             {
                 self.next_id = Some(next.id);
             }
-            SourceAnswer::Accepted(_) | SourceAnswer::Refused => self.issuer = Issuer::Revoked,
-            SourceAnswer::Abandoned => self.issuer = Issuer::FormerSource,
+            SourceAnswer::Accepted(_) | SourceAnswer::Refused => {
+                self.standby.issuer = Issuer::Revoked
+            }
+            SourceAnswer::Abandoned => self.standby.issuer = Issuer::FormerSource,
         }
     }
 
     /// Leaves only the groups to get markers. A mirror partition gets its abort from the source,
     /// or from the stop.
-    pub(in crate::transactions) fn end_forwarding(&mut self) {
-        self.forwarding = None;
+    pub(super) fn end_forwarding(&mut self) {
+        self.standby.forwarding = None;
         self.partitions.retain(is_group_partition);
     }
 }

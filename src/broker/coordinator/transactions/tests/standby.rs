@@ -9,13 +9,46 @@ use crate::standby::forwarding_call::ForwardingResult::{
     Aborted, Asked, CommitsWritten, Initialized, Located,
 };
 use crate::standby::forwarding_call::SourceAnswer::{Abandoned, Accepted};
-use crate::standby::forwarding_call::{FirstOffsets, PartState, SourceAnswer};
+use crate::standby::forwarding_call::{
+    FirstOffsets, ForwardingResult, ForwardingStep, PartState, SourceAnswer,
+};
+use crate::transactions::standby::{StandbyCommand, StandbyMetadata, StandbyResponse};
+
+const MIRROR: &str = "main";
+
+/// The only topic that the mirror does not forward.
+const UNMIRRORED: &str = "unmirrored";
 
 const GROUPS: &str = "__consumer_offsets";
 const FIRST: Producer = Producer::new(1_000, 5);
 const SECOND: Producer = Producer::new(1_000, 6);
 const UNKNOWN_PRODUCER: TransactionResponse = Refused(ErrorCode::InvalidProducerIdMapping);
 const COMMITTED: [PartState; 2] = [PartState::Committed; 2];
+
+/// The state of the cluster's mirror.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Mirror {
+    forwards: Arc<AtomicBool>,
+    is_draining: Arc<AtomicBool>,
+}
+
+impl StandbyMetadata for Cluster {
+    fn forwarding_mirror(&self, _transactional_id: &str) -> Option<String> {
+        self.is_mirror_running(MIRROR).then(|| MIRROR.to_owned())
+    }
+
+    fn is_mirror_running(&self, _mirror: &str) -> bool {
+        self.standby.forwards.load(Ordering::Relaxed)
+    }
+
+    fn is_forwarded(&self, mirror: &str, at: &TopicPartition) -> bool {
+        self.is_mirror_running(mirror) && at.topic != UNMIRRORED
+    }
+
+    fn is_draining(&self, _mirror: &str) -> bool {
+        self.standby.is_draining.load(Ordering::Relaxed)
+    }
+}
 
 fn at(topic: &str) -> TopicPartition {
     TopicPartition::new(topic, 0)
@@ -30,7 +63,7 @@ fn asked(answer: SourceAnswer, [a, b]: [PartState; 2]) -> ForwardingResult {
 }
 
 fn joined() -> TransactionResponse {
-    TransactionResponse::Forwarded { mirror: MIRROR.to_owned() }
+    TransactionResponse::Standby(StandbyResponse::Forwarded { mirror: MIRROR.to_owned() })
 }
 
 impl World {
@@ -62,15 +95,17 @@ impl World {
     }
 
     fn set_forwarding(&mut self, forwards: bool) {
-        self.cluster.forwards.store(forwards, Ordering::Relaxed);
+        self.cluster.standby.forwards.store(forwards, Ordering::Relaxed);
         self.command(TransactionCommand::AbortMirrored);
     }
 
     /// Ends the oldest call, and returns its step.
     fn end_call(&mut self, result: ForwardingResult) -> ForwardingStep {
         let (token, call) = self.calls.pop_front().unwrap();
-        let effects = self.machine.on_forwarded(self.now, token, result);
+        let effects =
+            self.machine.on_standby_result(self.now, token, CallResult::Transaction(result));
         self.execute(effects);
+        let Call::Transaction(call) = call else { panic!("only groups forward offsets") };
         call.step
     }
 
@@ -84,8 +119,10 @@ impl World {
 
     fn blocks_stop_of(&mut self, topic: &str) -> bool {
         let stopping = Arc::new(BTreeSet::from([at(topic)]));
-        let response = self.query(TransactionCommand::CheckForwarded(stopping));
-        matches!(response, TransactionResponse::Unfinished { blocked, .. } if !blocked.is_empty())
+        let response =
+            self.query(TransactionCommand::Standby(StandbyCommand::CheckForwarded(stopping)));
+        let TransactionResponse::Standby(response) = response else { panic!("{response:?}") };
+        matches!(response, StandbyResponse::Unfinished { blocked, .. } if !blocked.is_empty())
     }
 }
 
@@ -244,17 +281,20 @@ fn old_protocol_and_unmirrored_topics_are_refused() {
     let mut world = World::forwarded(FIRST);
     assert_eq!(world.call(world.add(FIRST, UNMIRRORED)), Refused(ErrorCode::PolicyViolation));
     world.protocol = Classic;
-    assert_eq!(world.call(world.add(FIRST, "a")), TransactionResponse::OldProtocol);
+    assert_eq!(
+        world.call(world.add(FIRST, "a")),
+        TransactionResponse::Standby(StandbyResponse::OldProtocol)
+    );
 }
 
 #[test]
 fn drain_lets_open_transactions_continue_and_holds_new_ones_without_aborting_them() {
     let mut world = World::open(FIRST);
-    world.cluster.is_draining.store(true, Ordering::Relaxed);
+    world.cluster.standby.is_draining.store(true, Ordering::Relaxed);
     assert_eq!(world.call(world.add(FIRST, "c")), joined());
 
     let mut world = World::forwarded(FIRST);
-    world.cluster.is_draining.store(true, Ordering::Relaxed);
+    world.cluster.standby.is_draining.store(true, Ordering::Relaxed);
     world.cluster.has_failed_back.store(true, Ordering::Relaxed);
     let held = world.send(world.add(FIRST, RETURNING));
     assert!(world.appends.is_empty() && !world.replies.contains_key(&held));

@@ -8,7 +8,10 @@ use protocol::offset_origin::OffsetOrigin;
 
 use super::{Call, OwnedPartitions};
 use crate::groups::mirrored::partition_id;
+use crate::groups::offset_store::name_of;
 use crate::groups::offsets::{self, Sender};
+use crate::groups::removal::{Removal, RemovalReply};
+use crate::groups::standby::refusal::OffsetRefusal;
 use crate::groups::{GroupCommand, GroupMachine, GroupResponse};
 use crate::machine::{Effect, Effects, RequestId};
 use crate::standby::offset_call::{OffsetFailure, OffsetResult, OffsetStep, Position};
@@ -96,7 +99,7 @@ impl GroupMachine {
         }
         let out = cx.out;
         if lowers_floor {
-            self.sync_appends(&out);
+            self.standby.sync_appends(&out);
         }
         out
     }
@@ -124,7 +127,10 @@ impl GroupMachine {
                 self.handle_here(now, to, command)
             }
             (Err(failure), _) => {
-                vec![Effect::Reply { to, response: GroupResponse::NotForwarded(failure.code()) }]
+                vec![Effect::Reply {
+                    to,
+                    response: GroupResponse::Standby(OffsetRefusal::NotForwarded(failure.code())),
+                }]
             }
             (Ok(report), GroupCommand::DeleteOffsets(request)) => {
                 let codes = call.step.partitions().into_iter().filter_map(|id| {
@@ -136,15 +142,26 @@ impl GroupMachine {
             }
             (Ok(_), _) => self.on_group_deleted_at_source(now, to, &call.group_id),
         };
-        self.sync_appends(&out);
+        self.standby.sync_appends(&out);
         out
     }
 
-    pub(super) fn sync_appends(&mut self, effects: &Effects<Self>) {
-        for effect in effects {
-            if let Effect::Append { token, .. } = effect {
-                self.forwarding.synced_appends.insert(*token);
-            }
+    /// Follows the source that owns the group's offsets. A member that has joined in the meantime
+    /// keeps the group, without the offsets.
+    fn on_group_deleted_at_source(
+        &mut self,
+        now: TimestampMs,
+        to: RequestId,
+        group_id: &str,
+    ) -> Effects<Self> {
+        let (groups, mut cx) = self.split(now);
+        if cx.knows(groups, group_id, &cx.pending_places(group_id))
+            && !groups.has_members(group_id)
+        {
+            return self.on_delete_group(now, to, group_id);
         }
+        let offsets = cx.offsets.of(group_id).map(|(place, _)| name_of(group_id, place)).collect();
+        cx.remove(Removal { offsets, ..Removal::default() }, RemovalReply::DeleteGroup(to));
+        cx.out
     }
 }

@@ -16,6 +16,8 @@ use super::{Call, OwnedPartitions};
 use crate::groups::mirrored::partition_id;
 use crate::groups::offset_store::{CommittedOffset, Place};
 use crate::groups::offsets::places_in_transactions;
+use crate::groups::standby::refusal::OffsetRefusal;
+use crate::groups::standby::seals::names_sealed_topic;
 use crate::groups::{GroupCommand, GroupMachine, GroupResponse};
 use crate::machine::{Effect, Effects};
 use crate::standby::offset_call::{
@@ -74,7 +76,7 @@ impl GroupMachine {
             let pending = places_in_transactions(&self.split(now).1, group_id);
             owned.retain(|_, place| !pending.contains(place));
         }
-        let late_commits = &self.forwarding.groups[group_id].late_commits;
+        let late_commits = &self.standby.groups[group_id].late_commits;
         let positions = owned.into_iter().map(|(id, place)| {
             let current = self.current_offset(group_id, id, &place);
             let floor = current.as_ref().map_or(0, |current| self.floor(id, current));
@@ -94,7 +96,7 @@ impl GroupMachine {
     pub(super) fn begin_repair(&mut self, now: TimestampMs, group_id: &str) -> Option<Call> {
         let has_members = self.groups.has_members(group_id);
         let subscriptions = self.groups.subscriptions(group_id).ok();
-        let late_commits = &self.forwarding.groups[group_id].late_commits;
+        let late_commits = &self.standby.groups[group_id].late_commits;
         let watched = self.offsets.of(group_id).filter_map(|(place, stored)| {
             let id = partition_id(stored.topic_id, place.1);
             let is_read =
@@ -128,8 +130,8 @@ impl GroupMachine {
         else {
             unreachable!("only fetches join a call that reads");
         };
-        let retry = GroupResponse::NotForwarded(OffsetFailure::RETRY);
-        if self.names_sealed_topic(command) {
+        let retry = GroupResponse::Standby(OffsetRefusal::NotForwarded(OffsetFailure::RETRY));
+        if names_sealed_topic(self, command) {
             return retry;
         }
         let requires_stable = matches!(command, GroupCommand::FetchStableOffsets(_));

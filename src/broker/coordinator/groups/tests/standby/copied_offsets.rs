@@ -9,6 +9,7 @@ use protocol::messages::offset_commit_request::{
 use protocol::transaction::TransactionGuard;
 
 use crate::groups::mirrored::MirroredPartitions;
+use crate::groups::standby::StandbyMetadata;
 use crate::groups::tests::shard::{Shard, topic_id};
 use crate::groups::{GroupCommand, GroupResponse};
 use crate::machine::{
@@ -25,6 +26,12 @@ struct RunningMirror {
     last_stop: TimestampMs,
 }
 
+impl StandbyMetadata for RunningMirror {
+    fn is_forwarded(&self, _: TopicIdPartition) -> bool {
+        self.forwards
+    }
+}
+
 impl MirroredPartitions for RunningMirror {
     fn last_truncation(&self, _: TopicIdPartition) -> i32 {
         0
@@ -32,10 +39,6 @@ impl MirroredPartitions for RunningMirror {
 
     fn is_mirrored(&self, _: TopicIdPartition) -> bool {
         true
-    }
-
-    fn is_forwarded(&self, _: TopicIdPartition) -> bool {
-        self.forwards
     }
 
     fn last_mirrored(&self, _: TopicIdPartition, now: TimestampMs) -> TimestampMs {

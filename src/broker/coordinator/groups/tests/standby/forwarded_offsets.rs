@@ -20,13 +20,14 @@ use protocol::transaction::TransactionGuard;
 
 use super::copied_offsets::commit_of;
 use crate::groups::mirrored::{MirroredPartitions, partition_id};
+use crate::groups::standby::{OffsetRefusal, RepairTimer, StandbyMetadata};
 use crate::groups::tests::shard::{Shard, client, topic_id};
 use crate::groups::{ConsumerHeartbeat, GroupCommand, GroupMachine, GroupResponse, GroupTimer};
 use crate::machine::{Effect, Effects, Machine, RequestId, Token, TransactionalProducer};
-use crate::standby::forwarding_call::ForwardingResult;
 use crate::standby::offset_call::{
     OffsetFailure, OffsetReport, OffsetResult, OffsetStep, Position, Positions,
 };
+use crate::standby::{Call, CallResult};
 
 const NOW: TimestampMs = TimestampMs(1);
 const PRODUCER: ProducerId = ProducerId(7);
@@ -39,15 +40,7 @@ struct Mirror {
     version: AtomicI64,
 }
 
-impl MirroredPartitions for Arc<Mirror> {
-    fn last_truncation(&self, _: TopicIdPartition) -> i32 {
-        0
-    }
-
-    fn is_mirrored(&self, id: TopicIdPartition) -> bool {
-        self.source_owns("g", id.topic_id)
-    }
-
+impl StandbyMetadata for Arc<Mirror> {
     fn is_forwarded(&self, id: TopicIdPartition) -> bool {
         self.is_mirrored(id)
     }
@@ -62,6 +55,16 @@ impl MirroredPartitions for Arc<Mirror> {
 
     fn next_version(&self) -> i64 {
         self.version.fetch_add(1, Relaxed) + 1
+    }
+}
+
+impl MirroredPartitions for Arc<Mirror> {
+    fn last_truncation(&self, _: TopicIdPartition) -> i32 {
+        0
+    }
+
+    fn is_mirrored(&self, id: TopicIdPartition) -> bool {
+        self.source_owns("g", id.topic_id)
     }
 
     fn last_mirrored(&self, _: TopicIdPartition, now: TimestampMs) -> TimestampMs {
@@ -112,7 +115,8 @@ impl Standby {
             {
                 self.syncs += usize::from(self.machine.needs_sync(token));
                 effects.extend(self.machine.on_appended(NOW, token, Ok(())));
-            } else if let Effect::ForwardOffsets { call, token } = effect {
+            } else if let Effect::Standby { call, token } = effect {
+                let Call::Offsets(call) = *call else { panic!("groups forward only offsets") };
                 assert_eq!(self.call.replace((token, call.step)), None, "a second call");
             } else if let Effect::Reply { to, response } = effect {
                 assert_eq!(self.replies.insert(to, response), None, "a second reply");
@@ -130,7 +134,7 @@ impl Standby {
     /// Ends the call in flight, and returns its step.
     fn answer(&mut self, result: OffsetResult) -> OffsetStep {
         let (token, step) = self.call.take().expect("a call");
-        let effects = self.machine.on_forwarded(NOW, token, ForwardingResult::Offsets(result));
+        let effects = self.machine.on_standby_result(NOW, token, CallResult::Offsets(result));
         self.execute(effects);
         step
     }
@@ -191,7 +195,8 @@ impl Standby {
     }
 
     fn pass_interval(&mut self) {
-        let effects = self.machine.on_timer(NOW, GroupTimer::Repair { group_id: "g".into() });
+        let timer = GroupTimer::Standby(RepairTimer { group_id: "g".into() });
+        let effects = self.machine.on_timer(NOW, timer);
         self.execute(effects);
     }
 
@@ -206,7 +211,8 @@ impl Standby {
             GroupResponse::CommitOffsets(it) => it.topics[0].partitions[0].error_code,
             GroupResponse::FetchOffsets(it, _) => it.topics[0].partitions[0].error_code,
             GroupResponse::DeleteOffsets(it) => it.topics[0].partitions[0].error_code,
-            GroupResponse::NotForwarded(code) | GroupResponse::DeleteGroup(code) => code.code(),
+            GroupResponse::Standby(OffsetRefusal::NotForwarded(code))
+            | GroupResponse::DeleteGroup(code) => code.code(),
             other => panic!("{other:?}"),
         }))
     }

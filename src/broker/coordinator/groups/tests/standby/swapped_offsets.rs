@@ -12,6 +12,7 @@ use protocol::offset_origin::{OffsetAuthor, OffsetOrigin};
 
 use super::copied_offsets::commit_of;
 use crate::groups::mirrored::MirroredPartitions;
+use crate::groups::standby::{OffsetRefusal, StandbyMetadata};
 use crate::groups::tests::shard::{Shard, topic_id};
 use crate::groups::{GroupCommand, GroupResponse};
 use crate::machine::{Effect, Machine, RequestId};
@@ -26,6 +27,12 @@ enum Failback {
     Sealed,
     /// The swap has moved every group by this distance.
     Swapped(i64),
+}
+
+impl StandbyMetadata for Failback {
+    fn is_sealed(&self, id: TopicId) -> bool {
+        *self == Failback::Sealed && id.0 == topic_id("t")
+    }
 }
 
 impl MirroredPartitions for Failback {
@@ -50,10 +57,6 @@ impl MirroredPartitions for Failback {
             moved: CommitMove::SameRecord,
             swapped: Some(SwappedOffset { offset, leader_epoch: LeaderEpoch(9) }),
         })
-    }
-
-    fn is_sealed(&self, id: TopicId) -> bool {
-        *self == Failback::Sealed && id.0 == topic_id("t")
     }
 
     fn is_mirrored(&self, _: TopicIdPartition) -> bool {
@@ -89,7 +92,7 @@ fn stored(shard: &mut Shard) -> (i64, OffsetAuthor, i64) {
 #[test]
 fn seal_refuses_only_the_commits_and_fetches_that_name_its_topic() {
     let mut shard = group_at_20(Failback::Sealed);
-    assert_eq!(commit(&mut shard, 21), GroupResponse::Sealed);
+    assert_eq!(commit(&mut shard, 21), GroupResponse::Standby(OffsetRefusal::Sealed));
     let is_refused = |name: &str| {
         let topics = Some(vec![OffsetFetchRequestTopics {
             name: name.to_owned(),
@@ -98,7 +101,8 @@ fn seal_refuses_only_the_commits_and_fetches_that_name_its_topic() {
         }]);
         let request =
             OffsetFetchRequestGroup { group_id: "g".into(), topics, ..Default::default() };
-        shard.send(GroupCommand::FetchStableOffsets(request)) == GroupResponse::Sealed
+        shard.send(GroupCommand::FetchStableOffsets(request))
+            == GroupResponse::Standby(OffsetRefusal::Sealed)
     };
     assert_eq!(["t", "u"].map(is_refused), [true, false]);
     assert_eq!(stored(&mut shard), (20, OffsetAuthor::Client, -1));
@@ -112,7 +116,7 @@ fn fetch_of_all_offsets_waits_for_a_commit_that_was_accepted_before_the_seal() {
     let Some(Effect::Append { token, .. }) = effect else { panic!("no append") };
     shard.machine.mirrored = Box::new(Failback::Sealed);
     let fetch = GroupCommand::FetchOffsets(OffsetFetchRequestGroup::all_offsets("g"));
-    assert_eq!(shard.send(fetch), GroupResponse::Sealed);
+    assert_eq!(shard.send(fetch), GroupResponse::Standby(OffsetRefusal::Sealed));
     drop(shard.machine.on_appended(now, token, Ok(())));
     assert_eq!(stored(&mut shard).0, 20);
 }

@@ -1,0 +1,80 @@
+//! Keeps the offsets that a mirror copies from undoing what forwarding has changed.
+
+use std::collections::BTreeSet;
+
+use protocol::error_code::ErrorCode;
+use protocol::ids::TopicId;
+use protocol::messages::OffsetCommitRequest;
+
+use crate::groups::GroupMachine;
+use crate::groups::mirrored::partition_id;
+use crate::groups::offset_store::Place;
+use crate::groups::offsets::Commit;
+use crate::groups::standby::refusal::OffsetRefusal;
+
+/// The version of a copy that was read before any commit could be forwarded.
+const BEFORE_FORWARDING: i64 = 0;
+
+/// The copies that a forwarded change has overtaken.
+///
+/// # Errors
+/// This coordinator does not know all changes since the copies were read.
+pub(in crate::groups) fn outdated_copies(
+    machine: &GroupMachine,
+    request: &OffsetCommitRequest,
+) -> Result<BTreeSet<Place>, OffsetRefusal> {
+    let group_id = &request.group_id;
+    let versions = &machine.standby.versions;
+    let comparable = versions.known_since..machine.mirrored.next_version();
+    let late_commits = machine.standby.groups.get(group_id).map(|group| &group.late_commits);
+    let owned = request.topics.iter().filter(|topic| {
+        request.missing_ms < 0 && machine.mirrored.source_owns(group_id, TopicId(topic.topic_id))
+    });
+    let mut outdated = BTreeSet::new();
+    for topic in owned {
+        for copy in &topic.partitions {
+            let id = partition_id(topic.topic_id, copy.partition_index);
+            let place = (topic.name.clone(), copy.partition_index);
+            let is_comparable = match copy.local_version {
+                BEFORE_FORWARDING => machine
+                    .current_offset(group_id, id, &place)
+                    .is_none_or(|current| !current.origin.is_forwarded),
+                version => comparable.contains(&version),
+            };
+            if !is_comparable {
+                return Err(OffsetRefusal::NotForwarded(ErrorCode::UnstableOffsetCommit));
+            }
+            let is_revoked = late_commits
+                .is_some_and(|late| late.revoked(id).any(|at| at == copy.committed_offset));
+            if is_revoked || versions.of(group_id, id) > copy.local_version {
+                outdated.insert(place);
+            }
+        }
+    }
+    Ok(outdated)
+}
+
+/// Leaves out the offsets in lost records, even if the source does not own them at present.
+pub(in crate::groups) fn remove_lost_offsets(
+    machine: &GroupMachine,
+    group_id: &str,
+    commit: &mut Commit,
+) {
+    commit.offsets.retain(|(place, copy)| {
+        let lost = machine.lost_offsets(group_id, partition_id(copy.topic_id, place.1), place);
+        lost.is_none_or(|lost| !lost.contains(&copy.offset))
+    });
+}
+
+/// Whether the copies remove the floor that a forwarded transaction has set. They must then be
+/// synced: if a power cut brought the floor back, it would undo a later reset.
+pub(in crate::groups) fn removes_floor(
+    machine: &GroupMachine,
+    group_id: &str,
+    commit: &Commit,
+) -> bool {
+    commit.offsets.iter().any(|(place, copy)| {
+        let old = machine.current_offset(group_id, partition_id(copy.topic_id, place.1), place);
+        old.is_some_and(|old| copy.origin.transaction_offset < old.origin.transaction_offset)
+    })
+}
