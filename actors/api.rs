@@ -52,7 +52,6 @@ use records::{
 };
 use security::{acls, delegation_tokens, sasl, scram_credentials};
 use special::Split;
-use standby::resolve;
 use transactions::{
     add_partitions, copied_commits, describe_producers, init_producer_id, listing,
     write_txn_markers,
@@ -411,8 +410,6 @@ apis! {
         // Our own operations on mirrors.
         DescribeMirrorDetails, Clients, InHandler(ClusterMirror, Describe):
             mirrors::descriptions::details(&context, request).await;
-        CheckMirror, Clients, Mirror(Describe):
-            standby::readiness::check(&context, request).await;
         // The checks that belong to a start or a stop need ALTER instead.
         CheckMirrorSource, Clients, InHandler(ClusterMirror, Describe):
             mirrors::source_check::check(&context, request).await;
@@ -438,46 +435,17 @@ apis! {
         LeaseMirrorDrain, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
         also_needs(mirror_permissions::lease_drain), audit_if(mirrors::drain_lease::is_change):
             mirrors::drain_lease::everywhere(&context.broker.host, &request).await.summarized();
-        AttachMirrorTopics, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
-        also_needs(mirror_permissions::attach):
-            admin::forward::<AttachMirrorTopicsResponse>(&context, request).await;
-        BindMirrorSource, MirrorAdmins, Mirror(Alter),
-        also_needs(mirror_permissions::bind):
-            Box::pin(standby::binding::bind(&context, request)).await;
-        FreezeMirrorTopics, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
-        also_needs(mirror_permissions::nothing):
-            admin::forward::<FreezeMirrorTopicsResponse>(&context, request).await;
-        UpdateBackfill, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
-        also_needs(mirror_permissions::nothing), audit_if(standby::backfill::changes_phase):
-            admin::forward::<UpdateBackfillResponse>(&context, request).await;
-        StageMirrorTopics, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
-        also_needs(mirror_permissions::stage), audit_if(standby::staging::is_change):
-            standby::staging::stage(&context, request).await;
-        DescribeStagedTopics, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
-        also_needs(mirror_permissions::describe_staged), audit_if(audit::only_denials):
-            standby::staging::describe::describe(&context, request).await;
-        SwapMirrorTopics, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
-        also_needs(mirror_permissions::swap):
-            standby::staging::swap::swap(&context, request).await;
 
-        InspectStagingLogs, Brokers, Cluster(ClusterAction):
-            standby::staging::replica::inspect(&context.broker, request).await;
         ScanMirrorLogs, Brokers, Cluster(ClusterAction):
             mirrors::stop_check::scan(&context.broker, request).await;
         DescribeBootstrapPort, Brokers, Cluster(ClusterAction):
             mirrors::bootstrap_ports::here(&context.broker, &request).await;
         FindTransaction, Brokers, Cluster(ClusterAction):
             copied_commits::find_transaction(&context.broker, &request);
-        ResolveTransaction, Brokers, Cluster(ClusterAction):
-            resolve::resolve(&context.broker, request).await;
-        CheckForwardedTransactions, Brokers, Cluster(ClusterAction):
-            standby::check_forwarded::check_here(&context.broker.shards, request).await;
         LocateOffsets, Brokers, Cluster(ClusterAction):
             locate_offsets::locate_offsets(&context.broker, &request).await;
         PreviewTruncations, Brokers, Cluster(ClusterAction):
             mirrors::start::truncations::here(&context, &request).await;
-        PollSourceSilence, Brokers, Cluster(ClusterAction):
-            standby::automatic_failover::poll(&context.broker, request).await;
         RetryMirrorTopics, Brokers, Cluster(ClusterAction):
             mirrors::retry::here(&context, &request);
         ApplyDrainLease, Brokers, Cluster(ClusterAction):
@@ -502,8 +470,6 @@ apis! {
         BrokerHeartbeat, Nodes, Cluster(ClusterAction): quorum::submit(&context, request).await;
         AllocateProducerIds, Nodes, Cluster(ClusterAction):
             quorum::submit(&context, request).await;
-        FailOverMirror, Nodes, Cluster(ClusterAction):
-            standby::automatic_failover::fail_over(&context, request).await;
         RecordMirrorAcls, Nodes, Cluster(ClusterAction): quorum::submit(&context, request).await;
         RecordMirrorEvents, Nodes, Cluster(ClusterAction): quorum::submit(&context, request).await;
         RecordMirrorQuotas, Nodes, Cluster(ClusterAction): quorum::submit(&context, request).await;
@@ -516,6 +482,41 @@ apis! {
         OpenLink, BrokersAndNodes, Cluster(ClusterAction): open_link::open(&context, &request);
         BumpLeaderEpochs, BrokersAndNodes, Cluster(ClusterAction):
             quorum::submit(&context, request).await;
+
+        // The remaining APIs serve only a standby.
+        CheckMirror, Clients, Mirror(Describe):
+            standby::readiness::check(&context, request).await;
+        AttachMirrorTopics, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
+        also_needs(standby::permissions::attach):
+            admin::forward::<AttachMirrorTopicsResponse>(&context, request).await;
+        BindMirrorSource, MirrorAdmins, Mirror(Alter),
+        also_needs(standby::permissions::bind):
+            Box::pin(standby::binding::bind(&context, request)).await;
+        FreezeMirrorTopics, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
+        also_needs(mirror_permissions::nothing):
+            admin::forward::<FreezeMirrorTopicsResponse>(&context, request).await;
+        UpdateBackfill, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
+        also_needs(mirror_permissions::nothing), audit_if(standby::backfill::changes_phase):
+            admin::forward::<UpdateBackfillResponse>(&context, request).await;
+        StageMirrorTopics, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
+        also_needs(standby::permissions::stage), audit_if(standby::staging::is_change):
+            standby::staging::stage(&context, request).await;
+        DescribeStagedTopics, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
+        also_needs(standby::permissions::describe_staged), audit_if(audit::only_denials):
+            standby::staging::describe::describe(&context, request).await;
+        SwapMirrorTopics, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
+        also_needs(standby::permissions::swap):
+            standby::staging::swap::swap(&context, request).await;
+        InspectStagingLogs, Brokers, Cluster(ClusterAction):
+            standby::staging::replica::inspect(&context.broker, request).await;
+        ResolveTransaction, Brokers, Cluster(ClusterAction):
+            standby::resolve::resolve(&context.broker, request).await;
+        CheckForwardedTransactions, Brokers, Cluster(ClusterAction):
+            standby::check_forwarded::check_here(&context.broker.shards, request).await;
+        PollSourceSilence, Brokers, Cluster(ClusterAction):
+            standby::automatic_failover::poll(&context.broker, request).await;
+        FailOverMirror, Nodes, Cluster(ClusterAction):
+            standby::automatic_failover::fail_over(&context, request).await;
     }
 }
 

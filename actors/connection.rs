@@ -39,8 +39,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::api;
 use crate::api::cluster::api_versions;
-use crate::api::groups::offsets;
 use crate::api::records::replication_stream;
+use crate::api::standby;
 use crate::host::peers::PeerService;
 use crate::limits::log_limit::Shortened;
 use crate::limits::sizes::CONNECTION_REQUESTS_MAX;
@@ -510,7 +510,7 @@ async fn begin(
         return Ok(in_flight(version, started, false, None));
     }
     let is_large = cost::is_large(&context, price);
-    let delivered = (!is_large && offsets::may_overlap(&context, &request))
+    let delivered = (!is_large && standby::groups::may_overlap(&context, &request))
         .then(|| context.delivered.get_or_insert_default().clone());
     let started = if is_large {
         cost::run_large(broker, context.session.owner(), injection::begin(context, request)).await

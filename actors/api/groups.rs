@@ -21,7 +21,6 @@ use coordinator::groups::{ClientIdentity, GroupFilter};
 use coordinator::{GroupCommand, GroupMachine, GroupResponse};
 use protocol::error_code::ErrorCode;
 use protocol::messages::describe_groups_response::DescribedGroup;
-use protocol::messages::list_groups_response::ListedGroup;
 use protocol::messages::{
     DescribeGroupsRequest, DescribeGroupsResponse, HeartbeatRequest, HeartbeatResponse,
     JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, LeaveGroupResponse, ListGroupsRequest,
@@ -29,12 +28,8 @@ use protocol::messages::{
 };
 use raft::acl::{Operation, ResourceType};
 
-use super::{batching, merging};
+use super::{batching, merging, standby};
 use crate::coordinators::locate;
-use crate::error::{ActorRefusal, Error};
-use crate::host::Host;
-use crate::host::standby::offset_owners::STALLED_STATE;
-use crate::mirrors::standby::forwarding::offsets::changelogs;
 use crate::request::context::RequestContext;
 
 /// Timeout for requests that do not wait for other members.
@@ -91,18 +86,11 @@ async fn call_coordinator(
     let shard = locate::group_shard(&context.broker.shards, group_id);
     let shard = shard.map_err(|refusal| refusal.code())?;
     let response = shard.call_for(context.sender(), command, timeout).await;
-    match response.map_err(|error| client_code(&context.broker.host, group_id, &error))? {
+    let client_code = |error| standby::groups::client_code(&context.broker.host, group_id, &error);
+    match response.map_err(client_code)? {
         GroupResponse::Standby(refusal) => Err(refusal.code()),
         response => Ok(response),
     }
-}
-
-/// A request can time out behind others that wait for a mirror's source. Its coordinator is still
-/// available, and librdkafka would give up a partition for good if it were told otherwise.
-fn client_code(host: &Host, group_id: &str, error: &Error) -> ErrorCode {
-    let may_await_source = matches!(error, Error::Refused(ActorRefusal::CoordinatorSilent(_)))
-        && !host.standby.offset_owners.mirrors_of(&host.image(), group_id).is_empty();
-    if may_await_source { ErrorCode::CoordinatorLoadInProgress } else { error.code() }
 }
 
 /// Whether a request for offsets comes from a mirror. Brokers send them for no other reason.
@@ -146,8 +134,7 @@ pub async fn join(context: &RequestContext, request: JoinGroupRequest) -> JoinGr
     let timeout = rebalance_timeout + delay + REBALANCE_SLACK;
     let joining = async {
         if member_id.is_empty() {
-            let broker = &context.broker;
-            changelogs::await_copies(&broker.host, &broker.mirrors, &group_id).await?;
+            standby::groups::await_changelogs(&context.broker, &group_id).await?;
         }
         call_for_member(context, &group_id, command, timeout).await
     };
@@ -238,16 +225,8 @@ pub async fn list(context: &RequestContext, request: ListGroupsRequest) -> ListG
     groups.sort_by(|left, right| left.group_id.cmp(&right.group_id));
     let mut response =
         ListGroupsResponse { error_code: code.code(), groups, ..Default::default() };
-    if request.include_forwarding && is_from_mirror(context) {
-        let owners = &context.broker.host.standby.offset_owners;
-        response.local_version = owners.next_version();
-        response.conflicting_groups = owners.conflicting.list();
-        response.denied_groups = owners.denied.list();
-        response.groups.extend(owners.stalled_groups().into_iter().map(|group_id| ListedGroup {
-            group_id,
-            group_state: STALLED_STATE.to_owned(),
-            ..Default::default()
-        }));
+    if is_from_mirror(context) {
+        standby::groups::add_to_list(&context.broker.host, &request, &mut response);
     }
     response
 }

@@ -21,6 +21,7 @@ pub(crate) mod start;
 pub(crate) mod stop;
 pub(crate) mod stop_check;
 pub(crate) mod summary;
+pub(crate) mod visible_names;
 
 mod source_ends;
 mod states;

@@ -1,14 +1,24 @@
 //! The handlers, and the parts of handlers, that only a standby needs: the verdict, the automatic
 //! failover, the failback and the restore, and the forwarding of clients' requests to the source.
 
-pub(crate) mod automatic_failover;
-pub(crate) mod backfill;
-pub(crate) mod binding;
-pub(crate) mod certificates;
-pub(crate) mod check_forwarded;
-pub(crate) mod creation;
+pub(super) mod automatic_failover;
+pub(super) mod automatic_topics;
+pub(super) mod backfill;
+pub(super) mod binding;
+pub(super) mod certificates;
+pub(super) mod check_forwarded;
+pub(super) mod creation;
+pub(super) mod delete_records;
+pub(super) mod descriptions;
 pub mod effects;
+pub(crate) mod groups;
+pub(super) mod guarded_settings;
+pub(super) mod permissions;
+pub(super) mod produce;
 pub(crate) mod readiness;
-pub(crate) mod resolve;
-pub(crate) mod share_resets;
-pub(crate) mod staging;
+pub(super) mod reads;
+pub(super) mod resolve;
+pub(super) mod share_resets;
+pub(super) mod staging;
+pub(super) mod transactions;
+pub(super) mod txn_offsets;

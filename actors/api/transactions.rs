@@ -23,9 +23,8 @@ use protocol::messages::{
     AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, EndTxnRequest, EndTxnResponse,
 };
 
+use super::standby;
 use crate::coordinators::{ShardKind, locate};
-use crate::host::Host;
-use crate::limits::log_limit::Shortened;
 use crate::request::context::RequestContext;
 
 /// Timeout for a call to a coordinator.
@@ -57,24 +56,11 @@ async fn call_coordinator(
     {
         TransactionResponse::Refused(code) => Err(code),
         TransactionResponse::Standby(StandbyResponse::OldProtocol) => {
-            report_old_protocol(&context.broker.host, transactional_id);
+            standby::transactions::report_old_protocol(&context.broker.host, transactional_id);
             Err(ErrorCode::PolicyViolation)
         }
         response => Ok(response),
     }
-}
-
-/// The responses have no place for a message, so the log and the mirror's check give the reason.
-fn report_old_protocol(host: &Host, transactional_id: &str) {
-    host.standby.forwarded_ids.refused.add(transactional_id);
-    host.standby.log_limit.admit(transactional_id, host.clock.now(), || {
-        tracing::warn!(
-            transactional_id = ?Shortened(transactional_id),
-            "a transaction cannot be forwarded, because its client does not use the transaction \
-             protocol of Kafka 4 (transaction.version=2): upgrade the client, or connect it to \
-             the source"
-        );
-    });
 }
 
 /// Has the coordinator carry out a producer's request, which `request` builds with a fresh

@@ -5,10 +5,9 @@
 use std::collections::BTreeSet;
 
 use config::schema::{Key, split_list};
-use config::standby::{CHECK_EXCLUDE, MIRROR_WRITES, TRANSACTIONAL_IDS};
+use config::standby::{MIRROR_WRITES, TRANSACTIONAL_IDS};
 use config::{BOOTSTRAP_PORT, QUOTAS_INCLUDE};
 use mirror::patterns::PatternSet;
-use mirror::standby::positions::Translation;
 use protocol::api::Request;
 use protocol::messages::create_mirror_request::CreatableMirrorConfig;
 use protocol::messages::incremental_alter_configs_request::{
@@ -16,11 +15,10 @@ use protocol::messages::incremental_alter_configs_request::{
 };
 use protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use protocol::messages::{
-    AttachMirrorTopicsRequest, BindMirrorSourceRequest, CreateMirrorRequest, DeleteMirrorRequest,
-    DescribeStagedTopicsRequest, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
-    LeaseMirrorDrainRequest, PreviewMirrorStartRequest, PreviewMirrorStopRequest,
-    StageMirrorTopicsRequest, StartMirrorTopicsRequest, StartMirroringRequest,
-    StopMirrorTopicsRequest, StopMirroringRequest, SwapMirrorTopicsRequest,
+    CreateMirrorRequest, DeleteMirrorRequest, IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResponse, LeaseMirrorDrainRequest, PreviewMirrorStartRequest,
+    PreviewMirrorStopRequest, StartMirrorTopicsRequest, StartMirroringRequest,
+    StopMirrorTopicsRequest, StopMirroringRequest,
 };
 use protocol::reader::STRING_BYTES_MAX;
 use raft::acl::{ACL_INCLUDE, Operation, ResourceType};
@@ -29,6 +27,7 @@ use raft::{ExplicitSettings, Listing, ResourceKind, TopicImage};
 use super::Divided;
 use crate::api::configs::DELETE;
 use crate::api::configs::refusals::refuse_repeated;
+use crate::api::standby;
 use crate::limits::log_limit::Shortened;
 use crate::request::access::Access;
 
@@ -62,14 +61,10 @@ const TRUSTING_KEYS: [(&str, &str); 5] = [
 /// The settings that decide which offsets a mirror commits.
 const OFFSET_KEYS: [&str; 3] = ["bootstrap.servers", GROUPS_INCLUDE, GROUPS_EXCLUDE];
 
-/// Why only an admin adds topics to a mirror that forwards writes.
-const OPENS_SOURCE: &str =
-    "With 'mirror.writes', clients write to added topics at the source, under the mirror's login.";
-
 /// Why a command is not passed on.
-struct CommandRefusal {
-    code: i16,
-    message: String,
+pub(crate) struct CommandRefusal {
+    pub code: i16,
+    pub message: String,
 }
 
 /// Checks the settings of a new mirror. It copies no offsets unless the caller could commit them.
@@ -122,74 +117,6 @@ pub(crate) fn preview_start(access: &Access<'_>, request: PreviewMirrorStartRequ
     all_or_nothing(request.into(), checked)
 }
 
-/// The records of an attached topic can be replaced with those of any topic of the source.
-pub(crate) fn attach(access: &Access<'_>, request: AttachMirrorTopicsRequest) -> Divided {
-    let checked = check_admin(access, "The mirror would take over topics of this cluster.");
-    all_or_nothing(request.into(), checked)
-}
-
-/// Even a check sends the mirror's password to an address of the caller's choice.
-pub(crate) fn bind(access: &Access<'_>, request: BindMirrorSourceRequest) -> Divided {
-    let checked = check_admin(access, "Another cluster would become the mirror's source.");
-    all_or_nothing(request.into(), checked)
-}
-
-/// Any action can affect the topics that are staged already, so it needs their permissions too.
-pub(crate) fn stage(access: &Access<'_>, request: StageMirrorTopicsRequest) -> Divided {
-    let (image, mirror) = (access.image(), &request.mirror_name);
-    let staged = image.staging_topics_of(mirror).map(|(_, staging)| &*staging.live_name);
-    let named = request.topics.iter().map(|topic| &*topic.topic_name);
-    let checked = check_swap(access, mirror, &Vec::from_iter(named.chain(staged)));
-    all_or_nothing(request.into(), checked)
-}
-
-/// A failback sends this first, and so learns before any change whether it may swap.
-pub(crate) fn describe_staged(
-    access: &Access<'_>,
-    request: DescribeStagedTopicsRequest,
-) -> Divided {
-    let topics = Vec::from_iter(request.topics.iter().map(|topic| &*topic.topic_name));
-    let checked = check_swap(access, &request.mirror_name, &topics);
-    all_or_nothing(request.into(), checked)
-}
-
-/// A swap needs the same permissions as a start of its topics.
-pub(crate) fn swap(access: &Access<'_>, request: SwapMirrorTopicsRequest) -> Divided {
-    let topics = Vec::from_iter(request.topics.iter().map(|topic| &*topic.topic_name));
-    let checked = check_swap(access, &request.mirror_name, &topics);
-    let checked = checked.and_then(|()| check_named_groups(access, &request));
-    all_or_nothing(request.into(), checked)
-}
-
-/// Setting a group's offset needs READ on the group, unless the source sets that offset anyway.
-fn check_named_groups(
-    access: &Access<'_>,
-    request: &SwapMirrorTopicsRequest,
-) -> Result<(), CommandRefusal> {
-    if access.allows_on_cluster(Operation::Alter) {
-        return Ok(());
-    }
-    let copied = access.image().group_patterns(&request.mirror_name);
-    let is_copied = |group: &str| copied.as_ref().is_some_and(|copied| copied.matches(group));
-    let partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
-    for translation in partitions.filter_map(|it| Translation::decode(&it.translation)) {
-        for group in translation.named_groups().filter(|group| !is_copied(group)) {
-            access.check(Operation::Read, ResourceType::Group, group).map_err(|denial| {
-                CommandRefusal { code: denial.code().code(), message: denial.to_string() }
-            })?;
-        }
-    }
-    Ok(())
-}
-
-fn check_swap(access: &Access<'_>, mirror: &str, topics: &[&str]) -> Result<(), CommandRefusal> {
-    check_writes(access, topics.iter().copied())?;
-    let forwards = config::standby::forwards_writes(
-        access.image().configs.settings(ResourceKind::Mirror, mirror),
-    );
-    if forwards && !topics.is_empty() { check_admin(access, OPENS_SOURCE) } else { Ok(()) }
-}
-
 /// Checks a stop with our options.
 pub(crate) fn stop(access: &Access<'_>, request: StopMirroringRequest) -> Divided {
     let checked = check_stop(access, &request);
@@ -227,8 +154,8 @@ fn check_start(
     Change { access, mirror, before, after, named: BTreeSet::new() }.check()?;
     check_redirect(access, mirror, request.redirect_clients)?;
     check_writes(access, request.topics.iter().map(|topic| &*topic.topic_name))?;
-    if config::standby::forwards_writes(before) {
-        check_admin(access, OPENS_SOURCE)?;
+    if let Some(reason) = standby::guarded_settings::reason_against_new_topics(before) {
+        check_admin(access, reason)?;
     }
     Ok(())
 }
@@ -255,7 +182,8 @@ pub(crate) fn nothing(_: &Access<'_>, request: impl Into<Request>) -> Divided {
     (Some(request.into()), None)
 }
 
-fn all_or_nothing(request: Request, checked: Result<(), CommandRefusal>) -> Divided {
+/// Passes the whole request on, or refuses all of it.
+pub(crate) fn all_or_nothing(request: Request, checked: Result<(), CommandRefusal>) -> Divided {
     match checked {
         Ok(()) => (Some(request), None),
         Err(why) => (None, Some(request.refused_whole(why.code, &why.message))),
@@ -365,26 +293,14 @@ impl Change<'_> {
                 return Some(format!("With '{key}', the source {effect}."));
             }
         }
-        if config::standby::forwards_writes(self.after)
-            && self.may_include_more(TOPICS_INCLUDE, TOPICS_EXCLUDE)
-        {
-            return Some(OPENS_SOURCE.to_owned());
-        }
-        let failover_keys = [config::standby::FAILOVER_AFTER, config::standby::FAILOVER_DISARMED];
-        if let Some(key) = failover_keys.into_iter().find(|key| self.named.contains(key)) {
-            return Some(format!(
-                "'{key}' decides whether brokers stop all topics by themselves."
-            ));
-        }
-        if config::standby::forwards_writes(self.after)
-            && self.may_include_more(GROUPS_INCLUDE, GROUPS_EXCLUDE)
-        {
-            return Some(format!(
-                "With '{MIRROR_WRITES}', clients commit for added groups at the source."
-            ));
-        }
-        if self.named.contains(CHECK_EXCLUDE) && is_set(self.after, CHECK_EXCLUDE) {
-            return Some(format!("'{CHECK_EXCLUDE}' could be used to guess the source's users."));
+        let change = standby::guarded_settings::SettingsChange {
+            after: self.after,
+            named: &self.named,
+            adds_topics: self.may_include_more(TOPICS_INCLUDE, TOPICS_EXCLUDE),
+            adds_groups: self.may_include_more(GROUPS_INCLUDE, GROUPS_EXCLUDE),
+        };
+        if let Some(reason) = change.reason_for_cluster_permission() {
+            return Some(reason);
         }
         let kept = self.unnamed_keys().find(|key| is_secret(key) && is_set(self.after, key.name));
         if let Some(key) = kept.filter(|_| self.affects_connection()) {
@@ -452,7 +368,7 @@ impl Change<'_> {
 }
 
 /// Whoever starts a topic may own its source, and so decides which records it gets.
-fn check_writes<'a>(
+pub(crate) fn check_writes<'a>(
     access: &Access<'_>,
     mut topics: impl Iterator<Item = &'a str>,
 ) -> Result<(), CommandRefusal> {
@@ -489,7 +405,7 @@ fn may_commit_offsets(access: &Access<'_>, settings: &ExplicitSettings) -> bool 
 }
 
 /// Checks ALTER on the cluster, which is needed for this reason.
-fn check_admin(access: &Access<'_>, reason: &str) -> Result<(), CommandRefusal> {
+pub(crate) fn check_admin(access: &Access<'_>, reason: &str) -> Result<(), CommandRefusal> {
     access.check_cluster(Operation::Alter).map_err(|denial| CommandRefusal {
         code: denial.code().code(),
         message: format!("{denial} {reason}"),

@@ -1,7 +1,7 @@
 //! Metadata: brokers, topics, partitions and leaders as seen through the request's listener.
 //! Missing topics that are requested by name may be created automatically.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,14 +16,12 @@ use protocol::messages::{
     CreateTopicsRequest, CreateTopicsResponse, MetadataRequest, MetadataResponse,
 };
 use raft::acl::{CLUSTER_NAME, Operation, ResourceType};
-use raft::{AdvertisedListener, Listing, MetadataImage, TopicImage};
+use raft::{AdvertisedListener, MetadataImage, TopicImage};
 
 use super::await_topics::wait_until_served;
 use super::listener_view::{ListenerView, VisiblePartition};
-use crate::api::admin;
+use crate::api::{admin, standby};
 use crate::coordinators::locate::automatic_topic;
-use crate::mirrors::standby::forwarding::reserved_names::ReservedNames;
-use crate::mirrors::standby::forwarding::source_admin::{SourceAdmin, until_failover};
 use crate::request::access::{Access, Denial};
 use crate::request::context::RequestContext;
 
@@ -35,9 +33,6 @@ const LISTENER_CODE_FROM: i16 = 6;
 
 /// How long the response waits for topics it created.
 const CREATION_WAIT: Duration = Duration::from_secs(1);
-
-/// The same at a mirror's source, which takes several round trips between the sites.
-const SOURCE_CREATION_WAIT: Duration = Duration::from_secs(3);
 
 /// The topics that a request selects.
 #[derive(Debug, PartialEq, Eq)]
@@ -84,6 +79,8 @@ pub async fn metadata(context: RequestContext, request: MetadataRequest) -> Meta
             response.error_code = ErrorCode::RebootstrapRequired.code();
         }
     }
+    let is_closed =
+        |topic: &TopicImage| standby::automatic_topics::awaits_acls(&access, &image, topic);
     let describe = |topic: &TopicImage| topic_response(&context, view, topic);
     let mut topics: Vec<MetadataResponseTopic> = match selection {
         Selection::All => image
@@ -95,7 +92,7 @@ pub async fn metadata(context: RequestContext, request: MetadataRequest) -> Meta
         Selection::Topics(topics) => topics
             .into_iter()
             .map(|topic| match find(&image, &topic) {
-                Some(found) if creates && awaits_acls(&access, &image, found) => unknown(topic),
+                Some(found) if creates && is_closed(found) => unknown(topic),
                 Some(found) => describe(found),
                 None => unknown(topic),
             })
@@ -118,14 +115,6 @@ pub async fn metadata(context: RequestContext, request: MetadataRequest) -> Meta
             access.authorized_operations(ResourceType::Cluster, CLUSTER_NAME);
     }
     response
-}
-
-/// Whether a new topic of a forwarding mirror is still closed to the caller. A producer retries
-/// while its topic is missing, but gives up if its write is denied.
-fn awaits_acls(access: &Access<'_>, image: &MetadataImage, topic: &TopicImage) -> bool {
-    image.acls.is_awaited_by(&topic.name)
-        && image.forwards_writes(topic.id)
-        && !access.allows(Operation::Write, ResourceType::Topic, &topic.name)
 }
 
 /// Checks the permissions to a requested topic; `creates` says whether a missing one would be
@@ -289,7 +278,8 @@ async fn create_missing(
         .filter(|name| image.topics.by_name(name).is_none() && name_fault(name).is_none())
         .collect();
     if !missing.is_empty() {
-        missing = Box::pin(create_at_sources(context, image, missing)).await;
+        missing =
+            Box::pin(standby::automatic_topics::create_at_sources(context, image, missing)).await;
     }
     if missing.is_empty() {
         return;
@@ -297,36 +287,6 @@ async fn create_missing(
     if tokio::time::timeout(CREATION_WAIT, create(context, &missing)).await.is_err() {
         tracing::debug!("topics are still being created");
     }
-}
-
-/// Requests the topics of forwarding mirrors from their sources, and returns the other names.
-async fn create_at_sources<'a>(
-    context: &RequestContext,
-    image: &MetadataImage,
-    names: Vec<&'a TopicName>,
-) -> Vec<&'a TopicName> {
-    let reserved = ReservedNames::new(image);
-    let mut by_mirror: BTreeMap<_, Vec<TopicName>> = BTreeMap::new();
-    let mut others = Vec::new();
-    for name in names {
-        match reserved.mirror_of(name) {
-            // The topic was deleted here, and only a start brings it back.
-            Some(mirror) if image.mirrors.listing(mirror, name) == Some(Listing::Excluded) => {}
-            Some(mirror) => by_mirror.entry(mirror.clone()).or_default().push(name.clone()),
-            None => others.push(name),
-        }
-    }
-    let broker = &context.broker;
-    for (mirror, topics) in by_mirror {
-        let creation = async {
-            let source = SourceAdmin::of(&broker.host, &broker.mirrors, &mirror).await?;
-            source.create_automatically(&topics).await
-        };
-        let result =
-            until_failover(&broker.host, &mirror, SOURCE_CREATION_WAIT, Box::pin(creation)).await;
-        tracing::debug!(%mirror, ?result, "requested missing topics from the source");
-    }
-    others
 }
 
 async fn create(context: &RequestContext, names: &[&TopicName]) {

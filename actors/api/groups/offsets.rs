@@ -9,7 +9,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use coordinator::groups::offset_fetch::{groups_of, refused, response_of};
 use coordinator::{GroupCommand, GroupResponse};
 use futures_util::future::ready;
-use protocol::api::Request;
 use protocol::commit_metadata::may_count_offsets;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{LeaderEpoch, PartitionIndex, TopicId, TopicIdPartition};
@@ -33,9 +32,8 @@ use raft::{MetadataImage, StopState};
 use uuid::Uuid;
 
 use super::{CALL_TIMEOUT, call_coordinator, is_from_mirror};
-use crate::api::batching;
-use crate::api::merging;
 use crate::api::records::list_offsets::EARLIEST;
+use crate::api::{batching, merging};
 use crate::host::leader_offsets;
 use crate::request::context::RequestContext;
 
@@ -57,15 +55,6 @@ pub async fn commit(
     };
     let topics = commit_existing(context, by_id, request, command).await;
     OffsetCommitResponse { topics, ..OffsetCommitResponse::default() }
-}
-
-/// Whether a commit may begin before the previous one on its connection has its response. If each
-/// took its own round trip to a mirror's source, asynchronous commits would pile up in front of
-/// their consumer's heartbeats.
-pub(crate) fn may_overlap(context: &RequestContext, request: &Request) -> bool {
-    let host = &context.broker.host;
-    matches!(request, Request::OffsetCommit(commit)
-        if !host.standby.offset_owners.mirrors_of(&host.image(), &commit.group_id).is_empty())
 }
 
 /// A member that was sent to another cluster keeps its coordinator here until it is disconnected.

@@ -35,7 +35,7 @@ use super::share::{call, delete_state, initialize_state};
 use super::{GroupError, check_group_id, is_from_mirror};
 use crate::api::batching;
 use crate::api::records::list_offsets::LATEST;
-use crate::api::standby::share_resets::check_lasts;
+use crate::api::standby;
 use crate::coordinators::share_states;
 use crate::host::leader_offsets;
 use crate::request::context::RequestContext;
@@ -278,7 +278,7 @@ async fn check_reset_lasts(
     let is_undone_by = |id: TopicIdPartition, at_source: i64| {
         targets.get(&(id.topic_id.0, id.partition.0)).is_some_and(|target| *target < at_source)
     };
-    check_lasts(context, &request.group_id, names, &is_undone_by).await
+    standby::share_resets::check_lasts(context, &request.group_id, names, &is_undone_by).await
 }
 
 /// Handles a DeleteShareGroupOffsets request.
@@ -299,7 +299,8 @@ async fn try_delete(
     check_enabled(context, GroupKind::Share)?;
     check_group_id(&request.group_id)?;
     let names = request.topics.iter().map(|topic| topic.topic_name.as_str()).collect();
-    Box::pin(check_lasts(context, &request.group_id, names, &|_, _| true)).await?;
+    Box::pin(standby::share_resets::check_lasts(context, &request.group_id, names, &|_, _| true))
+        .await?;
     let ids = request.topics.iter().map(|topic| find(context, &topic.topic_name).id).collect();
     let command = ShareCommand::DeleteOffsets(ids);
     let deletion = match call(context, &request.group_id, command).await? {

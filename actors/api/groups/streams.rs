@@ -26,7 +26,7 @@ use raft::is_internal;
 use super::modern::{self, check_enabled, check_topics, check_visible};
 use super::{CALL_TIMEOUT, GroupError, call_coordinator, client_identity};
 use crate::api::admin::topics::create_without_waiting;
-use crate::mirrors::standby::forwarding::offsets::changelogs;
+use crate::api::standby;
 use crate::request::context::RequestContext;
 
 /// How long a heartbeat waits for the creation of topics. After a timeout, the next
@@ -66,7 +66,7 @@ async fn try_heartbeat(
     }
     let group_id = request.group_id.clone();
     if request.member_epoch == 0 {
-        changelogs::await_copies(&context.broker.host, &context.broker.mirrors, &group_id).await?;
+        standby::groups::await_changelogs(&context.broker, &group_id).await?;
     }
     let client = client_identity(context);
     let heartbeat = StreamsHeartbeat { request, api_version: context.version, client };

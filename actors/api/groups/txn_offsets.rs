@@ -1,33 +1,24 @@
 //! TxnOffsetCommit (versions 0 to 6): an OffsetCommit that takes effect with its transaction. The
 //! group's partition of `__consumer_offsets` is verified like any that a transaction writes to.
-//!
-//! The offsets of a forwarded transaction are then also sent to the source, so that either cluster
-//! has them together with the transaction's output.
-
-use std::time::Duration;
 
 use coordinator::{GroupCommand, TransactionalProducer};
 use protocol::error_code::ErrorCode;
-use protocol::ids::{LeaderEpoch, ProducerEpoch, ProducerId, TopicId, TopicIdPartition};
+use protocol::ids::{LeaderEpoch, ProducerEpoch, ProducerId, TopicIdPartition};
 use protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use protocol::messages::txn_offset_commit_request::{
-    TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
-};
+use protocol::messages::txn_offset_commit_request::TxnOffsetCommitRequestTopic;
 use protocol::messages::txn_offset_commit_response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
 use protocol::messages::{OffsetCommitRequest, TxnOffsetCommitRequest, TxnOffsetCommitResponse};
-use tokio::time::timeout;
 
 use super::{check_group_id, offsets};
 use crate::api::records::serving_replica::{AllowedReplicas, serving_replica};
+use crate::api::standby;
 use crate::api::transactions::verification::{Transaction, TransactionProtocol, Unverified};
 use crate::coordinators::locate;
 use crate::host::Host;
-use crate::limits::log_limit::Shortened;
-use crate::mirrors::standby::forwarding::transactions::SourceTransactions;
 use crate::request::context::RequestContext;
 
 /// First version whose clients retry COORDINATOR_LOAD_IN_PROGRESS.
@@ -38,15 +29,6 @@ const ABORTABLE_FROM: i16 = 4;
 
 /// First version that names topics by id, and has the error codes of KIP-848 (KIP-1319).
 const TOPIC_IDS_FROM: i16 = 6;
-
-/// How long the source may take to accept offsets, before the client has to send them again.
-const SOURCE_TIMEOUT: Duration = Duration::from_secs(4);
-
-/// Offsets that go to the source of a mirror once they are pending here.
-struct ForwardedOffsets {
-    mirror: String,
-    request: TxnOffsetCommitRequest,
-}
 
 /// Handles a TxnOffsetCommit request.
 pub async fn commit(
@@ -76,7 +58,7 @@ pub async fn commit(
     if let Some(forwarded) = forwarded {
         let results = topics.iter_mut().flat_map(|topic| &mut topic.partitions);
         let codes = results.map(|result| &mut result.error_code).collect();
-        Box::pin(forward(context, forwarded, codes)).await;
+        Box::pin(standby::txn_offsets::forward(context, forwarded, codes)).await;
     }
     let client_code = |code| {
         let code = ErrorCode::from_code(code);
@@ -112,7 +94,7 @@ async fn verified_command(
     context: &RequestContext,
     transaction: Transaction<'_>,
     request: OffsetCommitRequest,
-    forwarded: &mut Option<ForwardedOffsets>,
+    forwarded: &mut Option<standby::txn_offsets::ForwardedOffsets>,
 ) -> Result<GroupCommand, ErrorCode> {
     check_group_id(&request.group_id)?;
     if transaction.producer_id < ProducerId(0) {
@@ -140,77 +122,13 @@ async fn verified_command(
             code => return Err(code),
         }
         if let Some(mirror) = verdicts.mirror {
-            *forwarded = Some(for_source(host, mirror, transaction, &request)?);
+            *forwarded =
+                Some(standby::txn_offsets::for_source(host, mirror, transaction, &request)?);
         }
     }
     let Transaction { producer_id: id, producer_epoch: epoch, .. } = transaction;
     let producer = TransactionalProducer { id, epoch, guard: verification.guard };
     Ok(GroupCommand::CommitInTransaction { request, producer })
-}
-
-/// The source gets no member, because the group is here, and no leader epochs, which may be ours.
-fn for_source(
-    host: &Host,
-    mirror: String,
-    transaction: Transaction<'_>,
-    commit: &OffsetCommitRequest,
-) -> Result<ForwardedOffsets, ErrorCode> {
-    let image = host.image();
-    if !host.standby.forwarded_ids.is_running(&image, &mirror) {
-        return Err(ErrorCode::CoordinatorLoadInProgress);
-    }
-    // The source accepts these offsets even if a group of that name has members there.
-    let (group, scope) = (&commit.group_id, host.standby.forwarded_ids.scope(&image));
-    let is_included = scope.is_some_and(|it| *it.mirror == *mirror && it.groups.matches(group));
-    if !is_included || !commit.topics.iter().all(|it| image.is_forwarded_by(&mirror, &it.name)) {
-        host.standby.log_limit.admit((&mirror, group), host.clock.now(), || {
-            tracing::warn!(
-                %mirror, group = ?Shortened(group),
-                "the offsets of a transaction cannot be forwarded: the mirror must include the \
-                 group (mirror.groups.include, mirror.groups.exclude) and all of its topics"
-            );
-        });
-        return Err(ErrorCode::PolicyViolation);
-    }
-    let topics = commit.topics.iter().map(|topic| {
-        let partitions = topic.partitions.iter().map(|it| TxnOffsetCommitRequestPartition {
-            partition_index: it.partition_index,
-            committed_offset: it.committed_offset,
-            committed_leader_epoch: LeaderEpoch::NONE.0,
-            committed_metadata: it.committed_metadata.clone(),
-        });
-        TxnOffsetCommitRequestTopic {
-            name: topic.name.clone(),
-            topic_id: image.mirrors.source_topic_id(TopicId(topic.topic_id)).0,
-            partitions: partitions.collect(),
-        }
-    });
-    let request = TxnOffsetCommitRequest {
-        transactional_id: transaction.transactional_id.to_owned(),
-        group_id: commit.group_id.clone(),
-        producer_id: transaction.producer_id.0,
-        producer_epoch: transaction.producer_epoch.0,
-        topics: topics.collect(),
-        ..TxnOffsetCommitRequest::default()
-    };
-    Ok(ForwardedOffsets { mirror, request })
-}
-
-/// Replaces the successes among `codes` with the source's result. If some offsets were refused
-/// here, none is sent, and the client has to repeat the others.
-async fn forward(context: &RequestContext, offsets: ForwardedOffsets, codes: Vec<&mut i16>) {
-    let sources = SourceTransactions::new(&context.broker.host, &context.broker.mirrors);
-    let mut answer = None;
-    if codes.iter().all(|code| **code == 0) {
-        let call = sources.commit_offsets(&offsets.mirror, offsets.request);
-        answer = timeout(SOURCE_TIMEOUT, call).await.ok().flatten();
-    }
-    let result = match answer {
-        Some(Ok(_)) => return,
-        None => ErrorCode::CoordinatorLoadInProgress,
-        Some(Err(code)) => code,
-    };
-    codes.into_iter().filter(|code| **code == 0).for_each(|code| *code = result.code());
 }
 
 /// A failover or the source can abort a forwarded transaction under a healthy application, which
@@ -228,10 +146,7 @@ fn recoverable(host: &Host, transaction: Transaction<'_>, code: ErrorCode) -> Er
             | ErrorCode::InvalidTxnState
             | ErrorCode::TransactionAbortable
     );
-    let is_in_scope = || {
-        let scope = host.standby.forwarded_ids.scope(&host.image());
-        scope.is_some_and(|scope| scope.ids.matches(transaction.transactional_id))
-    };
+    let is_in_scope = || standby::transactions::is_in_scope(host, transaction.transactional_id);
     let is_foreign = code == ErrorCode::InvalidProducerIdMapping
         && transaction.producer_id >= ProducerId(0)
         && host.image().mirrors.iter().next().is_some()

@@ -4,7 +4,7 @@
 //! other DescribeMirrorDetails, with a field that limits the response to what the receiver knows
 //! itself.
 
-pub(super) mod rows;
+pub(crate) mod rows;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,7 +14,6 @@ use bytes::Bytes;
 use futures_util::future::{join, join_all};
 use mirror::describe::{Lag, LagTracker};
 use mirror::problem::Problem;
-use mirror::standby::loss::TopicLoss;
 use mirror::{MirroringState, NEVER_COMPARED};
 use protocol::api::{Request, Response};
 use protocol::error_code::MirrorErrorCode;
@@ -27,10 +26,9 @@ use ractor::RpcReplyPort;
 use raft::{MetadataImage, MirrorRole};
 use tokio::sync::oneshot;
 
-use self::rows::{Rows, frozen_phase, row_of, stored_row};
+use self::rows::{Rows, row_of, stored_row};
 use super::{source_ends, topic_notes, write_gaps};
-use crate::api::standby::certificates;
-use crate::coordinators::standby::unfinished::check_everywhere;
+use crate::api::standby;
 use crate::coordinators::{locate, mirror_states};
 use crate::host::reachability::lost_quorum;
 use crate::host::{Host, leader_client};
@@ -78,40 +76,19 @@ pub async fn describe(
 ) -> DescribeMirrorDetailsResponse {
     let (host, names) = (&broker.host, request.mirror_names.clone());
     if request.led_here && request.only_certificates {
-        return Box::pin(certificates::here(host, names)).await;
+        return Box::pin(standby::certificates::here(host, names)).await;
     }
     if request.led_here {
         return Box::pin(describe_partitions(broker, request)).await;
     }
-    let describing = Box::pin(describe_with_transactions(broker, request));
+    let partitions = Box::pin(describe_partitions(broker, request));
+    let describing =
+        Box::pin(standby::descriptions::with_transactions(host, names.clone(), partitions));
     let (mut response, expiring) =
-        join(describing, Box::pin(certificates::everywhere(host, names))).await;
+        join(describing, Box::pin(standby::certificates::everywhere(host, names))).await;
     for mirror in &mut response.mirrors {
         let own = expiring.iter().filter(|found| found.mirror_name == mirror.mirror_name);
         mirror.certificates = own.flat_map(|found| found.certificates.clone()).collect();
-    }
-    response
-}
-
-async fn describe_with_transactions(
-    broker: &Arc<Broker>,
-    request: DescribeMirrorDetailsRequest,
-) -> DescribeMirrorDetailsResponse {
-    let host = &broker.host;
-    let scope = host.standby.forwarded_ids.scope(&host.image()).filter(|scope| {
-        let is_named = request.mirror_names.iter().any(|name| **name == *scope.mirror);
-        is_named && scope.is_running
-    });
-    let describing = Box::pin(describe_partitions(broker, request));
-    let Some(scope) = scope else { return describing.await };
-    let (mut response, transactions) = join(describing, check_everywhere(host, &[])).await;
-    if let Some(mirror) = response.mirrors.iter_mut().find(|it| *it.mirror_name == *scope.mirror) {
-        mirror.refused_ids = transactions.refused_ids;
-        let rows = mirror.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
-        for status in rows.map(|row| &mut row.forwarding).filter(|status| status.is_enabled) {
-            status.has_transactions = true;
-            status.is_held &= transactions.is_drained;
-        }
     }
     response
 }
@@ -198,7 +175,8 @@ pub async fn led_here(broker: &Arc<Broker>, image: &MetadataImage, mirrors: &[St
                 reports.push(async move {
                     let mut row = report(broker, at, role).await?;
                     row.is_offset_topic = is_offset_topic;
-                    row.backfill_phase = frozen_phase(image, at).unwrap_or(row.backfill_phase);
+                    let frozen = standby::descriptions::frozen_phase(image, at);
+                    row.backfill_phase = frozen.unwrap_or(row.backfill_phase);
                     if has_own_topic_id {
                         (row.has_own_topic_id, row.source_topic_id) = (true, source_id.0);
                     }
@@ -207,15 +185,8 @@ pub async fn led_here(broker: &Arc<Broker>, image: &MetadataImage, mirrors: &[St
             }
         }
     }
-    with_losses(image, join_many(reports).await.into_iter().flatten().collect())
-}
-
-fn with_losses(image: &MetadataImage, mut rows: Rows) -> Rows {
-    for ((_, topic, _), row) in &mut rows {
-        let loss = image.topics.id_of(topic).and_then(|id| image.mirrors.loss(id));
-        row.source_loss = TopicLoss::encode(loss);
-    }
-    rows
+    let rows = join_many(reports).await.into_iter().flatten().collect();
+    standby::descriptions::with_losses(image, rows)
 }
 
 async fn report(
@@ -506,8 +477,8 @@ async fn complete(
                 row.has_own_topic_id = reported.has_own_topic_id;
                 row.source_topic_id = reported.source_topic_id;
             }
-            row.backfill_phase =
-                reported.map(|row| row.backfill_phase).or(frozen_phase(image, at)).unwrap_or(0);
+            let frozen = standby::descriptions::frozen_phase(image, at);
+            row.backfill_phase = reported.map(|row| row.backfill_phase).or(frozen).unwrap_or(0);
             row.high_watermark = reported.map_or(-1, |row| row.high_watermark);
             row.source_heard_ms = reported.map_or(-1, |row| row.source_heard_ms);
             if !role.is_read_only() {
@@ -521,7 +492,7 @@ async fn complete(
             rows.insert(key, row);
         }
     }
-    with_losses(image, rows)
+    standby::descriptions::with_losses(image, rows)
 }
 
 /// Why a partition that failed over is not fully writable, if too few replicas are in sync.

@@ -16,9 +16,9 @@ use protocol::messages::{
 use raft::acl::{Operation, ResourceType};
 use raft::{MetadataImage, MirrorDesired};
 
+use super::visible_names::is_allowed;
 use super::{bootstrap_ports, describe};
-use crate::api::merging;
-use crate::api::standby::readiness;
+use crate::api::{merging, standby};
 use crate::request::context::RequestContext;
 
 /// Upper limit for the time that a description waits for stops.
@@ -102,7 +102,7 @@ fn hide_names(context: &RequestContext, mirror: &mut detailed::DescribedMirror) 
     let of_syncs = mirror.syncs.iter_mut().filter_map(|sync| sync.last_error.as_mut());
     for encoded in mirror.problems.iter_mut().chain(of_topics).chain(of_syncs) {
         let mut problem = Problem::decode(&*encoded);
-        problem.hide_names(&|needed| readiness::is_allowed(&access, &mirror.mirror_name, needed));
+        problem.hide_names(&|needed| is_allowed(&access, &mirror.mirror_name, needed));
         *encoded = problem.encode();
     }
 }
@@ -122,11 +122,9 @@ async fn describe_cluster(
     let DescribeMirrorDetailsRequest { only_protection, include_bootstrap_ports, .. } = request;
     let mut response = describe::describe(&context.broker, request).await;
     for mirror in response.mirrors.iter_mut().filter(|mirror| mirror.error_code == 0) {
-        let (access, name) = (context.access(), &mirror.mirror_name);
-        let mut found = readiness::readiness(&context.broker, mirror, None);
-        found.hide_names(&|needed| readiness::is_allowed(&access, name, needed));
-        mirror.protection = Some(found.protection.into_wire());
-        if access.allows(Operation::DescribeConfigs, ResourceType::ClusterMirror, name) {
+        standby::readiness::add_protection(context, mirror);
+        let name = &mirror.mirror_name;
+        if context.access().allows(Operation::DescribeConfigs, ResourceType::ClusterMirror, name) {
             mirror.stopped_patterns = host.image().restartable_patterns(name);
         }
         if only_protection {

@@ -3,16 +3,15 @@
 
 use std::collections::BTreeMap;
 
-use chrono::{DateTime, SecondsFormat};
 use mirror::problem::{Item, List, Problem};
 use protocol::ids::TimestampMs;
 use protocol::messages::describe_mirror_details_response::DescribedMirrorTopic;
-use raft::{ExplicitSettings, MetadataImage, ReplicaFault, ResourceKind, TopicImage};
+use raft::{ExplicitSettings, MetadataImage, ReplicaFault, TopicImage};
 
+use crate::api::standby;
 use crate::host::Host;
 use crate::mirrors::settings::{differences, effective};
 use crate::mirrors::shared::MirrorShared;
-use crate::mirrors::standby::delayed_settings::DelayedSettings;
 use crate::mirrors::sync_status::TopicStatus;
 
 /// The recorded time of a fetch can be this old without any interruption.
@@ -34,25 +33,24 @@ pub(super) fn here(
         let mut problems = group_problems(&status);
         problems.extend(missing_after_election(image, mirror, topic));
         problems.extend(unrepaired_damage(topic));
-        match status.uncopied_settings {
+        match &status.uncopied_settings {
             Some(Ok(theirs)) => {
                 let explicit = image.configs.topic_settings(&topic.name);
                 let ours = values
                     .entry(explicit)
                     .or_insert_with(|| effective(explicit, settings.broker()));
                 let is_copy = topic.is_read_only() && image.suspends_retention(topic.id);
-                let found = List::complete(differences(ours, &theirs, is_copy)).non_empty();
+                let found = List::complete(differences(ours, theirs, is_copy)).non_empty();
                 problems.extend(found.map(|settings| Problem::SettingsNotCopied { settings }));
             }
             Some(Err(error)) => {
-                problems.push(Problem::SettingsCopyFailed { cause: error.into() });
+                problems.push(Problem::SettingsCopyFailed { cause: error.clone().into() });
             }
             None => {}
         }
-        if status.standby.is_write_denied && image.forwards_writes(topic.id) {
-            problems.push(Problem::WritingDenied);
-        }
-        problems.extend(delayed(host, image, mirror, topic, &status.standby.delayed_settings));
+        let of_standby =
+            standby::descriptions::topic_problems(host, image, mirror, topic, &status);
+        problems.extend(of_standby);
         let config = settings.topic(&topic.name);
         if topic.partitions.values().any(|partition| partition.history.may_lack_tombstones) {
             problems.push(Problem::MayLackTombstones);
@@ -126,28 +124,6 @@ fn unrepaired_damage(topic: &TopicImage) -> Option<Problem> {
     });
     let partitions = List::abbreviated(damaged.map(|(index, _)| index.0)).non_empty()?;
     Some(Problem::CopyDamaged { partitions })
-}
-
-/// Reports the source's settings that the deletion delay holds back.
-fn delayed(
-    host: &Host,
-    image: &MetadataImage,
-    mirror: &MirrorShared,
-    topic: &TopicImage,
-    settings: &DelayedSettings,
-) -> Option<Problem> {
-    if settings.is_empty() {
-        return None;
-    }
-    let ours = effective(image.configs.topic_settings(&topic.name), host.settings().broker());
-    let delay_ms =
-        config::deletion_delay_ms(image.configs.settings(ResourceKind::Mirror, &mirror.name));
-    settings.describe(topic, &ours, |seen_at| {
-        let due =
-            (host.clock.wall_time().0 - host.clock.now().0 + seen_at.0).saturating_add(delay_ms);
-        let due = DateTime::from_timestamp_millis(due).unwrap_or(DateTime::<chrono::Utc>::MAX_UTC);
-        due.to_rfc3339_opts(SecondsFormat::Secs, true)
-    })
 }
 
 /// For how long some partition of a compacted topic has not been fetched, until now or its stop.

@@ -1,44 +1,28 @@
 //! DeleteRecords (versions 0 to 2): raises the first offset of partitions that this node leads.
 //! The partitions decide what may be deleted, and wait for their followers.
-//!
-//! If a mirror forwards the topic's writes, the source deletes the records, and the response has
-//! its log start. The copy follows after `mirror.deletion.delay.ms`, as for any deletion there.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use mirror::MirroringState;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TopicIdPartition, TopicPartition};
 use protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
 };
 use protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
-use raft::MirrorName;
-use storage::ReadView;
 
 use super::serving_replica::{AllowedReplicas, serving_replica};
-use crate::api::mirrors::copies::report_if_following;
-use crate::mirrors::standby::forwarding::source_admin::{LogStarts, SourceAdmin, until_failover};
-use crate::partition::mirror::services::SourcePartition;
+use crate::api::standby;
 use crate::request::context::RequestContext;
-
-/// The code for a deletion that cannot be forwarded now. Clients retry it at the same leader.
-const RETRY: ErrorCode = ErrorCode::RequestTimedOut;
-
-/// Even a request with a timeout of 0 must have the time to reach the source.
-const SOURCE_WAIT_MIN: Duration = Duration::from_secs(5);
 
 /// What this node has made of the request for one partition.
 enum Deletion {
     /// The log now starts at this offset.
     Done(Offset),
-    /// The mirror's source is to delete the records below this offset.
-    ForSource(MirrorName, SourcePartition, Offset),
+    /// The source of a standby is to delete the records.
+    Standby(standby::delete_records::SourceDeletion),
 }
-
-type ForwardedDeletions = BTreeMap<MirrorName, Vec<(SourcePartition, Offset)>>;
 
 /// Handles a DeleteRecords request.
 pub async fn delete_records(
@@ -55,21 +39,19 @@ pub async fn delete_records(
         (name.clone(), partitions)
     });
     let topics = join_all(topics).await;
-    let mut by_mirror = ForwardedDeletions::new();
+    let mut for_sources = Vec::new();
     for (_, deletion) in topics.iter().flat_map(|(_, partitions)| partitions) {
-        if let Ok(Deletion::ForSource(mirror, partition, to)) = deletion {
-            by_mirror.entry(mirror.clone()).or_default().push((partition.clone(), *to));
+        if let Ok(Deletion::Standby(deletion)) = deletion {
+            for_sources.push(deletion.clone());
         }
     }
-    let forwarded = Box::pin(delete_at_sources(context, by_mirror, timeout_ms)).await;
+    let deleting = standby::delete_records::delete_at_sources(context, for_sources, timeout_ms);
+    let at_sources = Box::pin(deleting).await;
     let topics = topics.into_iter().map(|(name, partitions)| {
         let partitions = partitions.into_iter().map(|(partition, deletion)| {
             let start = deletion.and_then(|deletion| match deletion {
                 Deletion::Done(start) => Ok(start),
-                Deletion::ForSource(..) => {
-                    let found = forwarded.get(&TopicPartition::new(&name, partition.0));
-                    found.copied().unwrap_or(Err(RETRY))
-                }
+                Deletion::Standby(_) => at_sources.of(&TopicPartition::new(&name, partition.0)),
             });
             DeleteRecordsPartitionResult {
                 partition_index: partition.0,
@@ -111,12 +93,9 @@ async fn delete(
     let running = context.broker.partitions.get(&id);
     let leader = AllowedReplicas::Leader;
     let found = serving_replica(running, &image, id, LeaderEpoch::NONE, leader)?;
-    if image.forwards_writes(topic_id)
-        && let Some(member) = image.topics.by_id(topic_id).and_then(|topic| topic.mirror.as_ref())
-    {
-        let to = offset_to_forward(context, id, &found.view, to).await?;
-        let at = SourcePartition::new(topic.into(), topic_id, partition);
-        return Ok(Deletion::ForSource(member.mirror.clone(), at, to));
+    let for_source = standby::delete_records::for_source(context, &image, id, &found.view, to);
+    if let Some(deletion) = for_source.await? {
+        return Ok(Deletion::Standby(deletion));
     }
     let deleted = found.handle.delete_records(to, timeout).await;
     deleted.map(Deletion::Done).map_err(|error| {
@@ -124,42 +103,4 @@ async fn delete(
         tracing::info!(topic, %partition, %error, "records not deleted");
         error.code()
     })
-}
-
-/// The source may delete only records that are committed here. Unless the partition is mirroring,
-/// the same offsets may hold other records there.
-async fn offset_to_forward(
-    context: &RequestContext,
-    id: TopicIdPartition,
-    log: &ReadView,
-    to: Offset,
-) -> Result<Offset, ErrorCode> {
-    let report = report_if_following(&context.broker, id).await.ok_or(RETRY)?;
-    if report.state != MirroringState::Mirroring || log.is_behind_its_takeover() {
-        return Err(RETRY);
-    }
-    let to = if to == Offset::NONE { report.high_watermark } else { to };
-    let is_copied = (Offset::ZERO..=report.high_watermark).contains(&to);
-    if is_copied { Ok(to) } else { Err(ErrorCode::OffsetOutOfRange) }
-}
-
-async fn delete_at_sources(
-    context: &RequestContext,
-    by_mirror: ForwardedDeletions,
-    timeout_ms: i32,
-) -> LogStarts {
-    let broker = &context.broker;
-    let wait = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0)).max(SOURCE_WAIT_MIN);
-    let mut starts = LogStarts::new();
-    for (mirror, deletions) in by_mirror {
-        let deletion = async {
-            let source = SourceAdmin::of(&broker.host, &broker.mirrors, &mirror).await?;
-            source.delete_records(&deletions, timeout_ms).await
-        };
-        match until_failover(&broker.host, &mirror, wait, Box::pin(deletion)).await {
-            Some(Ok(more)) => starts.extend(more),
-            failure => tracing::debug!(%mirror, ?failure, "records not deleted at the source"),
-        }
-    }
-    starts
 }

@@ -9,10 +9,11 @@ use protocol::messages::offset_for_leader_epoch_response::{
     EpochEndOffset, OffsetForLeaderTopicResult,
 };
 use protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
-use raft::{MetadataImage, MirrorStop, ResourceKind, Truncation};
+use raft::{MirrorStop, Truncation};
 use storage::ReadView;
 
-use super::serving_replica::{AllowedReplicas, check_unsealed, serving_replica};
+use super::serving_replica::{AllowedReplicas, serving_replica};
+use crate::api::standby;
 use crate::request::context::RequestContext;
 
 /// How long after a truncation connected consumers may take to validate their positions: the
@@ -49,7 +50,7 @@ fn find(
 ) -> Result<(LeaderEpoch, Offset), ErrorCode> {
     let image = context.broker.host.image();
     let topic_id = image.topics.id_of(topic).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    check_unsealed(&image, topic_id)?;
+    standby::reads::check_unsealed(&image, topic_id)?;
     let id = TopicIdPartition { topic_id, partition: PartitionIndex(requested.partition) };
     let current = LeaderEpoch(requested.current_leader_epoch);
     let running = context.broker.partitions.get(&id);
@@ -71,8 +72,9 @@ fn find(
             let recent = history.truncations_since(TimestampMs(now.0 - VALIDATION_PERIOD_MS));
             let stop = partition.and_then(|partition| partition.stop.last());
             // The stop's own control records have its epoch, so a consumer may have read them.
-            let stop =
-                stop.filter(|it| epoch != it.leader_epoch || only_ends_forwarded(&image, it));
+            let stop = stop.filter(|stop| {
+                epoch != stop.leader_epoch || standby::reads::only_ends_forwarded(&image, stop)
+            });
             // A retry, or a new leader, records the same truncation again. Consumers stop before a
             // swap, so afterwards they have read the new log's records.
             let spares = |one: &&Truncation| {
@@ -106,14 +108,6 @@ fn was_skipped(stop: &MirrorStop, truncation: &Truncation, epoch: LeaderEpoch) -
         && truncation.last_discarded_epoch >= stop.leader_epoch
         && (stop.last_mirror_epoch < epoch || stop.last_mirrored_offset < truncation.offset)
         && epoch < first_writable
-}
-
-/// Whether the mirror forwards transactions, and its stop writes nothing but their markers. The
-/// source writes as many markers before any record is backfilled, so a consumer that stays behind
-/// ours skips no acknowledged record. If it were sent back, it would process records twice.
-fn only_ends_forwarded(image: &MetadataImage, stop: &MirrorStop) -> bool {
-    image.has_transactional_ids(&stop.mirror)
-        && config::defers_pid_reset(image.configs.settings(ResourceKind::Mirror, &stop.mirror))
 }
 
 /// The offset from which a mirror discarded the records of an epoch. The log does not show it: the

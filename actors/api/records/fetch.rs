@@ -22,8 +22,9 @@ use storage::ReadUpTo;
 use tokio::time::Instant;
 
 use super::follower_rules::{COMMIT_WAIT, may_replicate, window_bytes};
-use super::serving_replica::{AllowedReplicas, check_unsealed, serving_replica};
+use super::serving_replica::{AllowedReplicas, serving_replica};
 use crate::api::cluster::listener_view::leader_endpoints;
+use crate::api::standby;
 use crate::host::fetcher_number::FetcherNumber;
 use crate::partition::waiters::MovedPartitions;
 use crate::request::access::{Access, Denial};
@@ -439,7 +440,7 @@ fn resolve(
     checked.map_err(Denial::code)?;
     let topic_id = topic_id.ok_or(ErrorCode::UnknownTopicOrPartition)?;
     if consumer.is_some() {
-        check_unsealed(image, topic_id)?;
+        standby::reads::check_unsealed(image, topic_id)?;
     }
     Ok(TopicIdPartition { topic_id, partition: partition.partition })
 }

@@ -14,9 +14,8 @@ use protocol::messages::list_offsets_response::{
 use protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use storage::{Error as LogError, ReadMode, ReadUpTo, ReadView, TimestampedOffset};
 
-use super::serving_replica::{
-    AllowedReplicas, ServingReplica, check_unsealed, read_error_code, serving_replica,
-};
+use super::serving_replica::{AllowedReplicas, ServingReplica, read_error_code, serving_replica};
+use crate::api::standby;
 use crate::request::context::RequestContext;
 
 /// The end of what the client may read.
@@ -132,7 +131,7 @@ async fn find(
     }
     let image = context.broker.host.image();
     let topic_id = image.topics.id_of(topic).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    check_unsealed(&image, topic_id)?;
+    standby::reads::check_unsealed(&image, topic_id)?;
     let id = TopicIdPartition { topic_id, partition: PartitionIndex(partition.partition_index) };
     let current = LeaderEpoch(partition.current_leader_epoch);
     let running = context.broker.partitions.get(&id);
@@ -198,22 +197,13 @@ async fn lookup(
         MAX_TIMESTAMP => {
             read(context, view, move |view, mode| view.max_timestamp(up_to, mode)).await
         }
-        LAST_WRITE => read(context, view, last_write).await,
+        LAST_WRITE => read(context, view, standby::reads::last_write).await,
         time => {
             let time = TimestampMs(time);
             read(context, view, move |view, mode| view.offset_for_timestamp(time, up_to, mode))
                 .await
         }
     }
-}
-
-/// The time of the last write, with the end of what was committed.
-fn last_write(view: &ReadView, mode: ReadMode) -> Result<Found, LogError> {
-    if matches!(mode, ReadMode::CachedOnly) {
-        return Err(LogError::WouldBlock);
-    }
-    let (offset, leader_epoch) = (view.high_watermark(), view.serving().leader_epoch);
-    Ok(view.last_write().map(|timestamp| TimestampedOffset { timestamp, offset, leader_epoch }))
 }
 
 /// Searches the page cache, or on a blocking thread if the data is not cached or takes long to

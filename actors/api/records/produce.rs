@@ -28,6 +28,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::api::cluster::listener_view::leader_endpoints;
 use crate::api::mirrors::early_writes::EarlyWrites;
+use crate::api::standby;
 use crate::error::{ActorRefusal, Error};
 use crate::limits::admission::{APPEND_BYTES_MIN, AppendPermit};
 use crate::partition::standby::{Caller, OriginalBatch};
@@ -242,7 +243,7 @@ async fn begin_partition(
         return refused(id.partition, &Error::from_code(ErrorCode::NotLeaderOrFollower));
     };
     let is_forwarded = image.forwards_writes(id.topic_id);
-    if is_forwarded && !validation.admit_forwarded(id) {
+    if is_forwarded && !validation.standby.admit(id) {
         let why = "the request names this partition more than once";
         return refused(id.partition, &Error::with_message(ErrorCode::InvalidRequest, why));
     }
@@ -250,7 +251,8 @@ async fn begin_partition(
     let mut checked = validation.check(records.clone(), rules).await;
     let is_only_for_source = matches!(checked, Some(Err(_))) && is_forwarded;
     if is_only_for_source {
-        checked = Box::pin(validation.check(records.clone(), without_topic_rules(rules))).await;
+        let rules = standby::produce::without_topic_rules(rules);
+        checked = Box::pin(validation.check(records.clone(), rules)).await;
     }
     let produced = match checked {
         Some(Ok(produced)) => produced,
@@ -266,22 +268,6 @@ async fn begin_partition(
     let original =
         Some(OriginalBatch { records, is_only_for_source, transactional_id: None, caller });
     append(context, &handle, produced.batch, original, acks, TransactionGuard::None).await
-}
-
-/// Accepts every well-formed batch. For a forwarded write, the source applies the topic's rules.
-fn without_topic_rules(rules: ProduceRules) -> ProduceRules {
-    ProduceRules {
-        produce_version: rules.produce_version,
-        max_message_bytes: usize::MAX,
-        timestamp_type: protocol::batch::TimestampType::CreateTime,
-        timestamp_before_max_ms: i64::MAX,
-        timestamp_after_max_ms: i64::MAX,
-        compacted: false,
-        compression: None,
-        compression_levels: rules.compression_levels,
-        decompressed_record_bytes_max: i64::MAX,
-        now: rules.now,
-    }
 }
 
 /// Verifies the request's transactional batches, and hands them to their partitions.

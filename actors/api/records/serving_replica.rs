@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use protocol::error_code::ErrorCode;
-use protocol::ids::{LeaderEpoch, TopicId, TopicIdPartition};
+use protocol::ids::{LeaderEpoch, TopicIdPartition};
 use raft::MetadataImage;
 use storage::{ReadView, Serving, ServingRole};
 
@@ -55,15 +55,6 @@ pub fn serving_replica(
     let serving = view.serving();
     check_serving(serving, leader_epoch, replicas)?;
     Ok(ServingReplica { handle, view, serving })
-}
-
-/// Keeps consumers away from a topic whose logs are about to be swapped. Other nodes may already
-/// have applied the swap, and so give them offsets of the new logs.
-///
-/// # Errors
-/// NOT_LEADER_OR_FOLLOWER, which every client retries.
-pub fn check_unsealed(image: &MetadataImage, topic_id: TopicId) -> Result<(), ErrorCode> {
-    if image.is_sealed(topic_id) { Err(ErrorCode::NotLeaderOrFollower) } else { Ok(()) }
 }
 
 /// The code for a failed read of this node's replica. Clients give up at CORRUPT_MESSAGE, so they

@@ -18,7 +18,7 @@ use crate::mirrors::certificates;
 const BROKER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// For each broker and mirror, a description that has only the certificates that need renewal.
-pub(in crate::api) async fn everywhere(host: &Host, mirrors: Vec<String>) -> Vec<DescribedMirror> {
+pub async fn everywhere(host: &Host, mirrors: Vec<String>) -> Vec<DescribedMirror> {
     // Brokers have the same listeners, so a cluster without TLS needs no request.
     if mirrors.is_empty() || certificates::of_node(host).await.is_empty() {
         return Vec::new();
@@ -45,10 +45,7 @@ async fn query(host: &Host, node: NodeId, mirror_names: Vec<String>) -> Vec<Desc
 }
 
 /// This broker's certificates that need renewal.
-pub(in crate::api) async fn here(
-    host: &Host,
-    mirrors: Vec<String>,
-) -> DescribeMirrorDetailsResponse {
+pub async fn here(host: &Host, mirrors: Vec<String>) -> DescribeMirrorDetailsResponse {
     let now_seconds = host.clock.wall_time().0 / 1_000;
     let mut expiring = certificates::of_node(host).await;
     expiring.retain(|certificate| certificate.validity.needs_renewal(now_seconds));

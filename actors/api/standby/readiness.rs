@@ -6,7 +6,7 @@ mod facts;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mirror::problem::{Permission, Problem};
+use mirror::problem::Problem;
 use mirror::standby::verdict::comparison::Comparison;
 use mirror::standby::verdict::finding::Finding;
 use mirror::standby::verdict::remedy::Argument;
@@ -22,6 +22,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::api::mirrors::admin_listener;
 use crate::api::mirrors::describe::describe;
 use crate::api::mirrors::source_check::TIMEOUT_MAX;
+use crate::api::mirrors::visible_names::is_allowed;
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::history;
 use crate::mirrors::source;
@@ -58,6 +59,14 @@ pub async fn check(context: &RequestContext, request: CheckMirrorRequest) -> Che
         finding.remedy_argument = remedy_argument(&access, &image, mirror, finding);
     }
     readiness.into_wire()
+}
+
+/// Adds the verdict to a mirror's description, without the names that the caller may not see.
+pub fn add_protection(context: &RequestContext, mirror: &mut DescribedMirror) {
+    let access = context.access();
+    let mut found = readiness(&context.broker, mirror, None);
+    found.hide_names(&|needed| is_allowed(&access, &mirror.mirror_name, needed));
+    mirror.protection = Some(found.protection.into_wire());
 }
 
 /// The result of a check. Without a `fresh` comparison, it uses the stored one.
@@ -124,27 +133,5 @@ fn remedy_argument(
             let kind = ResourceType::ClusterMirror;
             access.allows(Operation::DescribeConfigs, kind, mirror).then_some(excluded)
         }
-    }
-}
-
-/// Whether the caller has a permission that it needs to see a name.
-pub(in crate::api) fn is_allowed(
-    access: &Access<'_>,
-    mirror: &str,
-    permission: Permission<'_>,
-) -> bool {
-    let describes = |kind, name| access.allows(Operation::Describe, kind, name);
-    match permission {
-        Permission::AlterMirror => {
-            access.allows(Operation::Alter, ResourceType::ClusterMirror, mirror)
-        }
-        Permission::DescribeTopic(name) => describes(ResourceType::Topic, name),
-        Permission::DescribeTopicConfigs(name) => {
-            access.allows(Operation::DescribeConfigs, ResourceType::Topic, name)
-        }
-        Permission::DescribeGroup(name) => describes(ResourceType::Group, name),
-        Permission::DescribeTransactionalId(id) => describes(ResourceType::TransactionalId, id),
-        Permission::DescribeCluster => access.allows_on_cluster(Operation::Describe),
-        Permission::DescribeClusterConfigs => access.allows_on_cluster(Operation::DescribeConfigs),
     }
 }

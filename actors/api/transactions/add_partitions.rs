@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coordinator::transactions::standby::StandbyResponse;
 use coordinator::transactions::{Producer, ProducerRequest, TransactionProtocol};
 use coordinator::{TransactionCommand, TransactionResponse};
 use futures_util::{StreamExt, stream};
@@ -21,6 +20,7 @@ use raft::acl::{Operation, ResourceType};
 
 use super::{FENCED_FROM, call_coordinator, versioned};
 use crate::api::mirrors::early_writes::EarlyWrites;
+use crate::api::standby;
 use crate::request::context::RequestContext;
 
 /// First version that brokers send.
@@ -74,11 +74,9 @@ async fn add(
     let topic_results = match joining(context, id, &topics_of(&transaction)) {
         Ok(partitions) => {
             let outcome = add_or_verify(context, &transaction, partitions).await;
-            if let Ok(TransactionResponse::Standby(StandbyResponse::Forwarded { mirror })) =
-                &outcome
-            {
-                forwarding_mirror.clone_from(mirror);
-                context.broker.host.standby.forwarded_ids.refused.remove(id);
+            if let Ok(TransactionResponse::Standby(response)) = &outcome {
+                forwarding_mirror =
+                    standby::transactions::on_added(&context.broker.host, id, response);
             }
             let code_of = |topic: &str, index| match &outcome {
                 Ok(TransactionResponse::Verified { missing })
@@ -104,9 +102,9 @@ fn joining(
     topics: &Topics<'_>,
 ) -> Result<BTreeSet<TopicPartition>, Vec<AddPartitionsToTxnTopicResult>> {
     let (access, image) = (context.access(), context.broker.host.image());
-    let forwarded_ids = &context.broker.host.standby.forwarded_ids;
     // The coordinator decides which partitions a forwarded transaction may have.
-    let is_local = forwarded_ids.mirror_of(&image, transactional_id).is_none();
+    let is_local =
+        !standby::transactions::is_forwarded(&context.broker.host, &image, transactional_id);
     let not_attempted = ErrorCode::OperationNotAttempted;
     let refusals = results(topics, |name| {
         let may_write = match context.version >= BROKERS_FROM {

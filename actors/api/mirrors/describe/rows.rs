@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 
 use mirror::describe::{Lag, LagTracker};
 use mirror::problem::Problem;
-use mirror::standby::backfill::BackfillPhase;
 use mirror::{MirroringState, NEVER_COMPARED, StoredState};
 use protocol::error_code::ErrorCode;
 use protocol::ids::{Offset, PartitionIndex, TopicIdPartition};
 use protocol::messages::describe_mirror_details_response::DescribedMirrorPartition;
-use raft::{MetadataImage, MirrorDesired, MirrorRole, MirrorStop};
+use raft::{MirrorDesired, MirrorRole, MirrorStop};
 
 /// Rows by mirror, topic name and partition.
 pub type Rows = BTreeMap<(String, String, PartitionIndex), DescribedMirrorPartition>;
@@ -101,11 +100,6 @@ pub(super) fn row_of(
         copy_incomplete: lag.copy_incomplete,
         ..DescribedMirrorPartition::default()
     }
-}
-
-/// The backfill phase that shows a partition to be frozen, if it is.
-pub(super) fn frozen_phase(image: &MetadataImage, id: TopicIdPartition) -> Option<i8> {
-    image.topics.by_id(id.topic_id)?.is_frozen().then_some(BackfillPhase::ReadOnly.code())
 }
 
 /// Fills in the lag from the controller's record of the stop, because a leader that has restarted

@@ -1,8 +1,5 @@
 //! The transactional batches of a Produce request: they go to their partitions once those are
 //! known to be part of the transaction.
-//!
-//! A batch for a partition that forwards writes is verified every time. The copy also has the open
-//! transactions of the source's own clients, so it does not prove that one is known here.
 
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -10,6 +7,7 @@ use protocol::batch::RecordBatch;
 use protocol::error_code::ErrorCode;
 use protocol::transaction::TransactionGuard;
 
+use crate::api::standby;
 use crate::api::transactions::verification::{
     Transaction, TransactionProtocol, Unverified, Verification,
 };
@@ -84,16 +82,8 @@ async fn begin(
     let view = partition.shared().view().ok_or(ActorRefusal::NotLeader)?;
     let host = &context.broker.host;
     if original.is_some() {
-        if host
-            .standby
-            .forwarded_ids
-            .mirror_of(&host.image(), transaction.transactional_id)
-            .is_none()
-        {
-            // This refuses the batch, unless the partition has been stopped just now.
-            partition.begin_verification(batch.header).await?;
-        }
-        return Ok(Verification { guard: TransactionGuard::OwnEpoch, needs_coordinator: true });
+        let id = transaction.transactional_id;
+        return standby::transactions::begin_write(host, id, partition, batch.header).await;
     }
     let verification = transaction.begin(host, &view)?;
     if verification.needs_coordinator {
@@ -112,9 +102,7 @@ fn refusal(code: ErrorCode, protocol: TransactionProtocol) -> Error {
         let why = format!("the transaction cannot be verified at the moment: {}", code.message());
         Error::with_message(ErrorCode::NotEnoughReplicas, why)
     } else if code == ErrorCode::PolicyViolation {
-        let why = "this id matches mirror.transactional.ids, so its client needs the transaction \
-                   protocol of Kafka 4, and can write only to topics that the mirror forwards";
-        Error::with_message(code, why)
+        Error::with_message(code, standby::transactions::REFUSED_WRITE)
     } else if code == ErrorCode::InvalidTxnState {
         Error::with_message(code, "the partition is not part of an open transaction")
     } else {

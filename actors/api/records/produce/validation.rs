@@ -1,15 +1,13 @@
 //! Checks the batches of a Produce request: small ones where the request is handled, the others on
 //! a blocking thread. Knows no rule about records.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 use protocol::batch::{
     self, ProduceRules, RefusedBatch, ValidatedBatch, validate_if_quick, validate_produced,
 };
 use protocol::compression::{self, Compression};
-use protocol::ids::TopicIdPartition;
 
+use crate::api::standby;
 use crate::limits::sizes::DECOMPRESSED_BYTES;
 use crate::request::context::RequestContext;
 
@@ -21,18 +19,13 @@ const QUICK_BYTES_MAX: usize = 1 << 20;
 pub struct Validation<'a> {
     context: &'a RequestContext,
     quick_bytes_left: usize,
-    forwarded: BTreeSet<TopicIdPartition>,
+    pub standby: standby::produce::AdmittedPartitions,
 }
 
 impl<'a> Validation<'a> {
     pub fn new(context: &'a RequestContext) -> Validation<'a> {
-        Validation { context, quick_bytes_left: QUICK_BYTES_MAX, forwarded: BTreeSet::new() }
-    }
-
-    /// Admits only the request's first batch for a forwarded partition. A leader looks at all of a
-    /// sender's waiting writes for each new one, so one request must not bring thousands.
-    pub fn admit_forwarded(&mut self, id: TopicIdPartition) -> bool {
-        self.forwarded.insert(id)
+        let standby = standby::produce::AdmittedPartitions::default();
+        Validation { context, quick_bytes_left: QUICK_BYTES_MAX, standby }
     }
 
     /// Checks the records for one partition; `None` if the node is stopping.

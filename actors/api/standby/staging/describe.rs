@@ -15,7 +15,7 @@ use protocol::messages::{
 use raft::MetadataImage;
 
 use super::inspection::{Inspection, call, inspect};
-use crate::api::standby::readiness;
+use crate::api::mirrors::visible_names;
 use crate::host::Host;
 use crate::request::context::RequestContext;
 
@@ -46,7 +46,7 @@ pub async fn describe(
     for inspection in &inspections {
         let mut log = summarize(inspection, inspection.replicas_min(host, &image));
         log.problem = log.problem.map(Problem::decode).map(|mut problem| {
-            problem.hide_names(&|needed| readiness::is_allowed(&access, mirror, needed));
+            problem.hide_names(&|needed| visible_names::is_allowed(&access, mirror, needed));
             problem.encode()
         });
         response.logs.push(log);

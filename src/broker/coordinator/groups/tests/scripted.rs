@@ -316,9 +316,9 @@ impl Script {
             "marker" => marker(words),
             "list" => {
                 GroupCommand::ListGroups(crate::groups::GroupFilter::of(&ListGroupsRequest {
-                    include_forwarding: false,
                     states_filter: words.list("states"),
                     types_filter: words.list("types"),
+                    ..ListGroupsRequest::default()
                 }))
             }
             "describe" => GroupCommand::DescribeGroup {

@@ -1,0 +1,66 @@
+//! What the requests of producers do differently if their transactions are forwarded.
+
+use std::sync::Arc;
+
+use coordinator::transactions::standby::StandbyResponse;
+use protocol::batch::BatchHeader;
+use protocol::transaction::TransactionGuard;
+use raft::MetadataImage;
+
+use crate::api::transactions::verification::Verification;
+use crate::error::Error;
+use crate::host::Host;
+use crate::limits::log_limit::Shortened;
+use crate::partition::PartitionHandle;
+
+/// Why a write gets POLICY_VIOLATION from its transaction's coordinator.
+pub const REFUSED_WRITE: &str = "this id matches mirror.transactional.ids, so its client needs \
+    the transaction protocol of Kafka 4, and can write only to topics that the mirror forwards";
+
+/// Whether a running mirror forwards the id's transactions.
+pub fn is_forwarded(host: &Host, image: &Arc<MetadataImage>, transactional_id: &str) -> bool {
+    host.standby.forwarded_ids.mirror_of(image, transactional_id).is_some()
+}
+
+/// Whether `mirror.transactional.ids` matches the id, even if its mirror has stopped.
+pub fn is_in_scope(host: &Host, transactional_id: &str) -> bool {
+    let scope = host.standby.forwarded_ids.scope(&host.image());
+    scope.is_some_and(|scope| scope.ids.matches(transactional_id))
+}
+
+/// Finds out what a batch for a partition that forwards writes needs. It is verified every time:
+/// the copy also has the open transactions of the source's own clients, so it does not prove that
+/// one is known here.
+pub async fn begin_write(
+    host: &Host,
+    transactional_id: &str,
+    partition: &PartitionHandle,
+    header: BatchHeader,
+) -> Result<Verification, Error> {
+    if !is_forwarded(host, &host.image(), transactional_id) {
+        // This refuses the batch, unless the partition has been stopped just now.
+        partition.begin_verification(header).await?;
+    }
+    Ok(Verification { guard: TransactionGuard::OwnEpoch, needs_coordinator: true })
+}
+
+/// The responses have no place for a message, so the log and the mirror's check give the reason.
+pub fn report_old_protocol(host: &Host, transactional_id: &str) {
+    host.standby.forwarded_ids.refused.add(transactional_id);
+    host.standby.log_limit.admit(transactional_id, host.clock.now(), || {
+        tracing::warn!(
+            transactional_id = ?Shortened(transactional_id),
+            "a transaction cannot be forwarded, because its client does not use the transaction \
+             protocol of Kafka 4 (transaction.version=2): upgrade the client, or connect it to \
+             the source"
+        );
+    });
+}
+
+/// Notes that the id's client is no longer refused, once partitions have joined its forwarded
+/// transaction. Returns the name of the mirror, which is empty after any other response.
+pub fn on_added(host: &Host, transactional_id: &str, response: &StandbyResponse) -> String {
+    let StandbyResponse::Forwarded { mirror } = response else { return String::new() };
+    host.standby.forwarded_ids.refused.remove(transactional_id);
+    mirror.clone()
+}
