@@ -127,21 +127,7 @@ fn actor_names_are_checked() {
 }
 
 #[test]
-fn wrong_dependencies_are_found() {
-    let edge = |from: &str, to: &str, normal| (from.to_owned(), to.to_owned(), normal);
-    let fine = [
-        edge("storage", "heliograph-protocol", true),
-        edge("protocol", "heliograph-storage", false),
-        edge("actors", "ractor", true),
-    ];
-    assert!(check_direction(&fine).is_empty());
-    let wrong = [
-        edge("protocol", "heliograph-storage", true),
-        edge("storage", "ractor", true),
-        edge("heliograph", "sled", false),
-        edge("newcomer", "heliograph-protocol", true),
-    ];
-    assert_eq!(check_direction(&wrong).len(), 4);
+fn runtime_in_a_pure_crate_is_found() {
     assert_eq!(check_runtime_free("log", "log v0.1.0\ntokio v1.54.0\ntokio-util v0.7\n").len(), 1);
 }
 

@@ -26,148 +26,6 @@ const SPREAD_FILES_MIN: usize = 20;
 const MAIN_LINES_MAX: usize = 60;
 const FILE_BYTES_MAX: usize = 1 << 20;
 
-/// The crates of ours that each crate may depend on. A crate that is not listed may depend on
-/// none.
-const DIRECTION: [(&str, &[&str]); 23] = [
-    ("chaos-api", &[]),
-    ("protocol", &[]),
-    ("config", &[]),
-    ("schemas", &[]),
-    ("storage", &["protocol"]),
-    ("mirror", &["protocol"]),
-    ("coordinator", &["protocol"]),
-    ("net", &["protocol", "config"]),
-    ("raft", &["protocol", "config", "storage", "mirror", "coordinator"]),
-    (
-        "actors",
-        &[
-            "protocol",
-            "config",
-            "storage",
-            "mirror",
-            "coordinator",
-            "chaos-api",
-            "net",
-            "raft",
-            "client",
-        ],
-    ),
-    ("client", &["protocol", "config", "mirror", "net"]),
-    ("registry", &["protocol", "config", "chaos-api", "net", "actors", "client", "schemas"]),
-    ("operations", &["protocol", "config", "mirror", "net", "client"]),
-    ("standby", &["protocol", "config", "mirror", "net", "client", "operations", "wording"]),
-    ("wording", &["protocol", "mirror", "client", "operations"]),
-    (
-        "tools",
-        &[
-            "schemas",
-            "protocol",
-            "config",
-            "storage",
-            "mirror",
-            "coordinator",
-            "net",
-            "client",
-            "operations",
-            "wording",
-        ],
-    ),
-    (
-        "console",
-        &[
-            "schemas",
-            "registry",
-            "protocol",
-            "config",
-            "mirror",
-            "chaos-api",
-            "raft",
-            "actors",
-            "client",
-            "operations",
-            "standby",
-            "wording",
-        ],
-    ),
-    (
-        "embedded",
-        &[
-            "schemas",
-            "registry",
-            "raft",
-            "protocol",
-            "config",
-            "storage",
-            "mirror",
-            "chaos-api",
-            "net",
-            "actors",
-            "client",
-            "operations",
-            "standby",
-            "wording",
-            "console",
-        ],
-    ),
-    (
-        "chaos-test",
-        &[
-            "protocol",
-            "config",
-            "chaos-api",
-            "client",
-            "wording",
-            "schemas",
-            "registry",
-            "tools",
-            "embedded",
-        ],
-    ),
-    (
-        "standby-cli",
-        &[
-            "protocol",
-            "config",
-            "storage",
-            "mirror",
-            "net",
-            "client",
-            "operations",
-            "wording",
-            "tools",
-            "standby",
-            "embedded",
-        ],
-    ),
-    (
-        "cli",
-        &[
-            "standby-cli",
-            "chaos-test",
-            "registry",
-            "protocol",
-            "config",
-            "storage",
-            "mirror",
-            "chaos-api",
-            "net",
-            "actors",
-            "client",
-            "operations",
-            "wording",
-            "tools",
-            "console",
-            "embedded",
-        ],
-    ),
-    ("fuzz", &["protocol", "config", "storage", "mirror"]),
-    ("heliograph", &["mirror", "chaos-api", "embedded", "cli"]),
-];
-
-/// Crates that only one of ours may depend on, so that each outside world has one owner.
-const WORLDS: [(&str, &str); 4] =
-    [("ractor", "actors"), ("openraft", "raft"), ("sled", "raft"), ("socket2", "net")];
-
 /// These must not depend on an async runtime, not even indirectly.
 const WITHOUT_RUNTIME: [&str; 5] = ["protocol", "storage", "mirror", "coordinator", "config"];
 const RUNTIMES: [&str; 5] = ["tokio", "async-std", "smol", "mio", "ractor"];
@@ -557,41 +415,6 @@ fn short(name: &str) -> &str {
     name.strip_prefix("heliograph-").unwrap_or(name)
 }
 
-/// The dependencies of our crates: short name, dependency, and whether it is a normal one.
-fn our_dependencies(metadata: &Value) -> Vec<(String, String, bool)> {
-    let text = |value: &Value, key: &str| value[key].as_str().unwrap_or_default().to_owned();
-    let mut edges = Vec::new();
-    for package in metadata["packages"].as_array().into_iter().flatten() {
-        if package["source"].is_null() {
-            for dependency in package["dependencies"].as_array().into_iter().flatten() {
-                let normal = dependency["kind"].is_null();
-                let from = short(&text(package, "name")).to_owned();
-                edges.push((from, text(dependency, "name"), normal));
-            }
-        }
-    }
-    edges
-}
-
-fn check_direction(edges: &[(String, String, bool)]) -> Vec<Fault> {
-    let mut faults = Vec::new();
-    for (from, to, normal) in edges {
-        let ours = to.starts_with("heliograph") && *normal;
-        let allowed = DIRECTION.iter().find(|(name, _)| name == from).map(|(_, allowed)| *allowed);
-        if ours && !allowed.unwrap_or_default().contains(&short(to)) {
-            let fix = format!("{from} may not name {to}: dependencies point one way (README)");
-            faults.push(fault("Cargo.toml", 1, fix));
-        }
-        if let Some((world, owner)) = WORLDS.iter().find(|(world, _)| world == to)
-            && from != owner
-        {
-            let fix = format!("{from} names {world}: only {owner} may, ask it through its API");
-            faults.push(fault("Cargo.toml", 1, fix));
-        }
-    }
-    faults
-}
-
 /// Takes the lines of `cargo tree -e normal --prefix none`.
 fn check_runtime_free(name: &str, cargo_tree: &str) -> Vec<Fault> {
     let names = cargo_tree.lines().filter_map(|line| line.split_whitespace().next());
@@ -860,11 +683,6 @@ fn a_function_that_only_tests_call_is_found() {
 }
 
 #[test]
-fn dependencies_point_one_way() {
-    assert_tidy(&check_direction(&our_dependencies(&metadata())));
-}
-
-#[test]
 fn pure_crates_reach_no_runtime() {
     let mut faults = Vec::new();
     for name in WITHOUT_RUNTIME {
@@ -990,5 +808,6 @@ mod documents;
 mod examples;
 mod extensions;
 mod files;
+mod groups;
 mod sentences;
 mod words;
