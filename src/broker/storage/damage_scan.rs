@@ -220,6 +220,18 @@ impl Damage {
         Damage { positions: 0..0, offsets, leader_epoch, following: None, bytes: Bytes::new() }
     }
 
+    /// A batch at `position` that has a valid checksum, but is known to be damaged before it.
+    pub(crate) fn of_batch(position: u64, batch: RecordBatch) -> Damage {
+        let RecordBatch { header, bytes } = batch;
+        Damage {
+            positions: position..position + size_of_batch(&header),
+            offsets: header.base_offset..header.next_offset(),
+            leader_epoch: header.leader_epoch,
+            following: None,
+            bytes,
+        }
+    }
+
     /// The batch that was here, if only the fields before its checksum are damaged. Its place in
     /// the file gives their values.
     pub(crate) fn with_restored_prefix(&self) -> Option<RecordBatch> {

@@ -97,6 +97,15 @@ pub struct Loss {
     pub log_end: Offset,
     /// How the loss was detected, with the file.
     pub reason: Arc<str>,
+    /// The leader epoch that the log had recorded for the damaged batch at which it now ends, if
+    /// a recovery has just found that batch.
+    pub(crate) epoch_of_damage: Option<LeaderEpoch>,
+}
+
+impl Loss {
+    pub(crate) fn new(log_end: Offset, reason: impl Into<Arc<str>>) -> Loss {
+        Loss { log_end, reason: reason.into(), epoch_of_damage: None }
+    }
 }
 
 /// Called after a bound of the log has moved, the log has closed itself, or its damage has

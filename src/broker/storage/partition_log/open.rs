@@ -424,7 +424,8 @@ fn loss_of(dir: &Path, recovered: &RecoveredLog, log_end_min: Option<Offset>) ->
         }
     };
     tracing::warn!(%reason, "the log lost records");
-    Some(Loss { log_end: before.unwrap_or(log_end.next()), reason: reason.into() })
+    let loss = Loss::new(before.unwrap_or(log_end.next()), reason);
+    Some(Loss { epoch_of_damage: recovered.epoch_of_damage, ..loss })
 }
 
 /// Records in the directory which topic the log belongs to. Not synced: if a crash removes the

@@ -47,6 +47,8 @@ pub(super) struct RecoveredLog {
     pub(super) trusted: bool,
     /// Damage that no kind of stop explains, with its file.
     pub(super) damage: Option<String>,
+    /// The leader epoch that the epochs file had for the damaged batch, which `epochs` forgets.
+    pub(super) epoch_of_damage: Option<LeaderEpoch>,
     /// Whether a torn tail was removed.
     pub(super) was_torn: bool,
     /// False if the log is known to have no compaction checkpoint.
@@ -305,6 +307,10 @@ impl Walk<'_> {
         let is_emptied = self.next_offset == self.log_start && self.log_start > Offset::ZERO;
         // The last epoch of an emptied log begins at its end, and still says where that was.
         let end = if is_emptied { self.next_offset.next() } else { self.next_offset };
+        // After a power cut, a batch with another epoch may be one that a truncation had removed.
+        let is_same_history = self.damage.is_some() && !self.may_lack_end;
+        let recorded_epochs = self.recorded_epochs.filter(|_| is_same_history);
+        let epoch_of_damage = recorded_epochs.and_then(|epochs| epochs.epoch_at(self.next_offset));
         self.epochs_changed |= self.epochs.truncate_from_end(end);
         self.epochs_changed |= self.epochs.truncate_from_start(self.log_start);
         Ok(RecoveredLog {
@@ -318,6 +324,7 @@ impl Walk<'_> {
             unsynced,
             trusted,
             damage: self.damage,
+            epoch_of_damage,
             was_torn: self.was_torn,
             has_compaction: true,
         })

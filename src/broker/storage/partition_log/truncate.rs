@@ -326,7 +326,7 @@ impl PartitionLog {
         if follows != Follows::Source && had_records && start < log_end {
             let dir = self.dir.display();
             let reason = format!("{dir} ended at offset {log_end}, and is being copied again");
-            self.view.add_loss(Loss { log_end, reason: reason.into() });
+            self.view.add_loss(Loss::new(log_end, reason));
         }
     }
 

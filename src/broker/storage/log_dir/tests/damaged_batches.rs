@@ -342,6 +342,18 @@ fn raised_epoch_at_the_end_of_a_file_costs_no_batch_of_the_next_file() {
 }
 
 #[test]
+fn plausible_but_damaged_epoch_is_restored_as_it_was_recorded() {
+    for (offset, epoch) in [(3, 2_i32), (6, 1), (12, 4)] {
+        let (mut bench, _, batches) = filled(unlimited());
+        damage(&bench, offset, |bytes| bytes[LEADER_EPOCH].copy_from_slice(&epoch.to_be_bytes()));
+        bench.kill();
+        let lease = bench.lease_with(unlimited());
+        assert_eq!(repair(&bench, &lease, &[]), Ok(Vec::new()), "offset {offset}");
+        assert_eq!(read_all(&lease), batches, "offset {offset}");
+    }
+}
+
+#[test]
 fn interrupted_repair_goes_on_with_the_older_file() {
     let (mut bench, _, batches) = filled(unlimited());
     damage(&bench, 3, |bytes| bytes[RECORDS] ^= 0xff);

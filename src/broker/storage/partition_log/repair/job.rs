@@ -192,7 +192,7 @@ pub(crate) fn begin_repair(log: &mut PartitionLog, plan: &RepairPlan) -> Result<
         Work::Salvage(_) => {
             // After a crash in between, the log must not lead with only some of the records.
             let reason = format!("the repair of {} has not ended", log.dir.display());
-            log.view.add_loss(Loss { log_end: plan.log_end, reason: reason.into() });
+            log.view.add_loss(Loss::new(plan.log_end, reason));
             Ok(())
         }
     }

@@ -189,10 +189,12 @@ impl Planner<'_> {
                     });
                 }
                 Part::Intact(_, batch) if self.has_other_history(&batch.header) => break,
+                Part::Intact(position, batch) if self.has_damaged_epoch(&batch.header) => {
+                    self.damage = Some(Damage::of_batch(position, batch));
+                }
                 Part::Intact(position, batch) if self.is_continued_by(&batch) => {
                     if self.damage.is_some() || follows_missing_offsets {
-                        self.limit_epoch_of_damage(batch.header.leader_epoch);
-                        self.skip_to(batch.header.base_offset);
+                        self.skip_to(batch.header.base_offset, batch.header.leader_epoch);
                     }
                     follows_missing_offsets = false;
                     self.add_stored(&file.path, position, &batch);
@@ -203,14 +205,29 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// No checksum covers a batch's epoch, so the damage may have raised it. The scan of a file
-    /// cannot notice that at the file's end, where the following batch is in the next file.
-    fn limit_epoch_of_damage(&mut self, following_epoch: LeaderEpoch) {
-        if let Some(damage) = &mut self.damage
-            && following_epoch != LeaderEpoch::NONE
-        {
-            damage.leader_epoch = damage.leader_epoch.min(following_epoch);
+    /// The leader epoch that the log had recorded for the batch at `offset`, if that is known.
+    fn recorded_epoch(&self, offset: Offset) -> Option<LeaderEpoch> {
+        let is_first = offset == self.salvage.from && offset == self.plan.log_end;
+        self.view.loss()?.epoch_of_damage.filter(|_| is_first)
+    }
+
+    /// No checksum covers a batch's leader epoch, so a batch with a damaged one can seem intact.
+    fn has_damaged_epoch(&self, header: &BatchHeader) -> bool {
+        let recorded = self.recorded_epoch(header.base_offset);
+        header.leader_epoch != LeaderEpoch::NONE
+            && recorded.is_some_and(|recorded| recorded != header.leader_epoch)
+    }
+
+    /// Chooses the leader epoch of what replaces `damage`. A scan sees only one file, so it cannot
+    /// know the `following_epoch` of a batch that begins the next one.
+    fn epoch_of(&self, damage: &Damage, following_epoch: LeaderEpoch) -> LeaderEpoch {
+        let is_one_batch = countable_offsets(&damage.bytes).is_some();
+        let recorded = self.recorded_epoch(damage.offsets.start).filter(|_| is_one_batch);
+        let mut epoch = recorded.unwrap_or(damage.leader_epoch);
+        if following_epoch != LeaderEpoch::NONE {
+            epoch = epoch.min(following_epoch);
         }
+        epoch.max(self.plan.last_epoch)
     }
 
     /// Whether a file's batch differs from the one that ends the log, at the same offsets.
@@ -239,12 +256,12 @@ impl Planner<'_> {
         let is_counted = damage.is_some_and(|damage| countable_offsets(&damage.bytes).is_some());
         let end = lost_end.max(likely_end);
         self.plan.is_end_estimated = end > self.plan.log_end && !(is_counted && end == likely_end);
-        self.skip_to(end);
+        self.skip_to(end, LeaderEpoch::NONE);
     }
 
     /// Deals with the offsets from the log's end up to `end`, for which no file has an intact
-    /// batch.
-    fn skip_to(&mut self, end: Offset) {
+    /// batch. `following_epoch` is that of the intact batch at `end`, if there is one.
+    fn skip_to(&mut self, end: Offset, following_epoch: LeaderEpoch) {
         let offsets = self.plan.log_end..end;
         let found = self.damage.take();
         if offsets.is_empty() {
@@ -252,7 +269,7 @@ impl Planner<'_> {
         }
         let damage = match found {
             Some(found) => {
-                let leader_epoch = found.leader_epoch.max(self.plan.last_epoch);
+                let leader_epoch = self.epoch_of(&found, following_epoch);
                 Damage { offsets, leader_epoch, ..found }
             }
             None => Damage::missing(offsets, self.plan.last_epoch),
@@ -272,7 +289,7 @@ impl Planner<'_> {
         {
             // The restored batches end earlier, and nothing is left of the offsets behind them.
             restored.end = self.plan.log_end;
-            self.skip_to(end);
+            self.skip_to(end, following_epoch);
         }
     }
 

@@ -48,7 +48,7 @@ impl PartitionLog {
             checkpoint.lost_end = checkpoint.lost_end.max(Some(end));
         } else if self.view.log_end() < end {
             let reason = format!("the copy that a failback made ends below offset {end}");
-            self.view.add_loss(Loss { log_end: end, reason: reason.into() });
+            self.view.add_loss(Loss::new(end, reason));
         }
     }
 
