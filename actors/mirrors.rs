@@ -33,10 +33,9 @@
 //! | In KIP-1279 | Where |
 //! |---|---|
 //! | The states of a partition, failover and failback | `src/broker/mirror/lib.rs` has a table. |
-//! | Appending a mirrored batch | `on_mirror_append` in `actors/partition/leader.rs` |
+//! | Appending a mirrored batch | `actors/partition/mirror/append.rs` |
 //! | Writing ABORT markers and MIRROR_PID_RESET | `actors/partition/mirror/stop.rs` |
-//! | Deciding on BumpLeaderEpochs | `raft/metadata/partitions.rs` |
-//! | Applying `MinLeaderEpoch` of a PartitionChangeRecord | `raft/metadata/image/topics.rs` |
+//! | BumpLeaderEpochs and `MinLeaderEpoch` | `raft/metadata/mirrors/bump_leader_epochs.rs` |
 //! | MirrorCoordinator and `__mirror_state` | `src/broker/coordinator/mirror_state.rs` |
 //! | MirrorStateSender | `actors/coordinators/mirror_states.rs` |
 //! | Command Workflows: the brokers' handlers | `actors/api/mirrors.rs` |
