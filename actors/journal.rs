@@ -111,7 +111,9 @@ fn one_line(text: &str, chars_max: usize) -> String {
     if text.len() <= chars_max && text.bytes().all(|byte| (b' '..=b'~').contains(&byte)) {
         return text.to_owned();
     }
-    let printable = |it: char| if it.is_control() { char::REPLACEMENT_CHARACTER } else { it };
+    let printable = |character: char| {
+        if character.is_control() { char::REPLACEMENT_CHARACTER } else { character }
+    };
     let mut chars = text.chars().map(printable);
     let kept = String::from_iter(chars.by_ref().take(chars_max));
     if chars.next().is_some() { kept + "..." } else { kept }

@@ -407,7 +407,7 @@ impl ReplicasState {
         let me = self.host.node_id();
         let wanted = image.topics.partition(id).and_then(|partition| {
             let leader = partition.leader.filter(|leader| *leader != me)?;
-            self.partitions.get(&id).filter(|it| it.shared().is_current(image))?;
+            self.partitions.get(&id).filter(|handle| handle.shared().is_current(image))?;
             let number = FetcherNumber::of_partition(id, self.fetcher_count);
             let key = FetcherKey { leader, number };
             partition.is_replica(me).then_some((key, partition.leader_epoch))
@@ -468,7 +468,7 @@ impl ReplicasState {
 
     fn spawn_partition(&mut self, image: &MetadataImage, id: TopicIdPartition) {
         // An outdated replica is removed by a delta that is on its way.
-        let Some(shared) = self.shared.get(&id).filter(|it| it.is_current(image)) else {
+        let Some(shared) = self.shared.get(&id).filter(|shared| shared.is_current(image)) else {
             return;
         };
         let shared = Arc::clone(shared);

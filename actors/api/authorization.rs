@@ -194,7 +194,8 @@ pub(crate) async fn authorize(
         Some(operation) => split(context, &access, rule, operation, request),
         None => (Some(request), Refusals::default()),
     };
-    let (rest, refusal) = rest.map_or((None, None), |it| super::check_content(&access, it));
+    let (rest, refusal) =
+        rest.map_or((None, None), |remaining| super::check_content(&access, remaining));
     refusals.0.extend(refusal);
     (rest, refusals)
 }
@@ -277,7 +278,8 @@ fn refuse_whole(
             request.scope().mirror
         }
         ResourceType::Topic => {
-            let is_denied = |it: &&str| !access.allows(denial.operation, ResourceType::Topic, it);
+            let is_denied =
+                |topic: &&str| !access.allows(denial.operation, ResourceType::Topic, topic);
             request.mirror_topics().into_iter().find(is_denied)
         }
         _ => None,

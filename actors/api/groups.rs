@@ -220,7 +220,9 @@ pub async fn list(context: &RequestContext, request: ListGroupsRequest) -> ListG
     }
     let access = context.access();
     if !access.allows_on_cluster(Operation::Describe) {
-        groups.retain(|it| access.allows(Operation::Describe, ResourceType::Group, &it.group_id));
+        groups.retain(|group| {
+            access.allows(Operation::Describe, ResourceType::Group, &group.group_id)
+        });
     }
     groups.sort_by(|left, right| left.group_id.cmp(&right.group_id));
     let mut response =

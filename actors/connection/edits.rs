@@ -35,7 +35,8 @@ pub(super) fn apply(
         }
         let edited = match edit {
             Edit::Throttle(millis) => {
-                let is_named = |it: &PartitionEntry| admits(spec, &it.topic, it.partition);
+                let is_named =
+                    |entry: &PartitionEntry| admits(spec, &entry.topic, entry.partition);
                 let is_hit = spec.topic.is_none() && spec.partition.is_none()
                     || request.partitions.iter().any(is_named);
                 let field = response.throttle_time_ms(request.version);
@@ -51,7 +52,9 @@ pub(super) fn apply(
                 let Response::Metadata(response) = response else { return false };
                 let partitions = Some(described_partitions(response, spec));
                 let partitions = partitions.filter(|found| !found.is_empty() && claim());
-                partitions.map(|found| found.into_iter().for_each(|it| fail_partition(it, code)))
+                partitions.map(|found| {
+                    found.into_iter().for_each(|partition| fail_partition(partition, code))
+                })
             }
         };
         edited.inspect(|()| rule.count_hit(host, &request.client_id)).is_some()
@@ -115,7 +118,7 @@ fn checksum_position(records: &Bytes) -> Option<usize> {
     /// The base offset, the length, the leader epoch and the magic byte precede it.
     const CHECKSUM_AT: usize = 8 + 4 + 4 + 1;
     let mut batches = batch::split(records.clone());
-    let found = batches.by_ref().map_while(Result::ok).find(|it| !it.header.is_control())?;
+    let found = batches.by_ref().map_while(Result::ok).find(|batch| !batch.header.is_control())?;
     Some(batches.position() - found.bytes.len() + CHECKSUM_AT)
 }
 
@@ -134,7 +137,9 @@ fn described_partitions<'a>(
     for topic in &mut response.topics {
         let name = topic.name.as_deref().unwrap_or_default();
         let partitions = topic.partitions.iter_mut();
-        found.extend(partitions.filter(|it| admits(rule, name, Some(it.partition_index))));
+        found.extend(
+            partitions.filter(|partition| admits(rule, name, Some(partition.partition_index))),
+        );
     }
     found
 }

@@ -75,7 +75,8 @@ impl Holding {
                 if self.0.granted.lock().is_empty() {
                     break;
                 }
-                let is_short = self.0.granted.lock().values().any(|(.., it)| it.is_contended());
+                let is_short =
+                    self.0.granted.lock().values().any(|(.., grant)| grant.is_contended());
                 short = if is_short { short + CHECK_INTERVAL } else { Duration::ZERO };
                 if let Some(held) = self.held_too_long(short) {
                     return held;

@@ -312,11 +312,12 @@ impl Faults {
                 count_hit(&context, &rule, &mut observation);
             }
             let mut reply = started.finish().await;
-            observation.iter_mut().for_each(|it| it.on_reply(&mut reply));
+            observation.iter_mut().for_each(|observation| observation.on_reply(&mut reply));
             drop(released);
             // These rules promise that the request has taken effect, so they wait for one that
             // has.
-            let is_without_effect = observation.as_ref().is_some_and(|it| it.is_without_effect());
+            let is_without_effect =
+                observation.as_ref().is_some_and(|observation| observation.is_without_effect());
             let for_response = for_response.filter(|rule| !closes_in_any_case(rule));
             if let Some(rule) = for_response.as_ref().filter(|_| is_without_effect) {
                 context.broker.host.peers.injected().rules.give_back(rule);
@@ -328,7 +329,7 @@ impl Faults {
                 if hold(&context, &rule, &mut observation).await.is_none() {
                     return Reply::Close;
                 }
-                if context.disconnected.as_ref().is_some_and(|it| it.is_cancelled()) {
+                if context.disconnected.as_ref().is_some_and(|token| token.is_cancelled()) {
                     return reply;
                 }
             }

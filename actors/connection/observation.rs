@@ -145,10 +145,11 @@ impl Observation {
                 for topic in &request.topic_data {
                     for data in &topic.partition_data {
                         let records = data.records.as_deref().unwrap_or_default();
-                        let count =
-                            BatchHeader::parse(records).ok().map(|it| it.record_count.into());
+                        let count = BatchHeader::parse(records)
+                            .ok()
+                            .map(|header| header.record_count.into());
                         let place = Place::new(&topic.name, topic.topic_id, data.index);
-                        self.add(place).into_iter().for_each(|it| it.count = count);
+                        self.add(place).into_iter().for_each(|entry| entry.count = count);
                     }
                 }
             }
@@ -159,13 +160,15 @@ impl Observation {
                     for from in &topic.partitions {
                         let place = Place::new(&topic.topic, topic.topic_id, from.partition);
                         let offset = Some(from.fetch_offset);
-                        self.add(place).into_iter().for_each(|it| it.offset = offset);
+                        self.add(place).into_iter().for_each(|entry| entry.offset = offset);
                     }
                 }
             }
             Request::ShareFetch(request) => {
                 let mut partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
-                self.idle_if(partitions.all(|it| it.acknowledgement_batches.is_empty()));
+                self.idle_if(
+                    partitions.all(|partition| partition.acknowledgement_batches.is_empty()),
+                );
                 for topic in &request.topics {
                     for from in &topic.partitions {
                         self.add(Place::new("", topic.topic_id, from.partition_index));
@@ -398,7 +401,8 @@ impl Place<'_> {
 
 /// The first offset in the whole batches of a fetch, and the offset that follows them.
 fn offsets_in(records: &Bytes) -> Option<(i64, i64)> {
-    let mut headers = batch::split(records.clone()).map_while(Result::ok).map(|it| it.header);
+    let mut headers =
+        batch::split(records.clone()).map_while(Result::ok).map(|batch| batch.header);
     let first = headers.next()?;
     let end = headers.last().as_ref().unwrap_or(&first).next_offset().0;
     Some((first.base_offset.0, end.max(first.base_offset.0)))

@@ -80,7 +80,7 @@ pub(super) async fn on_frame<R: AsyncRead + Unpin>(
         // Clients retry after a closed connection, but give up after an error code.
         let is_temporary =
             matches!(failure, LoginFailure::Refused(LoginError::KeysUnavailable(_)));
-        response = response.filter(|it| !is_temporary && it.version != BARE_VERSION);
+        response = response.filter(|response| !is_temporary && response.version != BARE_VERSION);
         tokio::time::sleep(login.listener.config.failure_delay).await;
     } else if let Some(user) = login.user().filter(|_| is_first) {
         context.session = Arc::new(Session::of_user(user, context.session.address));

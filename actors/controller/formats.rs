@@ -49,7 +49,9 @@ pub async fn check_voters_support(host: &Host, level: i16) -> Result<(), String>
             ));
         };
         let mut features = response.supported_features.iter();
-        if !features.any(|it| it.name == raft::HELIOGRAPH_VERSION && it.max_version >= level) {
+        if !features.any(|feature| {
+            feature.name == raft::HELIOGRAPH_VERSION && feature.max_version >= level
+        }) {
             return Err(format!(
                 "Controller {voter} does not support it: update that controller first."
             ));

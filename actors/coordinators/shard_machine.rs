@@ -73,7 +73,7 @@ impl ShardMachine for GroupMachine {
                 .consumer
                 .assignors
                 .iter()
-                .filter_map(|it| Assignor::named(it))
+                .filter_map(|name| Assignor::named(name))
                 .collect(),
             allows_upgrade: groups.consumer.migration_policy.allows_upgrade(),
             allows_downgrade: groups.consumer.migration_policy.allows_downgrade(),

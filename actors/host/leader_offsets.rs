@@ -43,7 +43,9 @@ async fn query_leader(
     timestamp: i64,
 ) -> Vec<(TopicIdPartition, i64)> {
     let leads = |now: &MetadataImage| {
-        led.iter().any(|id| now.topics.partition(*id).is_some_and(|it| it.leader == Some(leader)))
+        led.iter().any(|id| {
+            now.topics.partition(*id).is_some_and(|partition| partition.leader == Some(leader))
+        })
     };
     let request = request_for(image, led, timestamp).into();
     let response = leader_client::call(host, leader, request, TIMEOUT, leads).await;

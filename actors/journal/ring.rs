@@ -80,8 +80,9 @@ impl Entry for RequestEntry {
         let RequestEntry { client_id, group, transactional_id, error, rule, partitions, .. } =
             self;
         let names = [Some(client_id), group.as_ref(), transactional_id.as_ref()];
-        let inner =
-            partitions.iter().map(|it| bytes_of_texts([Some(&it.topic), it.error.as_ref()]));
+        let inner = partitions
+            .iter()
+            .map(|partition| bytes_of_texts([Some(&partition.topic), partition.error.as_ref()]));
         bytes_of_texts(names)
             + bytes_of_texts([error.as_ref(), rule.as_ref(), self.software.as_ref()])
             + (partitions.capacity() * size_of::<chaos_api::PartitionEntry>() + ALLOCATION_BYTES)

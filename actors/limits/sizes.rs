@@ -229,7 +229,9 @@ mod tests {
 
     #[test]
     fn log_writers_follow_the_processors_of_a_server_unless_they_are_set() {
-        let writers = |config: BrokerConfig| [1, 2, 8, 96].map(|it| log_writers(&config, it));
+        let writers = |config: BrokerConfig| {
+            [1, 2, 8, 96].map(|processors| log_writers(&config, processors))
+        };
         assert_eq!(writers(config(Profile::Server, &[])), [1, 1, 4, 8]);
         assert_eq!(writers(config(Profile::Dev, &[])), [1; 4]);
         assert_eq!(writers(config(Profile::Dev, &[("num.io.threads", "3")])), [3; 4]);

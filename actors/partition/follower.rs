@@ -308,7 +308,8 @@ impl PartitionState {
         }
         let Divergence { leader_epoch, common, committed } = divergence;
         let (image, id, me) = (self.host.image(), self.shared.id(), self.host.node_id());
-        let partition = image.topics.partition(id).filter(|it| it.leader_epoch == leader_epoch);
+        let partition =
+            image.topics.partition(id).filter(|partition| partition.leader_epoch == leader_epoch);
         let partition = partition.ok_or(ActorRefusal::NotFollower(leader_epoch))?;
         if partition.truncation_cause(me) == Some(TruncationCause::Mirror) {
             return Ok(Follows::Leader);

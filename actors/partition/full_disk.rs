@@ -60,11 +60,12 @@ impl PartitionState {
     pub(super) fn check_space_to_follow(&self, append: &ReplicaAppend) -> Result<(), Error> {
         let Err(error) = self.check_own_space() else { return Ok(()) };
         let (image, id, me) = (self.host.image(), self.shared.id(), self.host.node_id());
-        let uses_reserve = if image.topics.partition(id).is_some_and(|it| it.is_in_sync(me)) {
-            !has_stopped_copying(&image, id, me)
-        } else {
-            image.lacks_space(id) && backlog_bytes(append) <= BACKLOG_BYTES_MAX
-        };
+        let uses_reserve =
+            if image.topics.partition(id).is_some_and(|partition| partition.is_in_sync(me)) {
+                !has_stopped_copying(&image, id, me)
+            } else {
+                image.lacks_space(id) && backlog_bytes(append) <= BACKLOG_BYTES_MAX
+            };
         if uses_reserve || append.batches.is_empty() { Ok(()) } else { Err(error) }
     }
 

@@ -140,7 +140,9 @@ impl PartitionShared {
     /// now, and thus with other ACLs.
     pub(crate) fn is_current(&self, image: &MetadataImage) -> bool {
         let topic = image.topics.by_id(self.topic_id);
-        topic.is_some_and(|it| it.log_incarnation == self.incarnation && it.name == self.topic)
+        topic.is_some_and(|topic| {
+            topic.log_incarnation == self.incarnation && topic.name == self.topic
+        })
     }
 
     /// What can be read of the log; `None` until the first actor has taken its lease.

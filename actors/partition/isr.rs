@@ -337,7 +337,8 @@ mod tests {
     #[test]
     fn a_forgotten_follower_joins_only_after_another_fetch() {
         let mut replicas = set(&[ME, A]);
-        let may_join = |it: &ReplicaSet| it.may_join(B, Offset(0), Offset(10), Offset(10));
+        let may_join =
+            |replicas: &ReplicaSet| replicas.may_join(B, Offset(0), Offset(10), Offset(10));
         fetch(&mut replicas, A, 10, 1);
         fetch(&mut replicas, B, 10, 1);
         replicas.forget_outside_isr(TimestampMs(2));

@@ -97,7 +97,10 @@ pub async fn compare(
 pub fn log_start(data: &PartitionData) -> EpochStart {
     let start = Offset(data.log_start_offset.max(0));
     let first = data.newer_epochs.first().filter(|first| first.start_offset == start.0);
-    EpochStart { epoch: first.map_or(LeaderEpoch::NONE, |it| LeaderEpoch(it.leader_epoch)), start }
+    EpochStart {
+        epoch: first.map_or(LeaderEpoch::NONE, |entry| LeaderEpoch(entry.leader_epoch)),
+        start,
+    }
 }
 
 #[cfg(test)]

@@ -190,7 +190,10 @@ impl Survivor {
             plan.partitions = decision.response;
             let held = image.mirror_names().filter(|name| image.is_mirror_held(name));
             plan.mirrors = held.map(|name| name.to_string()).collect();
-            let awaited = image.topics.partitions().flat_map(|(_, it)| &it.eligibility.awaited);
+            let awaited = image
+                .topics
+                .partitions()
+                .flat_map(|(_, partition)| &partition.eligibility.awaited);
             plan.brokers = awaited.copied().filter(|broker| *broker != node).collect();
         }
         Ok(Rebuild { plan, survivor: self, meta, store, member, image, steps })

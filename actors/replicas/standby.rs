@@ -120,8 +120,8 @@ pub(super) fn is_left_to_swap(image: &MetadataImage, log: &LogId, me: NodeId) ->
     }
     let Some(topic) = image.topics.by_name(&log.topic) else { return false };
     let Some(swap) = &topic.swap else { return false };
-    let is_replaced =
-        log.topic_id == topic.id && log.incarnation.is_some_and(|it| topic.has_replaced(it));
+    let is_replaced = log.topic_id == topic.id
+        && log.incarnation.is_some_and(|incarnation| topic.has_replaced(incarnation));
     (is_replaced || log.topic_id == swap.staging_id) && is_replica(topic, log.partition, me)
 }
 

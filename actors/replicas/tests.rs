@@ -136,7 +136,11 @@ async fn topic_that_reuses_a_deleted_id_starts_empty() {
     records.extend(old.filter(|record| matches!(record, MetadataRecord::Partition(_))));
     nodes.agree(&records);
     eventually("the new topic runs", || {
-        nodes.node(1).partitions.get(&id).is_some_and(|it| it.shared().topic.as_str() == "public")
+        nodes
+            .node(1)
+            .partitions
+            .get(&id)
+            .is_some_and(|handle| handle.shared().topic.as_str() == "public")
     })
     .await;
     assert_eq!(acknowledged(&nodes, id).await, 0);

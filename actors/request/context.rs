@@ -202,7 +202,7 @@ impl RequestContext {
     /// Whether the caller may use this version of an API.
     pub(crate) fn has_version(&self, key: ApiKey, version: i16) -> bool {
         key.versions().contains(&version)
-            && self.kafka_release().is_none_or(|it| it.max_version(key) >= Some(version))
+            && self.kafka_release().is_none_or(|release| release.max_version(key) >= Some(version))
     }
 
     /// Whether the caller may act as a broker: it is a peer, or not on a client listener.

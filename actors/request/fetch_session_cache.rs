@@ -446,12 +446,12 @@ impl FetchSessions {
         let Some(cached) = cache.sessions.get(&id) else { return 0 };
         // If another request has the lock, this one may have to wait for all of its work.
         let idle = cached.session.try_lock().filter(|_| epoch > 0);
-        idle.map_or(cached.size, |it| it.due.len() + it.weight - it.len())
+        idle.map_or(cached.size, |session| session.due.len() + session.weight - session.len())
     }
 
     /// The partitions of a session; none if it does not exist.
     pub fn partitions(&self, id: i32) -> Vec<PartitionRef> {
-        let session = self.cache.lock().sessions.get(&id).map(|it| Arc::clone(&it.session));
+        let session = self.cache.lock().sessions.get(&id).map(|entry| Arc::clone(&entry.session));
         session.map(|session| session.lock().numbers.keys().cloned().collect()).unwrap_or_default()
     }
 
@@ -528,7 +528,7 @@ impl Cache {
     /// The smallest session of the account with the most, if that has two more than `owner`.
     fn above_share(&self, owner: &Owner) -> Option<i32> {
         let mut accounts = BTreeMap::new();
-        for (id, cached) in self.sessions.iter().filter(|(_, it)| it.follower.is_none()) {
+        for (id, cached) in self.sessions.iter().filter(|(_, entry)| entry.follower.is_none()) {
             let session = (cached.size, *id);
             let (count, smallest) =
                 accounts.entry(cached.grant.account().owner()).or_insert((0_usize, session));

@@ -39,7 +39,8 @@ pub struct SaslListener {
 
 impl SaslListener {
     pub(crate) fn new(config: SaslListenerConfig, memory: NodeMemory) -> SaslListener {
-        let servers = config.mechanisms.iter().map(|it| SaslServer::new(it.check.clone()));
+        let servers =
+            config.mechanisms.iter().map(|mechanism| SaslServer::new(mechanism.check.clone()));
         let budget = Budget::new(memory.size(LISTENER_LOGIN_BYTES));
         SaslListener { servers: servers.collect(), budget, config }
     }
@@ -117,22 +118,23 @@ impl Login {
     /// Begins an exchange.
     pub(crate) fn handshake(&self, name: &str, is_bare: bool) -> SaslHandshakeResponse {
         let enabled = self.listener.config.mechanisms.iter();
-        let mechanisms: Vec<String> = enabled.map(|it| it.name.clone()).collect();
-        let (next, code) = match (self.stage(), mechanisms.iter().position(|it| it == name)) {
-            (same @ (Stage::LoggedIn { expires_at: None } | Stage::Failed(_)), _) => {
-                (same, ErrorCode::IllegalSaslState)
-            }
-            (Stage::Exchange { .. }, _) => {
-                (Stage::Failed(LoginFailure::OutOfOrder), ErrorCode::IllegalSaslState)
-            }
-            (Stage::Start | Stage::LoggedIn { .. }, None) => {
-                (Stage::Failed(LoginFailure::Mechanism), ErrorCode::UnsupportedSaslMechanism)
-            }
-            (Stage::Start | Stage::LoggedIn { .. }, Some(mechanism)) => {
-                let server = self.listener.servers[mechanism].clone();
-                (Stage::Exchange { mechanism, server, is_bare }, ErrorCode::None)
-            }
-        };
+        let mechanisms: Vec<String> = enabled.map(|mechanism| mechanism.name.clone()).collect();
+        let (next, code) =
+            match (self.stage(), mechanisms.iter().position(|offered| offered == name)) {
+                (same @ (Stage::LoggedIn { expires_at: None } | Stage::Failed(_)), _) => {
+                    (same, ErrorCode::IllegalSaslState)
+                }
+                (Stage::Exchange { .. }, _) => {
+                    (Stage::Failed(LoginFailure::OutOfOrder), ErrorCode::IllegalSaslState)
+                }
+                (Stage::Start | Stage::LoggedIn { .. }, None) => {
+                    (Stage::Failed(LoginFailure::Mechanism), ErrorCode::UnsupportedSaslMechanism)
+                }
+                (Stage::Start | Stage::LoggedIn { .. }, Some(mechanism)) => {
+                    let server = self.listener.servers[mechanism].clone();
+                    (Stage::Exchange { mechanism, server, is_bare }, ErrorCode::None)
+                }
+            };
         *self.stage.lock() = next;
         SaslHandshakeResponse { error_code: code.code(), mechanisms }
     }
@@ -165,8 +167,14 @@ impl Login {
                 self.succeeded.notify_one();
                 // On the wire, 0 means that the session does not expire.
                 let lifetime = lifetime.into_iter().chain(enabled.session_max).min();
-                let lifetime = lifetime.map(|it| it.clamp(Duration::from_millis(1), LIFETIME_MAX));
-                (Stage::LoggedIn { expires_at: lifetime.map(|it| Instant::now() + it) }, lifetime)
+                let lifetime = lifetime
+                    .map(|lifetime| lifetime.clamp(Duration::from_millis(1), LIFETIME_MAX));
+                (
+                    Stage::LoggedIn {
+                        expires_at: lifetime.map(|lifetime| Instant::now() + lifetime),
+                    },
+                    lifetime,
+                )
             }
         };
         *self.stage.lock() = next;

@@ -155,7 +155,9 @@ pub fn describe_broker(config: &DynamicConfig) -> Vec<Described> {
             let read_only = key.scope == Scope::ReadOnly;
             Described::new(key, read_only, broker_synonyms(key, config.layers()))
         })
-        .filter(|it| it.source != Source::Default || !replication::RATES.contains(&&*it.name))
+        .filter(|entry| {
+            entry.source != Source::Default || !replication::RATES.contains(&&*entry.name)
+        })
         .chain(describe_listeners(config.layers()))
         .collect()
 }

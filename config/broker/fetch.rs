@@ -40,7 +40,7 @@ impl BrokerConfig {
     /// How a mirror with these validated settings fetches on this broker.
     pub fn mirror_fetch(&self, settings: Option<&BTreeMap<String, String>>) -> MirrorFetchConfig {
         let own = |name: &str| settings?.get(name)?.trim().parse::<i64>().ok();
-        let int = |name, or| own(name).and_then(|it| i32::try_from(it).ok()).unwrap_or(or);
+        let int = |name, or| own(name).and_then(|number| i32::try_from(number).ok()).unwrap_or(or);
         let is_set = |name| own(name).is_some() || self.is_set(name);
         let broker = &self.mirror_fetch;
         let fetch = FetchConfig {

@@ -127,8 +127,8 @@ fn incomplete_restrictions(settings: &Properties, listeners: &Listeners) -> Vec<
     };
     let has_authorizer = is_set("authorizer.class.name");
     let mut protocols = listeners.protocols.iter();
-    let has_ssl =
-        protocols.any(|(name, it)| *it == SecurityProtocol::Ssl && name != HTTP_LISTENER);
+    let has_ssl = protocols
+        .any(|(name, protocol)| *protocol == SecurityProtocol::Ssl && name != HTTP_LISTENER);
     let has_prefix = settings.keys().any(|name| name.ends_with(".ssl.client.auth"));
     [
         ("allow.everyone.if.no.acl.found", has_authorizer, "authorizer.class.name"),

@@ -220,7 +220,10 @@ pub fn missing_node_logins(settings: &Properties) -> Vec<MissingLogin> {
             true => values.entries(MECHANISMS).to_vec(),
             false => Vec::from_iter(values.text("sasl.mechanism.controller.protocol")),
         };
-        missing.extend(used.iter().filter_map(|it| MissingLogin::find(settings, Some(name), it)));
+        missing.extend(
+            used.iter()
+                .filter_map(|mechanism| MissingLogin::find(settings, Some(name), mechanism)),
+        );
     }
     missing
 }
@@ -273,7 +276,8 @@ fn read_mechanism(layers: &Layers, listener: &str, name: &str) -> Result<Enabled
             )));
         }
     };
-    let session_max = Some(values.millis("connections.max.reauth.ms")).filter(|it| !it.is_zero());
+    let session_max =
+        Some(values.millis("connections.max.reauth.ms")).filter(|lifetime| !lifetime.is_zero());
     Ok(EnabledMechanism { name: name.to_owned(), check, session_max })
 }
 
@@ -314,7 +318,7 @@ fn plain_users(values: &Resolved, jaas_key: &str) -> Result<BTreeMap<String, Sec
 fn jwt(values: &Resolved, jaas_key: &str) -> Result<JwtConfig, Fault> {
     let handler = text(values, "sasl.server.callback.handler.class");
     let expects_keys = text(values, JWKS_URL).is_some()
-        || handler.is_some_and(|it| !it.ends_with(UNSIGNED_HANDLER));
+        || handler.is_some_and(|class| !class.ends_with(UNSIGNED_HANDLER));
     if !expects_keys {
         return unsigned_jwt(values, jaas_key);
     }

@@ -40,7 +40,8 @@ pub(crate) fn built() -> impl Iterator<Item = &'static Key> {
 
 /// The settings that DescribeConfigs lists: all but those for access to the HTTP API.
 pub(super) fn described() -> impl Iterator<Item = &'static Key> {
-    built().filter(|key| chaos::KEYS.iter().chain(console::KEYS).all(|it| it.name != key.name))
+    built()
+        .filter(|key| chaos::KEYS.iter().chain(console::KEYS).all(|other| other.name != key.name))
 }
 
 /// The setting with that name, built or not. The name may have a listener's prefix.

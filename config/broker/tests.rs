@@ -190,7 +190,10 @@ fn harmless_settings_are_accepted_and_described_while_they_are_set() {
     }
     let described = |own| {
         let config = DynamicConfig::with_changes(&broker(&[]), settings(&[]), own).unwrap();
-        describe_broker(&config).into_iter().find(|it| it.name == "num.network.threads")?.value
+        describe_broker(&config)
+            .into_iter()
+            .find(|entry| entry.name == "num.network.threads")?
+            .value
     };
     assert_eq!(described(settings(&[("num.network.threads", "9")])).as_deref(), Some("9"));
     assert_eq!(described(settings(&[])), None);

@@ -110,7 +110,8 @@ fn group_is_described_with_the_brokers_defaults() {
     let broker = broker("group.consumer.heartbeat.interval.ms=6000").unwrap();
     let own = settings("consumer.session.timeout.ms=50000");
     let described = describe_group(&own, &DynamicConfig::at_start(&broker));
-    let values: Vec<_> = described.iter().map(|it| (it.value.as_deref(), it.source)).collect();
+    let values: Vec<_> =
+        described.iter().map(|entry| (entry.value.as_deref(), entry.source)).collect();
     assert_eq!(
         values[..3],
         [

@@ -414,7 +414,10 @@ impl Given<'_> {
             "OAUTHBEARER" => match self.login_module(OAUTH_MODULE)? {
                 Some(module)
                     if self.text(TOKEN_URL).is_none()
-                        && module.options.keys().any(|it| it.starts_with("unsecuredLogin")) =>
+                        && module
+                            .options
+                            .keys()
+                            .any(|option| option.starts_with("unsecuredLogin")) =>
                 {
                     UnsignedToken::read(&module)
                         .map(SaslConfig::UnsignedToken)

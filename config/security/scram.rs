@@ -118,7 +118,8 @@ impl SaltedPassword {
         text: &str,
         random_salt: Vec<u8>,
     ) -> Result<SaltedPassword, Fault> {
-        let parsed = options(text).and_then(|it| from_options(mechanism, it, random_salt));
+        let parsed =
+            options(text).and_then(|options| from_options(mechanism, options, random_salt));
         parsed.map_err(|reason| Fault::invalid(mechanism.name(), "[hidden]", reason))
     }
 

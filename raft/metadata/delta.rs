@@ -212,9 +212,9 @@ impl MetadataDelta {
             let (old, new) = (before.topics.by_id(id), after.topics.by_id(id));
             delta.compare_topic(id, old, new);
             if let Some(topic) = old.or(new)
-                && old.map(|it| &it.staging) != new.map(|it| &it.staging)
+                && old.map(|topic| &topic.staging) != new.map(|topic| &topic.staging)
             {
-                delta.topics.extend(new.map(|it| it.id));
+                delta.topics.extend(new.map(|topic| topic.id));
                 delta.note_live_topic(after, topic);
             }
         }

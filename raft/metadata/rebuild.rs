@@ -128,14 +128,16 @@ impl MetadataImage {
         let others: Vec<LastKnownReplica> = others.filter_map(with_directory).collect();
         // This includes lost voters: nothing waits for them, but they may return as mere brokers.
         let mut last_known = others.clone();
-        last_known.retain(|it| was_complete(it.broker) || before.last_known_elr.contains(it));
-        let mut awaited: Vec<NodeId> = others.iter().map(|it| it.broker).collect();
+        last_known.retain(|replica| {
+            was_complete(replica.broker) || before.last_known_elr.contains(replica)
+        });
+        let mut awaited: Vec<NodeId> = others.iter().map(|replica| replica.broker).collect();
         awaited.retain(|id| !args.lost_voters.contains(id));
         let recovery = match survivor {
             Some(_) if !awaited.is_empty() => Recovery::Shared,
             Some(_) if was_complete(args.survivor) => Recovery::InSync,
             Some(_) => Recovery::Behind,
-            None if last_known.iter().any(|it| awaited.contains(&it.broker)) => {
+            None if last_known.iter().any(|replica| awaited.contains(&replica.broker)) => {
                 Recovery::OnBrokers
             }
             None => Recovery::Lost,

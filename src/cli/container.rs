@@ -113,7 +113,8 @@ pub fn read_file(file: &Path, overrides: &Properties) -> Result<BrokerConfig> {
 
 /// The variables that give a setting another value than it has.
 fn differing(variables: &Variables, settings: &Properties) -> Vec<String> {
-    let names_file = |key: &str| STORE_FILES.iter().chain(&PASSWORD_FILES).any(|it| it.0 == key);
+    let names_file =
+        |key: &str| STORE_FILES.iter().chain(&PASSWORD_FILES).any(|file| file.0 == key);
     let found = variables.iter().filter_map(|(name, value)| {
         let key = setting_name(name, variables).filter(|key| !names_file(key))?;
         let value = setting_value(name, value).ok().filter(|value| !value.is_empty())?;
@@ -125,14 +126,18 @@ fn differing(variables: &Variables, settings: &Properties) -> Vec<String> {
 /// Warns if a script's idea of the log directory may lose users or data.
 pub fn warn_of_directories(used: &Path) {
     let (root, shown) = (Path::new("/"), used.display());
-    for other in formatted_directories(root).into_iter().filter(|it| Path::new(it) != used) {
+    for other in
+        formatted_directories(root).into_iter().filter(|directory| Path::new(directory) != used)
+    {
         tracing::warn!(
             "{other} is formatted too, but the log directory is {shown}: if data or SCRAM users \
              are missing, set 'log.dirs'"
         );
     }
-    let is_kept =
-        || used.ancestors().any(|it| it != root && is_mounted(root, &it.to_string_lossy()));
+    let is_kept = || {
+        used.ancestors()
+            .any(|ancestor| ancestor != root && is_mounted(root, &ancestor.to_string_lossy()))
+    };
     if used.starts_with("/tmp") && !is_kept() {
         tracing::warn!("{shown} is not a volume: its data is lost when the container is removed");
     }
@@ -331,7 +336,8 @@ fn add_single_node_listeners(settings: &mut Properties) {
         if let Some(warning) = warning {
             tracing::warn!("{warning}");
         }
-        let taken: Vec<u16> = split_list(&clients).iter().filter_map(|it| port_of(it)).collect();
+        let taken: Vec<u16> =
+            split_list(&clients).iter().filter_map(|listener| port_of(listener)).collect();
         if let Some(port) = (CONTROLLER_PORT..u16::MAX).find(|port| !taken.contains(port)) {
             controller = format!("127.0.0.1:{port}");
         }
@@ -366,7 +372,8 @@ fn client_listeners(advertised: &str) -> (String, Option<String>) {
         return (on_every_interface(&entries.join(",")), None);
     }
     // Another port is usually the one that the container's is published as.
-    let other = entries.iter().filter_map(|entry| port_of(entry)).find(|it| *it != CLIENT_PORT);
+    let other =
+        entries.iter().filter_map(|entry| port_of(entry)).find(|port| *port != CLIENT_PORT);
     let warning = other.map(|port| {
         format!(
             "the node advertises port {port}, but listens on {CLIENT_PORT}: publish \
@@ -405,15 +412,15 @@ fn log_directory(root: &Path) -> &'static str {
 /// empty, this copies the result there, so that the node has those users and uses its volume.
 pub fn adopt_format(used: &Path) -> std::io::Result<()> {
     let is_empty = std::fs::read_dir(used)
-        .map_or(true, |entries| entries.flatten().all(|it| it.file_name() == "lost+found"));
+        .map_or(true, |entries| entries.flatten().all(|entry| entry.file_name() == "lost+found"));
     let formatted = formatted_directories(Path::new("/"));
     let Some(other) = formatted.first().filter(|_| is_empty) else { return Ok(()) };
     let mut files = std::fs::read_dir(other)?.collect::<Result<Vec<_>, _>>()?;
-    if files.iter().any(|it| it.path().is_dir()) {
+    if files.iter().any(|file| file.path().is_dir()) {
         // A node has run there. Its identity must not be used without its data.
         return Ok(());
     }
-    files.sort_by_key(|it| it.file_name() == "meta.properties");
+    files.sort_by_key(|file| file.file_name() == "meta.properties");
     std::fs::create_dir_all(used)?;
     for file in files {
         let copy = used.join(file.file_name());

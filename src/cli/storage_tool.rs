@@ -158,7 +158,8 @@ fn initial_quorum(arguments: &FormatArguments, config: &BrokerConfig) -> Result<
         let (voter, directory) = initial_controller(entry).with_context(|| {
             format!("--initial-controllers: write id@host:port:directory-id, not '{entry}'")
         })?;
-        let is_twice = |it: &Voter| it.node_id == voter.node_id || it.address == voter.address;
+        let is_twice =
+            |other: &Voter| other.node_id == voter.node_id || other.address == voter.address;
         ensure!(!voters.iter().any(is_twice), "--initial-controllers lists {voter} twice");
         directory_id = directory_id.or((voter.node_id == node_id).then_some(directory));
         voters.push(voter);

@@ -146,14 +146,18 @@ async fn consumer_groups_show_only_topics_that_the_caller_may_describe() {
     grant(&fixture, "alice", &[(Group, Read)]).await;
     grant(&fixture, "bob", &[(Group, Describe)]).await;
     let [alice, bob] = ["alice", "bob"].map(|user| caller(fixture.any(), user, false));
-    let join = build(|it: &mut ConsumerGroupHeartbeatRequest| {
-        (it.group_id, it.member_id, it.rebalance_timeout_ms) = (GROUP.into(), "a".into(), 60_000);
-        (it.subscribed_topic_regex, it.topic_partitions) = (Some("o.*".into()), Some(Vec::new()));
+    let join = build(|request: &mut ConsumerGroupHeartbeatRequest| {
+        (request.group_id, request.member_id, request.rebalance_timeout_ms) =
+            (GROUP.into(), "a".into(), 60_000);
+        (request.subscribed_topic_regex, request.topic_partitions) =
+            (Some("o.*".into()), Some(Vec::new()));
     });
     let is_assigned = async |expected: &[_]| {
         let response = call(&alice, 1, join.clone().into()).await.unwrap();
         let assignment = ConsumerGroupHeartbeatResponse::try_from(response).unwrap().assignment;
-        assignment.is_some_and(|it| it.topic_partitions.iter().map(|it| &it.topic_id).eq(expected))
+        assignment.is_some_and(|assignment| {
+            assignment.topic_partitions.iter().map(|partition| &partition.topic_id).eq(expected)
+        })
     };
     eventually("a member without topics", async || is_assigned(&[]).await).await;
     grant(&fixture, "alice", &[(Topic, Describe)]).await;
@@ -163,7 +167,10 @@ async fn consumer_groups_show_only_topics_that_the_caller_may_describe() {
     let invalid = ConsumerGroupHeartbeatRequest { subscribed_topic_regex, ..join.clone() };
     let response = call(&alice, 1, invalid.into()).await.unwrap();
     let message = ConsumerGroupHeartbeatResponse::try_from(response).unwrap().error_message;
-    assert!(message.as_ref().is_some_and(|it| it.contains("unclosed group")), "{message:?}");
+    assert!(
+        message.as_ref().is_some_and(|message| message.contains("unclosed group")),
+        "{message:?}"
+    );
 
     let describe =
         ConsumerGroupDescribeRequest { group_ids: vec![GROUP.into()], ..Default::default() };
@@ -185,10 +192,12 @@ async fn streams_group_creates_and_shows_topics_only_with_the_callers_permission
     let [alice, bob] = ["alice", "bob"].map(|user| caller(fixture.any(), user, false));
     let topic = TopicInfo { name: TOPIC.into(), partitions: 1, ..Default::default() };
     let reader = Subtopology { repartition_source_topics: vec![topic], ..Default::default() };
-    let join = build(|it: &mut StreamsGroupHeartbeatRequest| {
-        (it.group_id, it.member_id, it.rebalance_timeout_ms) = (GROUP.into(), "a".into(), 60_000);
-        [it.active_tasks, it.standby_tasks, it.warmup_tasks] = [const { Some(Vec::new()) }; 3];
-        it.topology = Some(Topology { epoch: 0, subtopologies: vec![reader] });
+    let join = build(|request: &mut StreamsGroupHeartbeatRequest| {
+        (request.group_id, request.member_id, request.rebalance_timeout_ms) =
+            (GROUP.into(), "a".into(), 60_000);
+        [request.active_tasks, request.standby_tasks, request.warmup_tasks] =
+            [const { Some(Vec::new()) }; 3];
+        request.topology = Some(Topology { epoch: 0, subtopologies: vec![reader] });
     });
     let shows =
         async |text| format!("{:?}", call(&alice, 1, join.clone().into()).await).contains(text);
@@ -247,10 +256,10 @@ async fn the_controller_checks_a_forwarded_request_as_its_sender() {
     let fixture = secured("acl-forwarded", 3, LinkMode::Tcp, &[]).await;
     grant(&fixture, "alice", &[(Topic, Create), (Cluster, Describe)]).await;
     let mut nodes = fixture.cluster.brokers().values();
-    let node = nodes.find(|it| it.host.quorum_leader() != Some(it.host.node_id())).unwrap();
-    let request = Request::from(build(|it: &mut CreateTopicsRequest| {
-        each(&mut it.topics, [TOPIC, "other"], |it, name| {
-            (it.name, it.num_partitions, it.replication_factor) = (name.to_owned(), 1, 1);
+    let node = nodes.find(|node| node.host.quorum_leader() != Some(node.host.node_id())).unwrap();
+    let request = Request::from(build(|request: &mut CreateTopicsRequest| {
+        each(&mut request.topics, [TOPIC, "other"], |topic, name| {
+            (topic.name, topic.num_partitions, topic.replication_factor) = (name.to_owned(), 1, 1);
         });
     }));
     // As a broker with outdated ACLs would send it.

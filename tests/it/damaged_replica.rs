@@ -290,7 +290,7 @@ async fn broker_with_an_empty_disk_leads_no_replicated_partition() {
     eventually("node 4 is active with its new disk", async || {
         let image = fixture.node(LONE).host.image();
         let registered = image.cluster.broker(LONE);
-        registered.is_some_and(|it| it.directory_id == directory_id && it.is_active())
+        registered.is_some_and(|broker| broker.directory_id == directory_id && broker.is_active())
             && image.cluster.is_active(other)
     })
     .await;

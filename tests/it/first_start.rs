@@ -45,7 +45,8 @@ async fn a_late_voter_is_waited_for_and_is_a_member(links: LinkMode) {
     for node in cluster.brokers().values() {
         let metrics = node.host.consensus().unwrap().metrics();
         assert_eq!(metrics.voters.len(), 3);
-        let members: BTreeSet<NodeId> = metrics.members.values().map(|it| it.node_id).collect();
+        let members: BTreeSet<NodeId> =
+            metrics.members.values().map(|member| member.node_id).collect();
         assert_eq!(members, [1, 2, 3].map(NodeId).into());
     }
     cluster.stop().await;

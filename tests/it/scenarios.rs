@@ -97,10 +97,15 @@ fn builder(options: &Value) -> ClusterBuilder {
             "tls" => builder.tls(*value == true),
             "acls" => builder.acls(*value == true),
             "kafka_version" => builder.kafka_version(value.as_str().unwrap()),
-            "topics" => entries
-                .fold(builder, |it, (name, count)| it.topic(name, text(count).parse().unwrap())),
-            "settings" => entries.fold(builder, |it, (key, value)| it.setting(key, text(value))),
-            "users" => entries.fold(builder, |it, (name, secret)| it.user(name, text(secret))),
+            "topics" => entries.fold(builder, |builder, (name, count)| {
+                builder.topic(name, text(count).parse().unwrap())
+            }),
+            "settings" => {
+                entries.fold(builder, |builder, (key, value)| builder.setting(key, text(value)))
+            }
+            "users" => {
+                entries.fold(builder, |builder, (name, secret)| builder.user(name, text(secret)))
+            }
             _ => panic!("the library lacks the option {option}"),
         }
     })

@@ -193,8 +193,10 @@ impl Member {
         };
         Some(match response? {
             Response::ConsumerGroupHeartbeat(it) => {
-                let topics = it.assignment.map(|it| it.topic_partitions.into_iter());
-                let assigned = topics.map(|topics| topics.flat_map(|it| it.partitions).collect());
+                let topics =
+                    it.assignment.map(|assignment| assignment.topic_partitions.into_iter());
+                let assigned =
+                    topics.map(|topics| topics.flat_map(|topic| topic.partitions).collect());
                 Outcome {
                     error_code: it.error_code,
                     member_epoch: it.member_epoch,
@@ -203,8 +205,9 @@ impl Member {
                 }
             }
             Response::StreamsGroupHeartbeat(it) => {
-                let [assigned, standbys] = [it.active_tasks, it.standby_tasks]
-                    .map(|tasks| Some(tasks?.into_iter().flat_map(|it| it.partitions).collect()));
+                let [assigned, standbys] = [it.active_tasks, it.standby_tasks].map(|tasks| {
+                    Some(tasks?.into_iter().flat_map(|task| task.partitions).collect())
+                });
                 Outcome {
                     error_code: it.error_code,
                     member_epoch: it.member_epoch,

@@ -85,7 +85,8 @@ fn compare(histories: &[Vec<Transaction>], read: &[Vec<String>]) -> Result<usize
     for history in histories {
         let mut last_positions = BTreeMap::new();
         for transaction in history {
-            let found = Vec::from_iter(transaction.values.iter().map(|it| places.remove(it)));
+            let found =
+                Vec::from_iter(transaction.values.iter().map(|record| places.remove(record)));
             let seen = BTreeSet::from_iter(found.iter().map(Option::is_some));
             match (transaction.outcome, Vec::from_iter(seen).as_slice()) {
                 (_, [false, true]) => return Err(format!("torn: {transaction:?} at {found:?}")),

@@ -178,7 +178,9 @@ pub fn crates<'a>(
             continue;
         };
         // One crate may lie in the directory of another, and then sorts after it.
-        let Some(directory) = directories.iter().rfind(|it| path.starts_with(it.as_str())) else {
+        let Some(directory) =
+            directories.iter().rfind(|directory| path.starts_with(directory.as_str()))
+        else {
             continue;
         };
         let module = path[directory.len()..].split('/').filter(|name| *name != "lib");
@@ -199,7 +201,8 @@ fn import_cycles_are_small_in_every_crate() {
     let mut large = Vec::new();
     for (directory, sources) in &crates {
         for cycle in cycles(sources) {
-            let paths: Vec<_> = cycle.iter().map(|it| format!("{directory}{it}.rs")).collect();
+            let paths: Vec<_> =
+                cycle.iter().map(|module| format!("{directory}{module}.rs")).collect();
             let are_states = paths.iter().all(|path| path.starts_with(MIRROR_STATES));
             let files_max = if are_states { MIRROR_STATES_MAX } else { CYCLE_FILES_MAX };
             if paths.len() > files_max {

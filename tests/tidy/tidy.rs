@@ -330,8 +330,9 @@ fn check_pure(path: &str, text: &str) -> Vec<Fault> {
     let mut faults = Vec::new();
     for (number, line) in numbered(&without_tests(text)).filter(|(_, line)| !is_comment(line)) {
         // A field such as `.awaits_marker` only begins like `.await`.
-        let has =
-            |name: &str| line.split(name).skip(1).any(|it| !it.starts_with(char::is_alphabetic));
+        let has = |name: &str| {
+            line.split(name).skip(1).any(|rest| !rest.starts_with(char::is_alphabetic))
+        };
         for (name, fix) in IMPURE.iter().filter(|(name, _)| has(name)) {
             faults.push(fault(path, number, format!("`{name}` in pure code: {fix}")));
         }

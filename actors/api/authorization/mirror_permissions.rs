@@ -69,7 +69,10 @@ pub(crate) struct CommandRefusal {
 
 /// Checks the settings of a new mirror. It copies no offsets unless the caller could commit them.
 pub(crate) fn create(access: &Access<'_>, mut request: CreateMirrorRequest) -> Divided {
-    let given = request.config.iter().filter_map(|it| Some((it.name.clone(), it.value.clone()?)));
+    let given = request
+        .config
+        .iter()
+        .filter_map(|setting| Some((setting.name.clone(), setting.value.clone()?)));
     let mut after = ExplicitSettings::from_iter(given);
     if !may_commit_offsets(access, &after) {
         after.insert(GROUPS_INCLUDE.to_owned(), String::new());
@@ -395,7 +398,7 @@ fn may_commit_offsets(access: &Access<'_>, settings: &ExplicitSettings) -> bool 
     };
     let is_allowed = |pattern: &String| match pattern.strip_suffix(".*") {
         Some(prefix) => {
-            literal(prefix).is_some_and(|it| access.allows_on_prefix(operation, of, &it))
+            literal(prefix).is_some_and(|text| access.allows_on_prefix(operation, of, &text))
         }
         None => literal(pattern).is_some_and(|name| access.allows(operation, of, &name)),
     };

@@ -89,10 +89,13 @@ fn limited(
         lower(&mut api.max_version, limit)
     });
     let supported = &mut response.supported_features;
-    supported.retain_mut(|it| lower(&mut it.max_version, release.supported_level(&it.name)));
-    response.finalized_features.retain_mut(|it| {
-        let limit = release.supported_level(&it.name);
-        lower(&mut it.min_version_level, limit) && lower(&mut it.max_version_level, limit)
+    supported.retain_mut(|feature| {
+        lower(&mut feature.max_version, release.supported_level(&feature.name))
+    });
+    response.finalized_features.retain_mut(|feature| {
+        let limit = release.supported_level(&feature.name);
+        lower(&mut feature.min_version_level, limit)
+            && lower(&mut feature.max_version_level, limit)
     });
     response
 }

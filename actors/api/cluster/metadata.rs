@@ -67,11 +67,13 @@ pub async fn metadata(context: RequestContext, request: MetadataRequest) -> Meta
         request.allow_auto_topic_creation && context.broker.host.config.auto_create_topics_enable;
     let mut denied = Vec::new();
     if let Selection::Topics(topics) = &mut selection {
-        denied.extend(topics.extract_if(.., |it| check(&access, &image, it, creates).is_err()));
+        denied.extend(
+            topics.extract_if(.., |topic| check(&access, &image, topic, creates).is_err()),
+        );
         if creates {
             create_missing(&context, &image, topics).await;
         }
-        let ids = topics.iter().filter_map(|it| find(&image, it)).map(|topic| topic.id);
+        let ids = topics.iter().filter_map(|topic| find(&image, topic)).map(|topic| topic.id);
         if let Some(demoted) = context.demoted_topic_request(ids)
             && context.broker.displaced_clients.sends_back(demoted)
         {
@@ -253,7 +255,8 @@ fn brokers(context: &RequestContext, view: ListenerView<'_>) -> Vec<MetadataResp
         let (host, port) = (at.host.clone(), i32::from(at.port));
         MetadataResponseBroker { node_id: node.0, host, port, rack: rack.clone() }
     };
-    let mut brokers: Vec<_> = view.brokers().map(|(it, at)| entry(it.id, at, &it.rack)).collect();
+    let mut brokers: Vec<_> =
+        view.brokers().map(|(broker, at)| entry(broker.id, at, &broker.rack)).collect();
     if brokers.is_empty() {
         let (host, advertised) = (&context.broker.host, context.broker.host.advertised());
         let own = advertised.iter().find(|at| *at.name == *context.listener_name);

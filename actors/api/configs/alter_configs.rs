@@ -33,7 +33,7 @@ pub async fn replace(
         }
         // Null values are left for the controller to refuse.
         let mut given = resource.clone();
-        given.configs.retain(|it| it.value.is_some());
+        given.configs.retain(|config| config.value.is_some());
         let change = image.replacement_as_change(&given);
         match checks::check(context, &change, true).await {
             Ok(()) => {
@@ -51,11 +51,12 @@ pub async fn replace(
         }
     }
     let awaited = (!request.validate_only).then_some(changes);
-    let mut response = forward_and_wait::<AlterConfigsResponse>(context, request, awaited, |it| {
-        let done = it.responses.iter().filter(|result| result.error_code == 0);
-        done.map(|it| (it.resource_type, it.resource_name.as_str())).collect()
-    })
-    .await;
+    let mut response =
+        forward_and_wait::<AlterConfigsResponse>(context, request, awaited, |response| {
+            let done = response.responses.iter().filter(|result| result.error_code == 0);
+            done.map(|result| (result.resource_type, result.resource_name.as_str())).collect()
+        })
+        .await;
     refused.sort_by_key(|result| result.resource_type);
     response.responses.extend(refused);
     response
@@ -84,12 +85,16 @@ pub async fn alter(
     }
     local[checked_from..].sort_by_key(|result| result.resource_type);
     let awaited = (!request.validate_only).then(|| request.resources.clone());
-    let mut response =
-        forward_and_wait::<IncrementalAlterConfigsResponse>(context, request, awaited, |it| {
-            let done = it.responses.iter().filter(|result| result.error_code == 0);
-            done.map(|it| (it.resource_type, it.resource_name.as_str())).collect()
-        })
-        .await;
+    let mut response = forward_and_wait::<IncrementalAlterConfigsResponse>(
+        context,
+        request,
+        awaited,
+        |response| {
+            let done = response.responses.iter().filter(|result| result.error_code == 0);
+            done.map(|result| (result.resource_type, result.resource_name.as_str())).collect()
+        },
+    )
+    .await;
     response.responses.extend(local);
     response
 }
@@ -105,8 +110,10 @@ async fn forward_and_wait<T: TryFrom<Response, Error = protocol::Error>>(
     let response: T = admin::forward(context, request).await;
     if let Some(mut changes) = awaited {
         let done = succeeded(&response);
-        changes.retain(|it| done.contains(&(it.resource_type, it.resource_name.as_str())));
-        let is_applied = |image: &MetadataImage| changes.iter().all(|it| shows(image, it));
+        changes.retain(|change| {
+            done.contains(&(change.resource_type, change.resource_name.as_str()))
+        });
+        let is_applied = |image: &MetadataImage| changes.iter().all(|change| shows(image, change));
         admin::wait_until_seen(&context.broker.host, is_applied).await;
     }
     response

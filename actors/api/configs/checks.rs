@@ -43,7 +43,10 @@ fn group_fault(
     replaces: bool,
 ) -> Option<String> {
     let host = &context.broker.host;
-    let given = change.configs.iter().filter_map(|it| Some((it.name.clone(), it.value.clone()?)));
+    let given = change
+        .configs
+        .iter()
+        .filter_map(|config| Some((config.name.clone(), config.value.clone()?)));
     let after: ExplicitSettings = match replaces {
         true => given.collect(),
         // The controller reports changes that are invalid by themselves.

@@ -39,10 +39,12 @@ pub(crate) fn alter(
     context: &RequestContext,
     request: &mut IncrementalAlterConfigsRequest,
 ) -> Vec<AlterConfigsResourceResponse> {
-    let resources: Vec<AlterConfigsResource> =
-        request.resources.extract_if(.., |it| it.resource_type == BROKER_LOGGER).collect();
+    let resources: Vec<AlterConfigsResource> = request
+        .resources
+        .extract_if(.., |resource| resource.resource_type == BROKER_LOGGER)
+        .collect();
     let me = context.broker.host.node_id().to_string();
-    let is_repeated = resources.iter().filter(|it| it.resource_name == me).count() > 1;
+    let is_repeated = resources.iter().filter(|resource| resource.resource_name == me).count() > 1;
     let results = resources.into_iter().map(|resource| {
         let error = match is_repeated {
             true => Some(invalid("Each resource must appear at most once.".to_owned())),

@@ -31,8 +31,11 @@ pub fn refuse_other_listeners(
     resources: &mut Vec<AlterConfigsResource>,
 ) -> Vec<AlterConfigsResourceResponse> {
     let Err(error) = admin_listener::check(context) else { return Vec::new() };
-    let mirrors = resources.extract_if(.., |it| it.resource_type == ResourceKind::Mirror.code());
-    mirrors.map(|it| refused_change(&it, ErrorCode::PolicyViolation, error.to_string())).collect()
+    let mirrors =
+        resources.extract_if(.., |resource| resource.resource_type == ResourceKind::Mirror.code());
+    mirrors
+        .map(|resource| refused_change(&resource, ErrorCode::PolicyViolation, error.to_string()))
+        .collect()
 }
 
 /// Takes changes of mirrors out of a request whose certificates or keys this broker cannot read:

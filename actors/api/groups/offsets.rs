@@ -227,7 +227,8 @@ async fn fetch_group(
     let OffsetFetchResponseGroup { group_id, mut topics, error_code } = result;
     if group.topics.is_none() {
         keep_existing(&image, &mut topics);
-        topics.retain(|it| access.allows(Operation::Describe, ResourceType::Topic, &it.name));
+        topics
+            .retain(|topic| access.allows(Operation::Describe, ResourceType::Topic, &topic.name));
     }
     if error_code == 0 {
         topics.extend(failed);
@@ -290,8 +291,8 @@ async fn raise_to_log_starts(
     let (host, image) = (&context.broker.host, context.broker.host.image());
     let mut starts = leader_offsets::query(host, &image, mirrored, EARLIEST).await;
     for &id in mirrored {
-        let offline = image.topics.partition(id).filter(|it| it.leader.is_none());
-        if let Some(StopState::Stopped(stop)) = offline.map(|it| &it.stop) {
+        let offline = image.topics.partition(id).filter(|partition| partition.leader.is_none());
+        if let Some(StopState::Stopped(stop)) = offline.map(|partition| &partition.stop) {
             starts.insert(id, stop.log_start.0);
         }
     }

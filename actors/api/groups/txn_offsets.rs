@@ -65,10 +65,11 @@ pub async fn commit(
         code_in(context.version, recoverable(&context.broker.host, transaction, code)).code()
     };
     let topics = topics.into_iter().map(|topic| {
-        let partitions = topic.partitions.iter().map(|it| TxnOffsetCommitResponsePartition {
-            partition_index: it.partition_index,
-            error_code: client_code(it.error_code),
-        });
+        let partitions =
+            topic.partitions.iter().map(|partition| TxnOffsetCommitResponsePartition {
+                partition_index: partition.partition_index,
+                error_code: client_code(partition.error_code),
+            });
         let partitions = partitions.collect();
         TxnOffsetCommitResponseTopic { name: topic.name, topic_id: topic.topic_id, partitions }
     });
@@ -76,11 +77,11 @@ pub async fn commit(
 }
 
 fn plain_topic(topic: TxnOffsetCommitRequestTopic) -> OffsetCommitRequestTopic {
-    let partitions = topic.partitions.into_iter().map(|it| OffsetCommitRequestPartition {
-        partition_index: it.partition_index,
-        committed_offset: it.committed_offset,
-        committed_leader_epoch: it.committed_leader_epoch,
-        committed_metadata: it.committed_metadata,
+    let partitions = topic.partitions.into_iter().map(|partition| OffsetCommitRequestPartition {
+        partition_index: partition.partition_index,
+        committed_offset: partition.committed_offset,
+        committed_leader_epoch: partition.committed_leader_epoch,
+        committed_metadata: partition.committed_metadata,
         is_raised: false,
         metadata_end: -1,
         local_version: 0,

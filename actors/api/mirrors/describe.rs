@@ -194,8 +194,10 @@ async fn report(
     at: TopicIdPartition,
     role: MirrorRole,
 ) -> Option<DescribedMirrorPartition> {
-    let partition =
-        broker.partitions.get(&at).filter(|it| it.shared().is_current(&broker.host.image()))?;
+    let partition = broker
+        .partitions
+        .get(&at)
+        .filter(|handle| handle.shared().is_current(&broker.host.image()))?;
     let mirror = match &role {
         MirrorRole::Mirroring { mirror, .. } | MirrorRole::Stopped { mirror, .. } => {
             broker.mirrors.get(mirror)
@@ -451,12 +453,14 @@ async fn complete(
     rows.retain(|(mirror, topic, index), _| {
         let Some(topic) = image.topics.by_name(topic) else { return false };
         topic.mirror.as_ref().is_some_and(|held| *held.mirror == *mirror.as_str())
-            && topic.partitions.get(index).is_some_and(|it| includes(it.leader))
+            && topic.partitions.get(index).is_some_and(|partition| includes(partition.leader))
     });
     for mirror in mirrors {
         let mut unreported = Vec::new();
         for topic in image.mirror_topics(mirror) {
-            for (at, partition) in topic.partitions_by_id().filter(|(_, it)| includes(it.leader)) {
+            for (at, partition) in
+                topic.partitions_by_id().filter(|(_, partition)| includes(partition.leader))
+            {
                 let key = (mirror.clone(), topic.name.to_string(), at.partition);
                 if rows.get(&key).is_none_or(|row| !knows_its_row(row)) {
                     unreported.push((key, at, topic.mirror_role(partition)));

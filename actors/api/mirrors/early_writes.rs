@@ -60,15 +60,18 @@ impl EarlyWrites {
     async fn source_responds(&mut self, context: &RequestContext, id: TopicIdPartition) -> bool {
         let (broker, image) = (&context.broker, context.broker.host.image());
         let membership = image.topics.by_id(id.topic_id).and_then(|topic| topic.mirror.as_ref());
-        let mirror = membership.and_then(|it| broker.mirrors.get(&it.mirror));
-        let Some(mirror) = mirror.filter(|it| it.obstacle(id).is_none()) else { return false };
+        let mirror = membership.and_then(|membership| broker.mirrors.get(&membership.mirror));
+        let Some(mirror) = mirror.filter(|mirror| mirror.obstacle(id).is_none()) else {
+            return false;
+        };
         let name = &mirror.shared().name;
         if !self.sources.contains_key(name) {
             let responds = mirror.source_responds(&broker.host).await;
             self.sources.insert(name.clone(), responds);
             let port = config::bootstrap_port(image.configs.settings(ResourceKind::Mirror, name));
             if responds && port.is_some() {
-                let is_to_stop = |it: &MetadataImage| is_mirrored(it, id.topic_id) != Some(true);
+                let is_to_stop =
+                    |image: &MetadataImage| is_mirrored(image, id.topic_id) != Some(true);
                 broker.host.wait_for_image(METADATA_LAG, is_to_stop).await;
             }
         }

@@ -147,7 +147,7 @@ async fn try_copy(
     let purpose = copy_purpose(&request)?;
     let copied = mirror.copy_offsets(purpose, timeout(check)).await;
     let uncopied =
-        copied.map_err(|it| Problem::OffsetCopyFailed { cause: it.problem().into() })?;
+        copied.map_err(|error| Problem::OffsetCopyFailed { cause: error.problem().into() })?;
     let source = query_source(context, name, check, until, uncopied).await?;
     Ok(CopyMirrorOffsetsResponse { source, ..Default::default() })
 }

@@ -29,7 +29,8 @@ pub async fn refresh(
 ) {
     let queries = mirrors.iter().filter_map(|name| {
         let mirror = broker.mirrors.get(name.as_str())?;
-        let topics = image.mirror_topics(name).filter(|it| !only_active || it.is_active_in(name));
+        let topics =
+            image.mirror_topics(name).filter(|topic| !only_active || topic.is_active_in(name));
         let partitions: Vec<UnfetchedPartition> =
             topics.flat_map(|topic| unfetched(broker, &mirror, topic)).collect();
         (!partitions.is_empty()).then_some(async move { mirror.refresh_ends(partitions).await })

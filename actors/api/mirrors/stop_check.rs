@@ -67,21 +67,23 @@ pub async fn scan(broker: &Broker, request: ScanMirrorLogsRequest) -> ScanMirror
 }
 
 fn sought(partition: &PartitionRemoval) -> impl Iterator<Item = SoughtTransaction> {
-    let counted = partition.aborted_transactions.iter().filter(|it| it.records > 0);
-    counted.map(|it| SoughtTransaction {
+    let counted =
+        partition.aborted_transactions.iter().filter(|transaction| transaction.records > 0);
+    counted.map(|transaction| SoughtTransaction {
         partition: format!("{}-{}", partition.topic_name, partition.partition_index),
-        producer_id: it.producer_id,
-        producer_epoch: it.producer_epoch,
-        first_timestamp: it.first_timestamp,
-        last_timestamp: it.last_timestamp,
+        producer_id: transaction.producer_id,
+        producer_epoch: transaction.producer_epoch,
+        first_timestamp: transaction.first_timestamp,
+        last_timestamp: transaction.last_timestamp,
     })
 }
 
 async fn query_leaders(broker: &Broker, scan: ScanMirrorLogsRequest) -> StopRemovals {
     let image = broker.host.image();
     let found = scan.topics.iter().filter_map(|name| image.topics.by_name(name));
-    let leaders: BTreeSet<Option<NodeId>> =
-        found.flat_map(|topic| topic.partitions.values().map(|it| it.leader)).collect();
+    let leaders: BTreeSet<Option<NodeId>> = found
+        .flat_map(|topic| topic.partitions.values().map(|partition| partition.leader))
+        .collect();
     let requests = leaders.into_iter().map(|leader| query_leader(broker, leader, &scan));
     let mut all = StopRemovals::default();
     for response in join_all(requests).await {
@@ -128,7 +130,10 @@ async fn here(broker: &Broker, scan: ScanMirrorLogsRequest) -> StopRemovals {
     let mut led = Vec::new();
     for topic in image.mirror_topics(&scan.mirror).filter(|topic| names.contains(&*topic.name)) {
         let partitions = topic.led_by(broker.host.node_id());
-        led.extend(partitions.map(|(at, it)| led_partition(broker, at, topic.mirror_role(it))));
+        led.extend(
+            partitions
+                .map(|(at, partition)| led_partition(broker, at, topic.mirror_role(partition))),
+        );
     }
     let led = join_many(led).await;
     let read = move || {
@@ -136,7 +141,7 @@ async fn here(broker: &Broker, scan: ScanMirrorLogsRequest) -> StopRemovals {
         for transaction in &scan.transactions {
             sought.entry(ProducerId(transaction.producer_id)).or_default().push(transaction);
         }
-        let oldest = scan.transactions.iter().map(|it| it.first_timestamp).min();
+        let oldest = scan.transactions.iter().map(|transaction| transaction.first_timestamp).min();
         for partition in led {
             let result = match (partition, oldest) {
                 (None, _) => Err(Problem::CountLeaderNotReady),
@@ -163,8 +168,10 @@ async fn led_partition(
     at: TopicIdPartition,
     role: MirrorRole,
 ) -> Option<LedPartition> {
-    let partition =
-        broker.partitions.get(&at).filter(|it| it.shared().is_current(&broker.host.image()))?;
+    let partition = broker
+        .partitions
+        .get(&at)
+        .filter(|handle| handle.shared().is_current(&broker.host.image()))?;
     let view = partition.shared().view()?;
     let (start, end) = match role {
         MirrorRole::Stopped { stop, .. } => {
@@ -223,7 +230,7 @@ impl LedPartition {
         let is_sought = |producer| sought.contains_key(&producer);
         let searched = (Instant::now() < until).then(|| {
             self.log.each_commit(bounds, until, is_sought, |producer, commit| {
-                for it in sought[&producer].iter().filter(|it| it.partition != name) {
+                for it in sought[&producer].iter().filter(|other| other.partition != name) {
                     let part = AbortedPart {
                         epoch: ProducerEpoch(it.producer_epoch),
                         first: TimestampMs(it.first_timestamp),

@@ -35,7 +35,10 @@ pub async fn add(broker: &Broker, image: &MetadataImage, topics: &[String], rows
         }
         let view = image.topics.id_of(topic).and_then(|topic_id| {
             let id = TopicIdPartition { topic_id, partition: *partition };
-            image.topics.partition(id).filter(|it| it.leader == Some(broker.host.node_id()))?;
+            image
+                .topics
+                .partition(id)
+                .filter(|partition| partition.leader == Some(broker.host.node_id()))?;
             broker.partitions.get(&id)?.shared().view()
         });
         let Some(view) = view else { continue };
@@ -95,7 +98,8 @@ fn sample(
 /// Control batches have a broker's time, which need not be comparable with the producers'.
 fn longest_gap_ms(batches: &[BatchHeader]) -> i64 {
     let written = batches.iter().filter(|batch| !batch.is_control());
-    let mut times: Vec<i64> = written.map(|it| it.max_timestamp.0).filter(|it| *it >= 0).collect();
+    let mut times: Vec<i64> =
+        written.map(|batch| batch.max_timestamp.0).filter(|timestamp| *timestamp >= 0).collect();
     times.sort_unstable();
     times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or(0)
 }

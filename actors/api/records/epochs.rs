@@ -78,7 +78,8 @@ fn find(
             // A retry, or a new leader, records the same truncation again. Consumers stop before a
             // swap, so afterwards they have read the new log's records.
             let spares = |one: &&Truncation| {
-                one.swap.is_some() || stop.is_some_and(|it| was_skipped(it, one, epoch))
+                one.swap.is_some()
+                    || stop.is_some_and(|partition| was_skipped(partition, one, epoch))
             };
             &recent[recent.iter().take_while(spares).count()..]
         }

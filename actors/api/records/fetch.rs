@@ -428,7 +428,7 @@ fn resolve(
     let (topic_id, name) = match &partition.topic {
         TopicRef::Id(id) => {
             let topic =
-                image.topics.by_id(*id).filter(|it| consumer.is_none() || !it.is_staging());
+                image.topics.by_id(*id).filter(|topic| consumer.is_none() || !topic.is_staging());
             (Some(*id), &topic.ok_or(ErrorCode::UnknownTopicId)?.name)
         }
         TopicRef::Name(name) => (image.topics.id_of(name), name),

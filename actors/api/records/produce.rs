@@ -90,7 +90,7 @@ pub async fn begin(context: RequestContext, request: ProduceRequest) -> StartedR
 /// A request for a mirror topic may be held. It is charged as a whole, because each of its batches
 /// keeps the request's frame in memory.
 fn caller_of(context: &RequestContext, image: &MetadataImage, request: &ProduceRequest) -> Caller {
-    let mut topics = request.topic_data.iter().filter_map(|it| find_topic(context, image, it));
+    let mut topics = request.topic_data.iter().filter_map(|data| find_topic(context, image, data));
     let hold_permit = topics.find(|topic| topic.mirror.is_some()).and_then(|_| {
         let partitions = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
         let batches = partitions.filter_map(|partition| partition.records.as_ref());
@@ -188,7 +188,7 @@ async fn begin_topic(
         Some(_) => None,
     };
     let checked =
-        check_permissions(context, transactional_id, found.map(|it| &it.name), &topic.name);
+        check_permissions(context, transactional_id, found.map(|topic| &topic.name), &topic.name);
     let refusal = checked.err().map(Denial::code).or(refusal);
     let topic_id = found.map_or(TopicId(topic.topic_id), |found| found.id);
     let rules = found.map(|found| rules(context, &found.name)).unwrap_or_default();
@@ -239,7 +239,7 @@ async fn begin_partition(
         return refused(id.partition, &Error::from_code(ErrorCode::UnknownTopicOrPartition));
     }
     let running = context.broker.partitions.get(&id);
-    let Some(handle) = running.filter(|it| it.shared().is_current(image)) else {
+    let Some(handle) = running.filter(|shared| shared.shared().is_current(image)) else {
         return refused(id.partition, &Error::from_code(ErrorCode::NotLeaderOrFollower));
     };
     let is_forwarded = image.forwards_writes(id.topic_id);

@@ -49,7 +49,7 @@ pub fn serving_replica(
         return Err(ErrorCode::UnknownTopicOrPartition);
     }
     let handle = running
-        .filter(|it| it.shared().is_current(image))
+        .filter(|shared| shared.shared().is_current(image))
         .ok_or(ErrorCode::NotLeaderOrFollower)?;
     let view = handle.shared().view().ok_or(ErrorCode::NotLeaderOrFollower)?;
     let serving = view.serving();

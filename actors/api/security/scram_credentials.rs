@@ -19,10 +19,15 @@ pub async fn alter(
     let done: BTreeSet<&String> = done.map(|result| &result.user).collect();
     wait_until_seen(&context.broker.host, |image| {
         // Clients choose a new salt for every password.
-        let set = request.upsertions.iter().map(|it| (&it.name, it.mechanism, Some(&it.salt[..])));
-        let deleted = request.deletions.iter().map(|it| (&it.name, it.mechanism, None));
+        let set = request
+            .upsertions
+            .iter()
+            .map(|upsertion| (&upsertion.name, upsertion.mechanism, Some(&upsertion.salt[..])));
+        let deleted =
+            request.deletions.iter().map(|deletion| (&deletion.name, deletion.mechanism, None));
         set.chain(deleted).filter(|(user, ..)| done.contains(user)).all(|(user, id, salt)| {
-            let stored = ScramMechanism::from_id(id).and_then(|it| image.scram.get(user, it));
+            let stored =
+                ScramMechanism::from_id(id).and_then(|mechanism| image.scram.get(user, mechanism));
             stored.map(|credential| &credential.salt[..]) == salt
         })
     })

@@ -98,9 +98,9 @@ async fn find_unfinished(
             let transactional_id = transaction.transactional_id;
             let describe = TransactionCommand::Describe { transactional_id };
             let TransactionResponse::Described(state) = call(describe).await? else { return None };
-            let has_partition = state.topics.iter().any(|it| {
-                it.topic == raft::CONSUMER_OFFSETS
-                    && it.partitions.contains(&request.offsets_partition)
+            let has_partition = state.topics.iter().any(|topic| {
+                topic.topic == raft::CONSUMER_OFFSETS
+                    && topic.partitions.contains(&request.offsets_partition)
             });
             unfinished.extend(has_partition.then_some(transaction.producer_id));
         }

@@ -30,7 +30,9 @@ pub async fn with_transactions(
     });
     let Some(scope) = scope else { return describing.await };
     let (mut response, transactions) = join(describing, check_everywhere(host, &[])).await;
-    if let Some(mirror) = response.mirrors.iter_mut().find(|it| *it.mirror_name == *scope.mirror) {
+    if let Some(mirror) =
+        response.mirrors.iter_mut().find(|mirror| *mirror.mirror_name == *scope.mirror)
+    {
         mirror.refused_ids = transactions.refused_ids;
         let rows = mirror.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
         for status in rows.map(|row| &mut row.forwarding).filter(|status| status.is_enabled) {

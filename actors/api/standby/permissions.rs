@@ -65,7 +65,9 @@ fn check_named_groups(
     let copied = access.image().group_patterns(&request.mirror_name);
     let is_copied = |group: &str| copied.as_ref().is_some_and(|copied| copied.matches(group));
     let partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
-    for translation in partitions.filter_map(|it| Translation::decode(&it.translation)) {
+    for translation in
+        partitions.filter_map(|partition| Translation::decode(&partition.translation))
+    {
         for group in translation.named_groups().filter(|group| !is_copied(group)) {
             access.check(Operation::Read, ResourceType::Group, group).map_err(|denial| {
                 CommandRefusal { code: denial.code().code(), message: denial.to_string() }

@@ -62,6 +62,8 @@ fn forwarded_topics<'a>(
             by_mirror.entry(mirror.clone()).or_default().insert(name, topic.id);
         }
     }
-    by_mirror.retain(|mirror, _| image.group_patterns(mirror).is_some_and(|it| it.matches(group)));
+    by_mirror.retain(|mirror, _| {
+        image.group_patterns(mirror).is_some_and(|patterns| patterns.matches(group))
+    });
     by_mirror
 }

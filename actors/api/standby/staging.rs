@@ -28,7 +28,9 @@ pub async fn stage(
     let seals = request.action == StagingAction::Seal as i8;
     let mut reused = Vec::new();
     if request.action == StagingAction::Stage as i8 {
-        reused.extend(host.image().staging_topics_of(&mirror).map(|(it, _)| it.name.to_string()));
+        reused.extend(
+            host.image().staging_topics_of(&mirror).map(|(staging, _)| staging.name.to_string()),
+        );
     }
     let mut response: StageMirrorTopicsResponse = admin::forward(context, request).await;
     if response.error_code == 0 {
@@ -41,7 +43,9 @@ pub async fn stage(
     // A broker that does not know of the seal could pair an old offset with a new log.
     let number = response.seal_number;
     let is_sealed = |image: &MetadataImage| {
-        image.staging_topics_of(&mirror).any(|(_, it)| it.is_sealed && it.seal_number == number)
+        image
+            .staging_topics_of(&mirror)
+            .any(|(_, staging)| staging.is_sealed && staging.seal_number == number)
     };
     if !host.wait_for_image(IMAGE_WAIT, is_sealed).await
         || !Box::pin(inspection::have_all_caught_up(host)).await

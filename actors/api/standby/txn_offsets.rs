@@ -39,8 +39,11 @@ pub fn for_source(
     }
     // The source accepts these offsets even if a group of that name has members there.
     let (group, scope) = (&commit.group_id, host.standby.forwarded_ids.scope(&image));
-    let is_included = scope.is_some_and(|it| *it.mirror == *mirror && it.groups.matches(group));
-    if !is_included || !commit.topics.iter().all(|it| image.is_forwarded_by(&mirror, &it.name)) {
+    let is_included =
+        scope.is_some_and(|scope| *scope.mirror == *mirror && scope.groups.matches(group));
+    if !is_included
+        || !commit.topics.iter().all(|topic| image.is_forwarded_by(&mirror, &topic.name))
+    {
         host.standby.log_limit.admit((&mirror, group), host.clock.now(), || {
             tracing::warn!(
                 %mirror, group = ?Shortened(group),
@@ -51,12 +54,13 @@ pub fn for_source(
         return Err(ErrorCode::PolicyViolation);
     }
     let topics = commit.topics.iter().map(|topic| {
-        let partitions = topic.partitions.iter().map(|it| TxnOffsetCommitRequestPartition {
-            partition_index: it.partition_index,
-            committed_offset: it.committed_offset,
-            committed_leader_epoch: LeaderEpoch::NONE.0,
-            committed_metadata: it.committed_metadata.clone(),
-        });
+        let partitions =
+            topic.partitions.iter().map(|partition| TxnOffsetCommitRequestPartition {
+                partition_index: partition.partition_index,
+                committed_offset: partition.committed_offset,
+                committed_leader_epoch: LeaderEpoch::NONE.0,
+                committed_metadata: partition.committed_metadata.clone(),
+            });
         TxnOffsetCommitRequestTopic {
             name: topic.name.clone(),
             topic_id: image.mirrors.source_topic_id(TopicId(topic.topic_id)).0,

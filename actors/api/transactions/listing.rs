@@ -85,14 +85,18 @@ async fn list_all(
         }
     }
     let access = context.access();
-    all.retain(|it| access.allows(Describe, TransactionalId, &it.transactional_id));
+    all.retain(|transaction| {
+        access.allows(Describe, TransactionalId, &transaction.transactional_id)
+    });
     all.sort_by(|left, right| left.transactional_id.cmp(&right.transactional_id));
     let Some(pattern) = request.transactional_id_pattern.clone() else { return Ok(all) };
     let search =
         context.broker.host.runtimes.run_pattern_search(context.session.owner(), move || {
             let pattern =
                 PatternSet::new(&[pattern]).map_err(|_| ErrorCode::InvalidRegularExpression)?;
-            all.retain(|it| pattern.is_empty() || pattern.matches(&it.transactional_id));
+            all.retain(|transaction| {
+                pattern.is_empty() || pattern.matches(&transaction.transactional_id)
+            });
             Ok(all)
         });
     search.await.map_err(|_| ErrorCode::UnknownServerError)?

@@ -109,7 +109,11 @@ impl Transaction<'_> {
     pub(crate) fn begin(&self, host: &Host, view: &ReadView) -> Result<Verification, Error> {
         let (known, verified) = view.producer(self.producer_id);
         let (producer_id, epoch) = (self.producer_id, self.producer_epoch);
-        if let Some(current) = known.as_ref().map(|it| it.epoch).filter(|it| *it > epoch) {
+        if let Some(current) = known
+            .as_ref()
+            .map(|producer| producer.epoch)
+            .filter(|known_epoch| *known_epoch > epoch)
+        {
             // A source that was restored or rebuilt issues its ids and epochs again.
             let is_implicit = self.protocol == TransactionProtocol::ImplicitAdd;
             if is_implicit && !host.image().has_issued(producer_id) {
@@ -170,8 +174,11 @@ impl Transaction<'_> {
         let result = response.results_by_transaction.into_iter().next().unwrap_or_default();
         let mirror = Some(result.forwarding_mirror).filter(|mirror| !mirror.is_empty());
         let by_topic = result.topic_results.into_iter().map(|topic| {
-            let codes = topic.results_by_partition.iter().map(|it| {
-                (PartitionIndex(it.partition_index), self.client_code(it.partition_error_code))
+            let codes = topic.results_by_partition.iter().map(|result| {
+                (
+                    PartitionIndex(result.partition_index),
+                    self.client_code(result.partition_error_code),
+                )
             });
             let codes = codes.collect();
             (topic.name, codes)

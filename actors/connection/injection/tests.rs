@@ -219,8 +219,12 @@ fn records(topic: TopicId, partitions: i32) -> Request {
 /// The error code and offset of each partition of the only topic.
 fn results(response: Response) -> Vec<(i16, i64)> {
     let [mut topic] = ProduceResponse::try_from(response).unwrap().responses.try_into().unwrap();
-    topic.partition_responses.sort_by_key(|it| it.index);
-    topic.partition_responses.iter().map(|it| (it.error_code, it.base_offset)).collect()
+    topic.partition_responses.sort_by_key(|partition| partition.index);
+    topic
+        .partition_responses
+        .iter()
+        .map(|partition| (partition.error_code, partition.base_offset))
+        .collect()
 }
 
 #[tokio::test]
@@ -339,7 +343,9 @@ async fn injected_error_hits_an_idle_partition_without_ending_the_fetch_session(
     for (epoch, code) in [(1, CODE), (2, 0)] {
         let response = fetch(session, epoch, Vec::new()).await;
         let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
-        let found: Vec<_> = partitions.map(|it| (it.partition_index, it.error_code)).collect();
+        let found: Vec<_> = partitions
+            .map(|partition| (partition.partition_index, partition.error_code))
+            .collect();
         assert_eq!(found, [(1, code)]);
     }
 }

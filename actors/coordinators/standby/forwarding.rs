@@ -74,8 +74,8 @@ impl Forwarder {
                 let request = InitProducerIdRequest {
                     transactional_id: Some(id),
                     transaction_timeout_ms: timeout_ms,
-                    producer_id: current.map_or(-1, |it| it.id.0),
-                    producer_epoch: current.map_or(-1, |it| it.epoch.0),
+                    producer_id: current.map_or(-1, |producer| producer.id.0),
+                    producer_epoch: current.map_or(-1, |producer| producer.epoch.0),
                     ..InitProducerIdRequest::default()
                 };
                 let answer = timeout(CLIENT_TIMEOUT, self.sources.init(&mirror, request)).await;
@@ -176,11 +176,15 @@ impl Forwarder {
             })),
         };
         let leads = |image: &MetadataImage| {
-            parts.keys().any(|at| partition_of(image, at).and_then(|it| it.leader) == Some(leader))
+            parts.keys().any(|at| {
+                partition_of(image, at).and_then(|partition| partition.leader) == Some(leader)
+            })
         };
         let call = leader_client::call(&self.host, leader, request.into(), LEADER_TIMEOUT, leads);
-        let response =
-            call.await.ok().and_then(|it| ResolveTransactionResponse::try_from(it).ok());
+        let response = call
+            .await
+            .ok()
+            .and_then(|response| ResolveTransactionResponse::try_from(response).ok());
         parts.into_keys().zip(response.unwrap_or_default().results).collect()
     }
 }

@@ -83,8 +83,9 @@ pub(in crate::coordinators) fn abort_before(
         _ => return None,
     };
     let (entry, _) = log_of(source)?.producer(producer_id);
-    let hanging =
-        entry.filter(|it| it.transaction_start.is_some() && it.epoch.0 < transaction_epoch)?;
+    let hanging = entry.filter(|producer| {
+        producer.transaction_start.is_some() && producer.epoch.0 < transaction_epoch
+    })?;
     log_abort(source, producer_id);
     let marker = EndTransactionMarker {
         end: TransactionEnd::Abort,

@@ -46,8 +46,8 @@ impl groups::standby::StandbyMetadata for CurrentImage {
         let image = self.0.image();
         let membership = image.topics.by_id(id.topic_id).and_then(|topic| topic.mirror.as_ref());
         image.topics.partition(id).is_some_and(|found| found.history.is_swapped)
-            && membership.is_some_and(|it| {
-                !self.0.standby.offset_owners.has_truncated_swap(&image, &it.mirror)
+            && membership.is_some_and(|membership| {
+                !self.0.standby.offset_owners.has_truncated_swap(&image, &membership.mirror)
             })
     }
 }

@@ -94,7 +94,8 @@ pub(crate) fn unanswered(image: &MetadataImage, request: &CheckRequest) -> Check
 async fn call(host: &Host, leader: Option<NodeId>, request: CheckRequest) -> CheckResponse {
     let silence = unanswered(&host.image(), &request);
     let Some(leader) = leader else { return silence };
-    let is_live = |image: &MetadataImage| image.cluster.unfenced().any(|it| it.id == leader);
+    let is_live =
+        |image: &MetadataImage| image.cluster.unfenced().any(|broker| broker.id == leader);
     let call = leader_client::call(host, leader, request.into(), BROKER_TIMEOUT, is_live);
     let response = call.await.ok().and_then(|response| CheckResponse::try_from(response).ok());
     response.filter(|response| response.error_code == 0).unwrap_or(silence)

@@ -116,9 +116,9 @@ impl Hold {
         }
         state.end = Some(end);
         // Before the requests continue, because that may close their connections.
-        let noted = state.requests.drain(..).map(|it| {
-            let has_gone = it.disconnected.is_cancelled();
-            (it, has_gone)
+        let noted = state.requests.drain(..).map(|request| {
+            let has_gone = request.disconnected.is_cancelled();
+            (request, has_gone)
         });
         let requests = noted.collect();
         self.ended.cancel();

@@ -244,7 +244,8 @@ impl Rules {
     /// The names of the holds in which requests are waiting.
     pub fn holding(&self) -> Vec<String> {
         let list = self.list.lock();
-        let holding = list.iter().filter(|it| it.hold.as_ref().is_some_and(Hold::has_requests));
+        let holding =
+            list.iter().filter(|rule| rule.hold.as_ref().is_some_and(Hold::has_requests));
         holding.map(|rule| rule.name.clone()).collect()
     }
 

@@ -99,7 +99,9 @@ impl RecentNames {
     /// Adds a name, unless there is no room for it.
     pub(crate) fn add(&self, name: &str) {
         let (mut names, now) = (self.added_at.lock(), Instant::now());
-        if let Some(added_at) = names.get_mut(name).filter(|it| now - it.last < self.kept_for) {
+        if let Some(added_at) =
+            names.get_mut(name).filter(|entry| now - entry.last < self.kept_for)
+        {
             added_at.last = now;
             return;
         }

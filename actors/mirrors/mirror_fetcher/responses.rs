@@ -398,7 +398,7 @@ impl MirrorFetcherState {
     /// Keeps fetching slowly while disks are full: the responses say how much is missing, and
     /// which records the source has deleted.
     fn wait_for_space(&mut self, id: TopicIdPartition, source_end: Offset) {
-        if let Some(view) = self.running.get(&id).and_then(|it| it.shared().view()) {
+        if let Some(view) = self.running.get(&id).and_then(|handle| handle.shared().view()) {
             let offsets = &self.shared.offsets;
             offsets.release(id, &self.link.last_response);
             offsets.record_queried_end(id, source_end, view.log_end(), self.host.clock.now());

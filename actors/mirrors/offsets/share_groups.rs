@@ -229,7 +229,8 @@ async fn log_ends(
     let request = metadata_request(Some(&Vec::from_iter(names)));
     let scan = MetadataScan::new(expect(client.call(broker, request, SOURCE_TIMEOUT).await)?);
     let mut seen = BTreeSet::new();
-    let distinct = Vec::from_iter(partitions.iter().filter(|it| seen.insert(it.id())).cloned());
+    let distinct =
+        Vec::from_iter(partitions.iter().filter(|partition| seen.insert(partition.id())).cloned());
     let ends = source::log_ends_at_leaders(client, &scan, &distinct, SOURCE_TIMEOUT).await;
     // With a log end missing, a group would seem to have been rewound.
     if ends.len() < seen.len() {

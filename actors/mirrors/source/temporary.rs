@@ -44,7 +44,8 @@ pub fn check_metadata(metadata: &MetadataResponse) -> Result<(), SourceError> {
 
 /// Whether a partition of the topic has no leader, or may have none.
 pub fn may_lack_leader(topic: &MetadataResponseTopic) -> bool {
-    is_temporary(topic.error_code) || topic.partitions.iter().any(|it| it.leader_id < 0)
+    is_temporary(topic.error_code)
+        || topic.partitions.iter().any(|partition| partition.leader_id < 0)
 }
 
 /// Gives a group the temporary error of any of its partitions. Otherwise the group would seem to

@@ -30,8 +30,10 @@ impl SourceChecker<'_> {
         let image = self.host.image();
         let config = image.mirror_config(&self.shared.name)?;
         let included = TopicPatterns::new(&config.groups_include, &config.groups_exclude)?;
-        let topics: Topics =
-            image.active_topics(&self.shared.name).map(|it| (it.name.clone(), it.id)).collect();
+        let topics: Topics = image
+            .active_topics(&self.shared.name)
+            .map(|topic| (topic.name.clone(), topic.id))
+            .collect();
         let metadata = self.metadata(Some(&topics)).await?;
         let allowance = Allowance::of(&self.client);
         let brokers = metadata.brokers.iter().map(|broker| broker.node_id);
@@ -84,7 +86,9 @@ impl SourceChecker<'_> {
         let mut listed = self.list_groups(broker, included, allowance).await?;
         let workers = self.connect_groups(broker, &listed, &included.exclude).await?;
         if !workers.is_empty() {
-            return Ok(Members::Present(workers.into_iter().map(|it| it.group_id).collect()));
+            return Ok(Members::Present(
+                workers.into_iter().map(|group| group.group_id).collect(),
+            ));
         }
         listed.retain(|group| {
             PROTOCOL_TYPES.contains(&group.protocol_type.as_str())

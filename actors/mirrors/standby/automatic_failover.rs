@@ -121,7 +121,10 @@ impl Runner {
         let mut topics = watch::description(host, &shared.name).await?.topics;
         let image = host.image();
         topics.retain(|topic| {
-            image.topics.by_name(&topic.topic_name).is_some_and(|it| it.is_active_in(&shared.name))
+            image
+                .topics
+                .by_name(&topic.topic_name)
+                .is_some_and(|local| local.is_active_in(&shared.name))
         });
         let rows = topics
             .iter()

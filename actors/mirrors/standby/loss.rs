@@ -53,7 +53,8 @@ impl Listing<'_> {
     /// Whether it says as much as a new scan of these topics would. It does not distinguish
     /// missing topics from forbidden ones, and a later image may have a newer loss or restore.
     fn suffices(self, image: &MetadataImage, names: &[TopicName]) -> bool {
-        std::ptr::eq(self.image_before, image) && names.iter().all(|it| self.scan.has_found(it))
+        std::ptr::eq(self.image_before, image)
+            && names.iter().all(|name| self.scan.has_found(name))
     }
 }
 
@@ -126,12 +127,16 @@ async fn record(context: &MirrorContext, losses: Vec<LossChange>) -> bool {
     let status = RecordMirrorStatusRequest { mirror, losses, ..Default::default() };
     history::record_status(&context.host, status.clone()).await;
     let is_recorded_or_outdated = |image: &MetadataImage| {
-        image.decide_record_mirror_status(&status).is_ok_and(|it| it.records.is_empty())
+        image
+            .decide_record_mirror_status(&status)
+            .is_ok_and(|decision| decision.records.is_empty())
     };
     context.host.wait_for_image(IMAGE_TIMEOUT, is_recorded_or_outdated).await;
     let image = context.host.image();
     let mut changes = status.losses.iter();
-    changes.all(|it| image.mirrors.loss(TopicId(it.topic_id)) == TopicLoss::decode(it.loss))
+    changes.all(|change| {
+        image.mirrors.loss(TopicId(change.topic_id)) == TopicLoss::decode(change.loss)
+    })
 }
 
 impl LossCheck {
@@ -141,13 +146,15 @@ impl LossCheck {
         listing: Option<Listing<'_>>,
     ) -> Result<LossCheck, Error> {
         let topics = image.mirror_topics(context.mirror());
-        let topics =
-            Vec::from_iter(topics.filter(|it| it.is_running() && !image.is_restoring_loss(it)));
+        let topics = Vec::from_iter(
+            topics.filter(|topic| topic.is_running() && !image.is_restoring_loss(topic)),
+        );
         if topics.is_empty() {
             return Ok(LossCheck::default());
         }
         let names = Vec::from_iter(topics.iter().map(|topic| topic.name.clone()));
-        let scan = if let Some(listing) = listing.filter(|it| it.suffices(image, &names)) {
+        let scan = if let Some(listing) = listing.filter(|listing| listing.suffices(image, &names))
+        {
             listing.scan.clone()
         } else {
             source::scan(&context.client, Some(&names), SOURCE_TIMEOUT).await?

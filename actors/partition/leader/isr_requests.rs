@@ -98,7 +98,10 @@ impl PartitionState {
     /// end is known: after a restart, it may have lost what it had.
     fn is_acceptable(&self, leader: &LeaderState, follower: NodeId) -> bool {
         let image = self.host.image();
-        image.topics.partition(self.shared.id()).is_some_and(|it| it.may_join_isr(follower))
+        image
+            .topics
+            .partition(self.shared.id())
+            .is_some_and(|partition| partition.may_join_isr(follower))
             && image.cluster.broker(follower).is_some_and(|broker| {
                 broker.is_active() && broker.epoch == leader.replicas.broker_epoch(follower)
             })

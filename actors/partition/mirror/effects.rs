@@ -106,7 +106,10 @@ impl MirrorRunner {
         );
         assert!(
             self.machine.truncation_epoch().is_none()
-                || self.truncation.as_ref().is_some_and(|it| self.leader_epoch > it.epoch),
+                || self
+                    .truncation
+                    .as_ref()
+                    .is_some_and(|truncation| self.leader_epoch > truncation.epoch),
             "a mirror's leader truncates only in a new leader epoch"
         );
         let (id, topic) = (self.shared.id(), self.shared.topic.clone());

@@ -31,7 +31,13 @@ impl Aborted {
     /// Those with records from `from` on.
     pub fn of(view: &ReadView, from: Offset) -> Aborted {
         let aborted = view.aborted_transactions(from, view.log_end()).into_iter();
-        Aborted(aborted.map(|it| ((it.producer_id, it.first_offset), it.last_offset)).collect())
+        Aborted(
+            aborted
+                .map(|transaction| {
+                    ((transaction.producer_id, transaction.first_offset), transaction.last_offset)
+                })
+                .collect(),
+        )
     }
 
     /// Whether a batch or a marker belongs to one of them.
@@ -133,7 +139,8 @@ pub fn reopens_compacted_transaction(
         return Ok(false);
     }
     let (_, first_local) = count_local(view, to, until)?;
-    let aborted = view.aborted_transactions(to, to).into_iter().map(|it| it.first_offset);
+    let aborted =
+        view.aborted_transactions(to, to).into_iter().map(|transaction| transaction.first_offset);
     Ok(view.has_compacted_transaction(aborted.fold(first_local, Offset::min)))
 }
 
@@ -243,7 +250,7 @@ pub fn find_batch<T>(
             break;
         }
         at = read.next_offset;
-        if let Some(found) = batch::split(read.bytes).flatten().find_map(|it| select(&it)) {
+        if let Some(found) = batch::split(read.bytes).flatten().find_map(|batch| select(&batch)) {
             return Ok(Some(found));
         }
     }

@@ -127,10 +127,13 @@ impl MirrorLog {
         until: Instant,
     ) -> Result<StopRemoval, storage::Error> {
         let view = &self.view;
-        let open =
-            view.open_transactions().into_iter().map(|it| (it.producer_id, it.first_offset));
+        let open = view
+            .open_transactions()
+            .into_iter()
+            .map(|transaction| (transaction.producer_id, transaction.first_offset));
         let ended = view.aborted_transactions(end, end).into_iter();
-        let unended = open.chain(ended.map(|it| (it.producer_id, it.first_offset)));
+        let unended = open
+            .chain(ended.map(|transaction| (transaction.producer_id, transaction.first_offset)));
         let firsts: BTreeMap<ProducerId, Offset> = unended.filter(|(_, at)| *at < end).collect();
         let mut aborted = BTreeMap::new();
         let counted = firsts.values().min().map_or(end, |first| view.log_start().max(*first))..end;
@@ -147,7 +150,9 @@ impl MirrorLog {
             aborted.entry(producer).or_insert(new).1.is_minimum = is_deleted || !is_complete;
         }
         let start = start.unwrap_or_else(|| view.log_start());
-        let kept = self.retention.map(|it| view.start_after_retention(it, self.next_check, end));
+        let kept = self
+            .retention
+            .map(|retention| view.start_after_retention(retention, self.next_check, end));
         Ok(StopRemoval { aborted, expired: kept.map_or(0, |kept| (kept.0 - start.0).max(0)) })
     }
 
@@ -176,7 +181,8 @@ impl MirrorLog {
             } else if is_wanted {
                 let batch = last_batches.remove(&producer);
                 if !aborted.has(header) && (batch.is_some() || own_log::is_commit(view, header)?) {
-                    let last_batch = batch.map(|it| (it.producer_epoch, it.max_timestamp));
+                    let last_batch =
+                        batch.map(|header| (header.producer_epoch, header.max_timestamp));
                     let (epoch, time) = (header.producer_epoch, header.max_timestamp);
                     visit(producer, Commit { epoch, time, last_batch });
                 }

@@ -90,7 +90,10 @@ impl MirrorRunner {
         let (report, done) = (self.reporter(), self.reporter_once_committed());
         self.host.runtimes.spawn_data(async move {
             let searched = run_blocking(move || newest_reset(&view, from)).await;
-            match searched.map_err(Problem::other).and_then(|it| it.map_err(Problem::other)) {
+            match searched
+                .map_err(Problem::other)
+                .and_then(|result| result.map_err(Problem::other))
+            {
                 Ok(epoch) => done(StopEvent::ResetSearched { epoch }.into()),
                 Err(reason) => report(MirrorEvent::StepFailed { reason }),
             }

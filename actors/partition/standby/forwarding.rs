@@ -259,7 +259,7 @@ impl PartitionState {
                 self.shared.partition,
             ),
             header: batch.header,
-            transactional_id: original.and_then(|it| it.transactional_id.clone()),
+            transactional_id: original.and_then(|original| original.transactional_id.clone()),
             records: Arc::downgrade(batch),
             acks,
             reply: Some(Box::new(move |outcome| {

@@ -77,7 +77,8 @@ pub(crate) async fn learn_ends(host: Arc<Host>, mut replicas: Vec<Arc<PartitionS
         let image = host.image();
         let mut by_leader: BTreeMap<NodeId, Vec<Arc<PartitionShared>>> = BTreeMap::new();
         for replica in &replicas {
-            let leader = image.topics.partition(replica.id()).and_then(|it| it.leader);
+            let leader =
+                image.topics.partition(replica.id()).and_then(|partition| partition.leader);
             if !image.forwards_writes(replica.topic_id) {
                 replica.standby.lost_tail.limit_to(Offset::ZERO);
             } else if let Some(leader) = leader.filter(|leader| *leader != host.node_id()) {
@@ -92,11 +93,9 @@ pub(crate) async fn learn_ends(host: Arc<Host>, mut replicas: Vec<Arc<PartitionS
 }
 
 async fn query_leader(host: &Host, leader: NodeId, replicas: Vec<Arc<PartitionShared>>) {
-    let tails = BTreeMap::from_iter(
-        replicas
-            .iter()
-            .map(|it| ((it.topic.as_str(), it.id().partition.0), &it.standby.lost_tail)),
-    );
+    let tails = BTreeMap::from_iter(replicas.iter().map(|replica| {
+        ((replica.topic.as_str(), replica.id().partition.0), &replica.standby.lost_tail)
+    }));
     let request = ListOffsetsRequest::for_partitions(tails.keys().copied(), LATEST);
     let response = host.peers.link(leader, Plane::Data).call(request.into(), QUERY_TIMEOUT).await;
     let Ok(Response::ListOffsets(response)) = response else { return };

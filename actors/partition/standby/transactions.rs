@@ -138,7 +138,9 @@ impl Part<'_> {
         };
         // Kafka may raise the epoch by more than one when it aborts a transaction itself.
         let mut aborted = self.view.aborted_transactions(first, first.next()).into_iter();
-        if aborted.any(|it| it.producer_id == id && it.first_offset == first) {
+        if aborted
+            .any(|transaction| transaction.producer_id == id && transaction.first_offset == first)
+        {
             return Some(PartState::Aborted);
         }
         run_blocking(search).await.ok()?

@@ -106,7 +106,7 @@ impl<'a> TestedGroup<'a> {
     /// that have ended may never have committed in theirs.
     pub async fn topics(&self, group: &GroupDescription) -> Result<BTreeSet<String>, Error> {
         let mut topics =
-            BTreeSet::from_iter(group.members.iter().flat_map(|it| it.topics.clone()));
+            BTreeSet::from_iter(group.members.iter().flat_map(|member| member.topics.clone()));
         topics.extend(assigned(group).iter().map(|at| at.topic.to_string()));
         if group.members.is_empty() {
             topics.extend(self.commits(group).await?.keys().map(|at| at.topic.to_string()));
@@ -132,7 +132,11 @@ impl<'a> TestedGroup<'a> {
         let mut lookups =
             journal.requests(&RequestFilter { api, group, ..Default::default() }).entries;
         lookups.retain(|lookup| (first.time_ms..=last.time_ms).contains(&lookup.time_ms));
-        Ok(lookups.into_iter().flat_map(|it| it.partitions).map(|entry| entry.topic).collect())
+        Ok(lookups
+            .into_iter()
+            .flat_map(|topic| topic.partitions)
+            .map(|entry| entry.topic)
+            .collect())
     }
 
     /// The topics besides `known` that its members may be waiting for. In the classic protocol,
@@ -146,12 +150,13 @@ impl<'a> TestedGroup<'a> {
         let api = Some("Metadata".to_owned());
         let filter = RequestFilter { api, errors: true, ..RequestFilter::default() };
         let journal = self.client.cluster.neighbours().journal();
-        let mut requests =
-            Vec::from_iter(journal.into_iter().flat_map(|it| it.requests(&filter).entries));
+        let mut requests = Vec::from_iter(
+            journal.into_iter().flat_map(|journal| journal.requests(&filter).entries),
+        );
         // A producer with the same client id would not name the group's topics too.
         requests.retain(|request| {
             is_from_member(request, group)
-                && request.partitions.iter().any(|it| known.contains(&it.topic))
+                && request.partitions.iter().any(|partition| known.contains(&partition.topic))
         });
         let named = requests.into_iter().flat_map(|request| request.partitions);
         let missing = named.filter(|entry| entry.error.is_some()).map(|entry| entry.topic);
@@ -278,8 +283,10 @@ impl<'a> TestedGroup<'a> {
             let targets = self.rewind_targets(count).await?;
             let (began_ms, rewind) = (journal::now_ms(), self.rewind(&targets)?);
             let response = self.disrupt(rewind, deadline).await?;
-            let is_stored = matches!(&response, GroupResponse::CommitOffsets(it)
-                if it.topics.iter().flat_map(|it| &it.partitions).all(|it| it.error_code == 0));
+            let is_stored = matches!(&response, GroupResponse::CommitOffsets(commit)
+                if commit.topics.iter()
+                    .flat_map(|topic| &topic.partitions)
+                    .all(|partition| partition.error_code == 0));
             let refused =
                 || ErrorKind::Failed.because("the coordinator did not store the offsets");
             is_stored.then_some((targets, began_ms)).ok_or_else(refused)
@@ -383,8 +390,10 @@ impl<'a> TestedGroup<'a> {
         let (api, after) = (Some("Fetch".to_owned()), Some(*position));
         let page = journal.requests(&RequestFilter { api, after, ..RequestFilter::default() });
         *position = page.next;
-        let is_new = |it: &&RequestEntry| it.time_ms >= since_ms && it.responded;
-        for fetch in page.entries.iter().filter(is_new).filter(|it| is_from_member(it, &group)) {
+        let is_new = |request: &&RequestEntry| request.time_ms >= since_ms && request.responded;
+        for fetch in
+            page.entries.iter().filter(is_new).filter(|entry| is_from_member(entry, &group))
+        {
             for entry in &fetch.partitions {
                 let at = TopicPartition::new(entry.topic.as_str(), entry.partition.unwrap_or(-1));
                 if awaited.get(&at).is_some_and(|offset| entry.offsets().contains(offset)) {
@@ -399,5 +408,5 @@ impl<'a> TestedGroup<'a> {
 
 /// A fetch names no group, so this goes by the client id.
 fn is_from_member(request: &RequestEntry, group: &GroupDescription) -> bool {
-    group.members.iter().any(|it| journal::short_name(&it.client_id) == request.client_id)
+    group.members.iter().any(|member| journal::short_name(&member.client_id) == request.client_id)
 }

@@ -108,6 +108,9 @@ impl Name<'_> {
             Name::Group(id) => filter.group = Some(id.to_owned()),
             Name::Transaction(id) => filter.transactional_id = Some(id.to_owned()),
         }
-        cluster.neighbours().journal().is_some_and(|it| !it.requests(&filter).entries.is_empty())
+        cluster
+            .neighbours()
+            .journal()
+            .is_some_and(|journal| !journal.requests(&filter).entries.is_empty())
     }
 }

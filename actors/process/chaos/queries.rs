@@ -30,7 +30,7 @@ impl Chaos {
         };
         let api = filter.api.as_ref().map(spelled).transpose()?;
         let names_group =
-            |name| rules::find_api(name).is_ok_and(|it| it.filters().contains(&"group"));
+            |name| rules::find_api(name).is_ok_and(|api| api.filters().contains(&"group"));
         if let (Some(list), Some(_)) = (&api, &filter.group)
             && !list.split(',').any(names_group)
         {
@@ -52,7 +52,8 @@ impl Chaos {
             return story;
         };
         let note = format!("{note}, and the journal gets a request only when it ends");
-        let mut story = story.map_err(|it| it.kind.because(format!("{} ({note})", it.message)))?;
+        let mut story =
+            story.map_err(|error| error.kind.because(format!("{} ({note})", error.message)))?;
         story.lines.push(format!("This may be incomplete: {note}."));
         Ok(story)
     }

@@ -41,7 +41,8 @@ pub async fn in_cluster(cluster: &ClusterHandle, node: &NodeRef) -> Result<Vec<N
     };
     if let Some(name) = coordinated {
         image()?;
-        let missing = Box::pin(name.check(cluster)).await.map_err(|it| no_match(it.message))?;
+        let missing =
+            Box::pin(name.check(cluster)).await.map_err(|error| no_match(error.message))?;
         if let Some(missing) = missing {
             return Err(no_match(format!("{missing}: start the application first")));
         }

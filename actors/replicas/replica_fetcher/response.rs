@@ -44,8 +44,9 @@ pub(super) async fn apply(
                 TopicIdPartition { topic_id, partition: PartitionIndex(data.partition_index) };
             let Some(follower) = followers.get(&id) else { continue };
             // After a swap, the partition that runs has another log than the one fetched for.
-            let is_same_log =
-                |it: &PartitionHandle| it.shared().incarnation == follower.shared.incarnation;
+            let is_same_log = |handle: &PartitionHandle| {
+                handle.shared().incarnation == follower.shared.incarnation
+            };
             let Some(partition) = partitions.get(&id).filter(is_same_log) else {
                 applied.push((id, Err(Error::NoReply { what: "the follower" })));
                 continue;

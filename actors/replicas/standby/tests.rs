@@ -150,7 +150,10 @@ async fn replica_that_has_missed_the_staging_reports_a_loss_and_keeps_its_old_lo
     old_log_is_set_aside(&nodes, 1).await;
     let follower = nodes.node(2);
     eventually("the follower has its new log", || {
-        follower.partitions.get(&id).is_some_and(|it| it.shared().incarnation == INCARNATION)
+        follower
+            .partitions
+            .get(&id)
+            .is_some_and(|handle| handle.shared().incarnation == INCARNATION)
     })
     .await;
     let old = Path::new(DATA).join("t-0/before-swap-2/00000000000000000000.log");

@@ -37,7 +37,7 @@ impl MetadataImage {
             after.next_producer_id.0 >= self.next_producer_id.0,
             "no producer id is allocated twice"
         );
-        let configured = |kind| delta.configs.iter().filter(move |it| it.kind == kind);
+        let configured = |kind| delta.configs.iter().filter(move |config| config.kind == kind);
         if delta.cluster
             || !delta.brokers.is_empty()
             || configured(ResourceKind::Broker)
@@ -48,7 +48,8 @@ impl MetadataImage {
             after.check_invariants();
         } else {
             let changed = delta.topics.iter().map(|id| after.topics.by_id(*id));
-            let altered = configured(ResourceKind::Topic).map(|it| after.topics.by_name(&it.name));
+            let altered =
+                configured(ResourceKind::Topic).map(|topic| after.topics.by_name(&topic.name));
             changed.chain(altered).flatten().for_each(|topic| after.check_topic_invariants(topic));
         }
         for at in delta.partitions.difference(&delta.removed_partitions) {

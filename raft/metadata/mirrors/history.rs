@@ -248,8 +248,9 @@ impl MetadataImage {
         let stop = partition.stop.last().filter(|stop| stop.was_mirrored())?;
         let first_writable = LeaderEpoch(stop.leader_epoch.0.saturating_add(STOP_INCREMENT));
         let recent = partition.history.truncations_since(TimestampMs(now.0 - RECENT_SWAP_MS));
-        let discards =
-            |it: &&Truncation| (first_writable..=it.last_discarded_epoch).contains(&epoch);
+        let discards = |truncation: &&Truncation| {
+            (first_writable..=truncation.last_discarded_epoch).contains(&epoch)
+        };
         recent.iter().find(discards).map(|truncation| truncation.number)
     }
 

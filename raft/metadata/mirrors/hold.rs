@@ -21,8 +21,10 @@ impl MetadataImage {
     /// a broker may have new ones, from a failover after the backup.
     pub(crate) fn hold_mirrors(&self) -> Vec<MetadataRecord> {
         let pauses = self.topics.iter().filter_map(|topic| {
-            let member =
-                topic.mirror.as_ref().filter(|it| it.desired != MirrorDesired::Stopped)?;
+            let member = topic
+                .mirror
+                .as_ref()
+                .filter(|membership| membership.desired != MirrorDesired::Stopped)?;
             let member = MirrorTopic { keeps_local_records: true, ..member.clone() };
             Some(desired_record(topic, &member, MirrorDesired::Paused))
         });

@@ -126,7 +126,11 @@ impl MetadataImage {
             excluded_settings: patterns::compile(&config.topic_properties_exclude)?,
             keeps_local_records: request.keep_local_records,
             replication_factor: config.replication_factor.or(args.replication_factor),
-            copy_starts: request.copy_starts.iter().map(|it| (&*it.name, &*it.offsets)).collect(),
+            copy_starts: request
+                .copy_starts
+                .iter()
+                .map(|start| (&*start.name, &*start.offsets))
+                .collect(),
             may_restart: request.running_topics.is_empty(),
             args,
         };

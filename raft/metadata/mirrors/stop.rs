@@ -81,8 +81,9 @@ impl MetadataImage {
             false => self.stop_patterns(&mirror, &request.patterns),
         });
         if request.redirect_clients {
-            let codes =
-                outcomes.iter().map(|(_, it)| it.as_ref().map_or_else(Error::code, |()| 0));
+            let codes = outcomes
+                .iter()
+                .map(|(_, outcome)| outcome.as_ref().map_or_else(Error::code, |()| 0));
             records.extend(self.redirect_clients(&mirror, true, codes)?);
         }
         let topics = results!(outcomes, stop_mirror_topics_response, Default::default());

@@ -71,7 +71,7 @@ impl MetadataImage {
     /// had direct writers, and a stop could give up records of its missing replicas.
     pub fn failover_obstacle(&self, mirror: &str) -> Option<Problem> {
         let topics = self.active_topics(mirror).filter(|topic| !self.is_deleted_copy(topic));
-        let mut partitions = topics.flat_map(|it| it.partitions.values());
+        let mut partitions = topics.flat_map(|topic| topic.partitions.values());
         partitions.any(|partition| partition.leader.is_none()).then_some(Problem::LeadersMissing)
     }
 

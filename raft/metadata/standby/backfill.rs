@@ -140,7 +140,9 @@ impl MetadataImage {
             let partition = PartitionIndex(update.partition_index);
             let image = topic.partition(partition)?;
             let current = image.backfill();
-            if current.map_or(0, |it| it.version).checked_add(1) != Some(update.version) {
+            if current.map_or(0, |backfill| backfill.version).checked_add(1)
+                != Some(update.version)
+            {
                 stored.extend(current.map(|current| current.describe(partition)));
                 continue;
             }

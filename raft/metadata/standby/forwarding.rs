@@ -51,7 +51,9 @@ impl MetadataImage {
     pub fn is_mirror_running(&self, mirror: &str) -> bool {
         let mut topics = self.protected_topics(mirror).peekable();
         if topics.peek().is_none() {
-            return self.mirror_config(mirror).is_ok_and(|it| !it.topics_include.is_empty());
+            return self
+                .mirror_config(mirror)
+                .is_ok_and(|config| !config.topics_include.is_empty());
         }
         topics.any(|topic| topic.is_running())
     }
@@ -74,7 +76,9 @@ impl MetadataImage {
     fn lacks_transaction_coordinator(&self) -> bool {
         self.topics.by_name(TRANSACTION_STATE).is_some_and(|topic| {
             let mut partitions = topic.partitions.values();
-            partitions.any(|it| it.leader.is_none() || it.isr.len() < self.min_isr(topic, it))
+            partitions.any(|partition| {
+                partition.leader.is_none() || partition.isr.len() < self.min_isr(topic, partition)
+            })
         })
     }
 

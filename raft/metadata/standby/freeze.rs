@@ -50,7 +50,8 @@ impl TopicImage {
 
     /// The records that freeze the topic, unless it is frozen or stopped.
     pub(super) fn freezing_records(&self) -> Vec<MetadataRecord> {
-        let member = self.mirror.as_ref().filter(|it| it.desired != MirrorDesired::Stopped);
+        let member =
+            self.mirror.as_ref().filter(|membership| membership.desired != MirrorDesired::Stopped);
         let Some(member) = member.filter(|_| !self.is_frozen()) else { return Vec::new() };
         // An earlier consent to discard records does not cover the source's loss.
         let member = MirrorTopic { keeps_local_records: true, ..member.clone() };

@@ -19,7 +19,8 @@ impl MetadataImage {
 
     /// Whether the source has lost data that the operator has neither restored nor given up.
     pub fn has_lost_data(&self, mirror: &str) -> bool {
-        let mut losses = self.mirror_topics(mirror).filter_map(|it| self.mirrors.loss(it.id));
+        let mut losses =
+            self.mirror_topics(mirror).filter_map(|topic| self.mirrors.loss(topic.id));
         losses.any(TopicLoss::is_disaster)
     }
 
@@ -71,7 +72,9 @@ impl MetadataImage {
                     && !self.is_restoring_loss(topic)
             })
         });
-        current.map(|it| loss_record(TopicId(it.topic_id), TopicLoss::decode(it.loss))).collect()
+        current
+            .map(|change| loss_record(TopicId(change.topic_id), TopicLoss::decode(change.loss)))
+            .collect()
     }
 }
 

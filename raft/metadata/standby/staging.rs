@@ -185,7 +185,9 @@ impl MetadataImage {
         }
         let topics = selected.iter().filter_map(|id| self.topics.by_id(*id));
         check_swap_size(
-            topics.flat_map(|topic| topic.partitions.values()).map(|it| &*it.history),
+            topics
+                .flat_map(|topic| topic.partitions.values())
+                .map(|partition| &*partition.history),
         )?;
         let staged = self.staging_topics_of(mirror).map(|(_, staging)| staging.live_id);
         records.extend(
@@ -200,11 +202,18 @@ impl MetadataImage {
         requested: &TopicToStage,
         run_id: i64,
     ) -> Result<Staging, Error> {
-        check_checkpoints(live, requested.partitions.iter().map(|it| it.checkpoint_version))?;
+        check_checkpoints(
+            live,
+            requested.partitions.iter().map(|partition| partition.checkpoint_version),
+        )?;
         let source_id = TopicId(requested.source_topic_id);
         // A topic that was created again shares no batch, producer or epoch with the live one.
         let is_same_topic = self.may_be_same_topic(live.id, source_id);
-        if requested.partitions.iter().any(|it| it.divergence < 0 || it.first_offset < 0) {
+        if requested
+            .partitions
+            .iter()
+            .any(|partition| partition.divergence < 0 || partition.first_offset < 0)
+        {
             return Err(StandbyError::MalformedStaging.into());
         }
         let partitions = requested.partitions.iter().map(|partition| StagingStart {
@@ -322,7 +331,10 @@ pub(super) fn check_checkpoints(
     versions: impl Iterator<Item = i32>,
 ) -> Result<(), Error> {
     let stored = live.partitions.values().map(|partition| {
-        partition.backfill().filter(|it| it.phase.is_failing_back()).map(|it| it.version)
+        partition
+            .backfill()
+            .filter(|backfill| backfill.phase.is_failing_back())
+            .map(|backfill| backfill.version)
     });
     if stored.eq(versions.map(Some)) { Ok(()) } else { Err(StandbyError::StagingFenced.into()) }
 }
@@ -330,7 +342,8 @@ pub(super) fn check_checkpoints(
 /// Checks that clients can no longer write to the live topic.
 pub(super) fn check_read_only(live: &TopicImage) -> Result<(), Error> {
     let mut backfills = live.partitions.values().map(|partition| partition.backfill());
-    let is_read_only = backfills.all(|found| found.is_some_and(|it| it.phase.is_read_only()));
+    let is_read_only =
+        backfills.all(|found| found.is_some_and(|backfill| backfill.phase.is_read_only()));
     if is_read_only || live.is_frozen() { Ok(()) } else { Err(StandbyError::StagingFenced.into()) }
 }
 

@@ -92,8 +92,9 @@ impl MetadataImage {
         &self,
         request: &SwapMirrorTopicsRequest,
     ) -> Result<Vec<StagedTopic<'_>>, Error> {
-        let mut remaining =
-            BTreeSet::from_iter(self.staging_topics_of(&request.mirror_name).map(|(it, _)| it.id));
+        let mut remaining = BTreeSet::from_iter(
+            self.staging_topics_of(&request.mirror_name).map(|(staging, _)| staging.id),
+        );
         let mut topics = Vec::new();
         for requested in &request.topics {
             let topic =
@@ -106,7 +107,7 @@ impl MetadataImage {
             }
             check_checkpoints(
                 topic.live,
-                requested.partitions.iter().map(|it| it.checkpoint_version),
+                requested.partitions.iter().map(|partition| partition.checkpoint_version),
             )?;
             check_read_only(topic.live)?;
             topics.push(topic);
@@ -239,7 +240,8 @@ impl StagedTopic<'_> {
         let (old, new) = (self.live.partition(partition)?, self.staged.partition(partition)?);
         let start = self.staged.staging_start(partition).expect("each partition has a start");
         let end = Offset(requested.end_offset);
-        let has_backfilled = old.backfill().is_some_and(|it| it.backfilled.source_end <= end);
+        let has_backfilled =
+            old.backfill().is_some_and(|backfill| backfill.backfilled.source_end <= end);
         let translation = Translation::decode(&requested.translation)
             .filter(|translation| has_backfilled && translation.highest_offset() <= end.0)
             .ok_or(StandbyError::MalformedStaging)?;

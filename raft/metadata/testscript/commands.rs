@@ -429,7 +429,7 @@ pub(super) fn topic_id(script: &Script, name: &str) -> TopicId {
         .image
         .topics
         .by_name_with_staging(name)
-        .map_or(TopicId(Uuid::from_u128(0xffff)), |it| it.id)
+        .map_or(TopicId(Uuid::from_u128(0xffff)), |topic| topic.id)
 }
 
 fn isr(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {

@@ -95,8 +95,9 @@ pub(super) fn check_snapshot(image: &MetadataImage) {
 
 /// For each partition of a topic, `version=`, or else that of its checkpoint.
 fn versions(image: &MetadataImage, topic: &str, args: &Arguments<'_>) -> Vec<i32> {
-    let partitions = image.topics.by_name(topic).into_iter().flat_map(|it| it.partitions.values());
-    let stored = partitions.map(|it| Some(it.backfill()?.version));
+    let partitions =
+        image.topics.by_name(topic).into_iter().flat_map(|topic| topic.partitions.values());
+    let stored = partitions.map(|partition| Some(partition.backfill()?.version));
     stored.map(|stored| args.get("version").or(stored).unwrap_or(0)).collect()
 }
 

@@ -360,7 +360,7 @@ impl Excerpt {
                 schema: Some(schema),
             },
             undecoded => {
-                let schema = undecoded.map(|it| it.schema);
+                let schema = undecoded.map(|undecoded| undecoded.schema);
                 Excerpt { schema, ..Excerpt::new(bytes, bytes_max) }
             }
         }

@@ -172,7 +172,8 @@ impl Search {
     fn matches(&mut self, record: &Record) -> bool {
         let wanted = self.query.part;
         let covers = |part| wanted.is_none_or(|wanted| wanted == part);
-        (covers(RecordPart::Header) && record.headers.iter().any(|it| self.is_in_header(it)))
+        (covers(RecordPart::Header)
+            && record.headers.iter().any(|header| self.is_in_header(header)))
             || (covers(RecordPart::Key)
                 && self.is_in(record, GuidHeader::KEY, record.key.as_ref()))
             || (covers(RecordPart::Value)

@@ -76,7 +76,9 @@ pub async fn list(
 ) -> Reply<SubjectList> {
     let latest = move |state: &registry::State| {
         let (mut subjects, matches) = (state.subjects(), filter.matcher());
-        subjects.retain(|it| matches(it) && (topic.is_none() || topic_of(it) == topic.as_deref()));
+        subjects.retain(|subject| {
+            matches(subject) && (topic.is_none() || topic_of(subject) == topic.as_deref())
+        });
         let (total, page) = paging.page(subjects)?;
         let versions = page.iter().filter_map(|subject| state.versions(subject).pop());
         Ok::<_, Error>((total, Vec::from_iter(versions)))
@@ -100,7 +102,7 @@ pub async fn describe(
         None => format!("there is no subject '{subject}'"),
     });
     let all = read(require(&console)?, move |state| state.versions(&subject)).await?;
-    let is_wanted = |it: &&Version| version.is_none_or(|wanted| wanted == it.version);
+    let is_wanted = |stored: &&Version| version.is_none_or(|wanted| wanted == stored.version);
     let found = all.iter().rfind(is_wanted).ok_or(unknown)?;
     let references = found.references.iter().map(|reference| SchemaReference {
         name: reference.name.clone(),
@@ -111,7 +113,7 @@ pub async fn describe(
         schema: SubjectVersion::new(&console, found),
         text: found.text.to_string(),
         references: references.collect(),
-        versions: all.iter().map(|it| it.version).collect(),
+        versions: all.iter().map(|stored| stored.version).collect(),
     }))
 }
 

@@ -50,7 +50,8 @@ pub async fn parse(request: Request) -> Result<rest::Request, Error> {
 fn accepts_json(header: &str) -> bool {
     header.split(',').map(media_type).any(|wanted| {
         let mut ours = CONTENT_TYPES.into_iter().chain(["application/*", ""]);
-        wanted.starts_with('*') || ours.any(|it| it.eq_ignore_ascii_case(wanted))
+        wanted.starts_with('*')
+            || ours.any(|content_type| content_type.eq_ignore_ascii_case(wanted))
     })
 }
 
@@ -67,7 +68,9 @@ fn decode_utf16(body: &[u8]) -> Option<String> {
 
 /// The first of our content types that the client lists, or else the default. All are JSON.
 pub fn response_type(headers: &HeaderMap) -> &'static str {
-    let ours = |wanted| CONTENT_TYPES.into_iter().find(|it| it.eq_ignore_ascii_case(wanted));
+    let ours = |wanted| {
+        CONTENT_TYPES.into_iter().find(|content_type| content_type.eq_ignore_ascii_case(wanted))
+    };
     let mut listed = text(headers, header::ACCEPT).split(',').map(media_type);
     listed.find_map(ours).unwrap_or(CONTENT_TYPES[0])
 }

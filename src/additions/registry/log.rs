@@ -61,7 +61,8 @@ impl Log {
         let Some(topic) = image.topics.by_name(TOPIC) else { return Ok(None) };
         let partition =
             topic.partitions.values().next().ok_or_else(|| temporary("it is being created"))?;
-        let policy = image.configs.topic(TOPIC).and_then(|it| it.get("cleanup.policy"));
+        let policy =
+            image.configs.topic(TOPIC).and_then(|settings| settings.get("cleanup.policy"));
         Ok(Some(LogStatus {
             id: topic.id,
             incarnation: topic.log_incarnation,

@@ -191,7 +191,9 @@ impl Store {
 
     async fn write(&mut self, id: TopicId, batch: Bytes) -> client::Result<()> {
         // A mirror that forwards writes would pass the batch on to its source's registry.
-        let Some(status) = self.log.status()?.filter(|it| it.id == id && !it.is_read_only) else {
+        let Some(status) =
+            self.log.status()?.filter(|status| status.id == id && !status.is_read_only)
+        else {
             let why = "it was deleted or became a mirror during the request";
             return Err(client::Error::Failed(why.to_owned()));
         };

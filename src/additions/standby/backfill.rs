@@ -172,9 +172,13 @@ impl<'a> Backfill<'a> {
 
     async fn warn_of_expired_tombstones(&self) -> Result<()> {
         let settings = self.context.mirror_settings(&["mirror.keep.tombstones"]).await?;
-        let stopped = self.partitions.iter().filter(|it| it.index() == 0 && !it.is_frozen);
-        let compacted = stopped.filter(|it| it.topic.is_compacted && !it.topic.is_lost);
-        let names = Vec::from_iter(compacted.map(|it| it.topic.name().to_owned()));
+        let stopped = self
+            .partitions
+            .iter()
+            .filter(|partition| partition.index() == 0 && !partition.is_frozen);
+        let compacted =
+            stopped.filter(|partition| partition.topic.is_compacted && !partition.topic.is_lost);
+        let names = Vec::from_iter(compacted.map(|partition| partition.topic.name().to_owned()));
         if !names.is_empty() && !config::standby::keeps_tombstones(&settings) {
             self.context.warn(FailbackNote::TombstonesNotKept { topics: names });
         }
@@ -274,7 +278,9 @@ impl<'a> Backfill<'a> {
     /// has. What needs the operator, such as another export, is left to the next run.
     pub async fn recheck_source(&mut self) -> Result<()> {
         let losses = |partitions: &[Partition]| {
-            Vec::from_iter(partitions.iter().map(|it| it.checkpoint.known_offsets.losses()))
+            Vec::from_iter(
+                partitions.iter().map(|partition| partition.checkpoint.known_offsets.losses()),
+            )
         };
         let losses_before = losses(&self.partitions);
         let comparison = Box::pin(self.compare(&[])).await?;

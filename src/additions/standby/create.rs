@@ -316,8 +316,10 @@ impl Plan {
 
     /// Whether the standby forwards writes now, and will refuse them.
     pub fn ends_forwarding(&self) -> bool {
-        let changes_writes =
-            self.differences.iter().any(|it| it.key == config::standby::MIRROR_WRITES);
+        let changes_writes = self
+            .differences
+            .iter()
+            .any(|difference| difference.key == config::standby::MIRROR_WRITES);
         !self.is_new && changes_writes && !config::standby::forwards_writes(&self.settings)
     }
 
@@ -354,7 +356,8 @@ impl Plan {
             None => self.current_topics(rows)?,
         };
         let excluded = PatternSet::new(&self.exclusions())?;
-        let visible = Vec::from_iter(available.iter().filter(|it| !excluded.matches(it)).cloned());
+        let visible =
+            Vec::from_iter(available.iter().filter(|topic| !excluded.matches(topic)).cloned());
         let needs = Needs { source, settings: &self.settings, topics, visible: &visible };
         let missing = needs.check().await.map_err(Error::Source)?;
         if missing.prevents_copying && (rows.is_empty() || requested.is_some()) {
@@ -368,7 +371,7 @@ impl Plan {
     fn current_topics(&self, rows: &[PartitionRow]) -> Result<TopicSelector, Error> {
         let patterns = split_list(self.settings.get(INCLUDE).map_or("", String::as_str));
         let included = PatternSet::new(&patterns)?;
-        let named = rows.iter().filter(|it| it.is_running() && !included.matches(&it.topic));
+        let named = rows.iter().filter(|row| row.is_running() && !included.matches(&row.topic));
         let named = BTreeSet::from_iter(named.map(|row| row.topic.clone()));
         Ok(TopicSelector { literals: Vec::from_iter(&named - &self.leaving_topics), patterns })
     }

@@ -102,7 +102,8 @@ impl DropPlan {
         if !self.copies.is_empty() {
             let names = Vec::from_iter(self.copies.keys().cloned());
             // A forwarding standby refuses a name that the source has given to a new topic.
-            let ids = Vec::from_iter(admin.admin.topics(&names).await?.iter().map(|it| it.id));
+            let ids =
+                Vec::from_iter(admin.admin.topics(&names).await?.iter().map(|topic| topic.id));
             admin.admin.delete_topics_by_id(&ids).await?.into_iter().collect::<Result<()>>()?;
         }
         if self.tails.is_empty() {

@@ -122,7 +122,8 @@ impl Standby {
 
     /// The error of a failover, if the standby has lost its own quorum.
     pub fn lost_quorum(&self) -> Option<StandbyNotice> {
-        let cause = self.problems().find(|it| matches!(it, Problem::QuorumLost { .. }))?;
+        let cause =
+            self.problems().find(|problem| matches!(problem, Problem::QuorumLost { .. }))?;
         Some(StandbyNotice::FailoverLacksQuorum { cause: cause.clone().into() })
     }
 
@@ -132,11 +133,14 @@ impl Standby {
 
     fn source_health(&self, is_readable: bool, is_writable: bool) -> SourceHealth {
         let protection = self.rows.first().and_then(|row| row.mirror_status.protection.as_ref());
-        if protection.is_some_and(|it| it.state == Verdict::KafkaLostData) {
+        if protection.is_some_and(|protection| protection.state == Verdict::KafkaLostData) {
             SourceHealth::LostData
         } else if !is_writable {
             if is_readable { SourceHealth::Unwritable } else { SourceHealth::Unreadable }
-        } else if self.problems().any(|it| matches!(it, Problem::SourceControllersSilent { .. })) {
+        } else if self
+            .problems()
+            .any(|problem| matches!(problem, Problem::SourceControllersSilent { .. }))
+        {
             SourceHealth::NoControllers
         } else {
             SourceHealth::Healthy
@@ -178,8 +182,11 @@ impl Standby {
             unavailable.append(&mut deleted);
         }
         let is_readable = !working.is_empty();
-        let below = observed.status.partitions.iter().filter(|it| it.is_below_min_isr);
-        let below = BTreeSet::from_iter(below.map(|it| (&it.topic_name, it.partition_index)));
+        let below =
+            observed.status.partitions.iter().filter(|partition| partition.is_below_min_isr);
+        let below = BTreeSet::from_iter(
+            below.map(|partition| (&partition.topic_name, partition.partition_index)),
+        );
         unavailable.extend(working.extract_if(.., |row| {
             row.source.is_unavailable || below.contains(&(&row.topic, row.partition))
         }));

@@ -116,14 +116,14 @@ impl Plan {
 
     /// The topics of one kind.
     pub fn topics(&self, surplus: Surplus) -> Vec<String> {
-        let matching = self.copies.iter().filter(|(_, it)| **it == surplus);
+        let matching = self.copies.iter().filter(|(_, kind)| **kind == surplus);
         matching.map(|(topic, _)| topic.clone()).collect()
     }
 
     /// All reasons to refuse a removal that is not forced.
     pub fn refusals(&self) -> Vec<StandbyNotice> {
         let mut topics =
-            [Surplus::LostAtSource, Surplus::Unknown].map(|it| self.topics(it)).concat();
+            [Surplus::LostAtSource, Surplus::Unknown].map(|surplus| self.topics(surplus)).concat();
         topics.retain(|topic| self.expiring.contains(topic));
         let reasons = [
             self.bootstrap_port.map(|port| StandbyNotice::RemovalClosesPort { port: port.into() }),

@@ -22,7 +22,11 @@ pub async fn affected_topics(admin: &MirrorAdmin) -> Result<BTreeSet<String>> {
     let standby = admin.patient();
     let list = async || -> Result<BTreeMap<_, _>> {
         let found = Box::pin(transactions::in_state(&standby, AWAITING_SOURCE)).await?.into_iter();
-        Ok(found.map(|it| ((it.producer_id, it.producer_epoch), it.topics)).collect())
+        Ok(found
+            .map(|transaction| {
+                ((transaction.producer_id, transaction.producer_epoch), transaction.topics)
+            })
+            .collect())
     };
     let earlier = list().await?;
     if earlier.is_empty() {
@@ -31,7 +35,7 @@ pub async fn affected_topics(admin: &MirrorAdmin) -> Result<BTreeSet<String>> {
     tokio::time::sleep(COMMIT_TIMEOUT).await;
     let mut stuck = list().await?;
     stuck.retain(|producer, _| earlier.contains_key(producer));
-    let mut topics = BTreeSet::from_iter(stuck.into_values().flatten().map(|it| it.topic));
+    let mut topics = BTreeSet::from_iter(stuck.into_values().flatten().map(|topic| topic.topic));
     if topics.remove(crate::backfill::OFFSETS_TOPIC) {
         for listing in standby.groups().await? {
             let group = standby.group(&listing.id).of_type(&listing.group_type);

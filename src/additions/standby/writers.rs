@@ -37,7 +37,8 @@ impl Writers {
             Ok(affected.filter_map(|row| Some((row.topic, row.forwarding?))).collect())
         };
         let mut partitions = describe().await?;
-        let observed = partitions.iter().map(|(_, it)| it.observed_ms.unsigned_abs()).min();
+        let observed =
+            partitions.iter().map(|(_, writes)| writes.observed_ms.unsigned_abs()).min();
         let observed = observed.map(Duration::from_millis);
         if let Some(remaining) = observed.and_then(|time| OBSERVATION_MIN.checked_sub(time)) {
             tokio::time::sleep(remaining).await;
@@ -46,7 +47,9 @@ impl Writers {
         let topics = partitions.iter().map(|(topic, _)| topic.clone()).collect();
         let groups = Box::pin(committing_groups(admin, mirror, &topics)).await?;
         let mut ages = BTreeMap::new();
-        for (topic, status) in partitions.into_iter().filter(|(_, it)| it.last_write_age_ms >= 0) {
+        for (topic, status) in
+            partitions.into_iter().filter(|(_, writes)| writes.last_write_age_ms >= 0)
+        {
             let age_ms = ages.entry(topic).or_insert(i64::MAX);
             *age_ms = status.last_write_age_ms.min(*age_ms);
         }

@@ -121,7 +121,7 @@ impl Options {
             if admin.client().dialect(CONNECT_TIMEOUT).await? != net::Dialect::Heliograph {
                 bail!("it is not Heliograph; --on names the standby, and --from names Kafka");
             }
-            Ok(admin.list().await.map_err(|it| with_hint(it, &settings.security, "--on"))?)
+            Ok(admin.list().await.map_err(|error| with_hint(error, &settings.security, "--on"))?)
         };
         let mirrors = with_spinner("Connecting to the standby", connecting).await;
         let mirrors = mirrors.with_context(|| format!("Cannot use the standby at {servers}"))?;

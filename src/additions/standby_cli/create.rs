@@ -237,7 +237,7 @@ fn request(
         (config::BOOTSTRAP_PORT, arguments.bootstrap_port.map(|port| port.to_string())),
         (
             config::standby::FAILOVER_AFTER,
-            arguments.failover_after.map(|it| it.as_millis().to_string()),
+            arguments.failover_after.map(|delay| delay.as_millis().to_string()),
         ),
         (ACL_INCLUDE, arguments.copy_acls.map(|is_on| choose(is_on, "*", ""))),
     ];

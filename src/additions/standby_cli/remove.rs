@@ -185,7 +185,9 @@ fn show_deletion(dialog: &Dialog, connection: &Connection, plan: &Plan) {
             "Kafka has all records of these copies, so you can delete them: {names}."
         ));
         if redundant.len() <= NAMED_TOPICS_MAX {
-            show_command(&Vec::from_iter(redundant.iter().map(|it| exact_pattern(it))).join("|"));
+            show_command(
+                &Vec::from_iter(redundant.iter().map(|topic| exact_pattern(topic))).join("|"),
+            );
             remaining -= redundant.len();
         }
     }

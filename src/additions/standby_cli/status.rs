@@ -273,7 +273,9 @@ impl Status<'_> {
         if let Some(restore) = commands.first().filter(|_| is_loss(finding)) {
             if self.would_refuse_restore(finding) {
                 lines.push("  A forwarded commit cannot end, so fail over and then back:".into());
-                lines.extend(["failover", "failback"].map(|it| self.paste.connection.command(it)));
+                lines.extend(
+                    ["failover", "failback"].map(|action| self.paste.connection.command(action)),
+                );
             } else {
                 lines.push("  To put the data back on Kafka, run:".to_owned());
                 lines.push(self.paste.line(restore));
@@ -338,7 +340,7 @@ impl Status<'_> {
         };
         let warning = format!("Warning: applications have written to Kafka since then. {advice}");
         let mut problems = self.readiness.findings.iter().map(|finding| &finding.problem);
-        match problems.find(|it| matches!(it, Problem::SourceTopicsInUse { .. })) {
+        match problems.find(|problem| matches!(problem, Problem::SourceTopicsInUse { .. })) {
             Some(topics) => {
                 format!("{warning} {} {LEAVE_BEHIND}\n", sentence(&topics.text(Clusters::STANDBY)))
             }
@@ -347,7 +349,11 @@ impl Status<'_> {
     }
 
     fn is_automatic_failover(&self, state: State) -> bool {
-        self.readiness.protection.automatic_failover.as_ref().is_some_and(|it| it.state == state)
+        self.readiness
+            .protection
+            .automatic_failover
+            .as_ref()
+            .is_some_and(|failover| failover.state == state)
     }
 
     fn heading(&self) -> String {

@@ -134,8 +134,8 @@ impl Member {
             }
             Subscription::Pattern { pattern, exclude_internal } => {
                 let mut topics = self.admin.all_topics().await?;
-                topics.retain(|it| {
-                    pattern.matches(&it.name) && !(it.is_internal && *exclude_internal)
+                topics.retain(|topic| {
+                    pattern.matches(&topic.name) && !(topic.is_internal && *exclude_internal)
                 });
                 Ok(topics)
             }

@@ -155,7 +155,9 @@ impl Producer {
     pub async fn send(&mut self) -> Result<()> {
         let Some((topic, _)) = &self.topic else { return Ok(()) };
         let mut by_leader: BTreeMap<Option<i32>, Vec<PartitionProduceData>> = BTreeMap::new();
-        for (&index, queue) in self.queues.iter_mut().filter(|(_, it)| !it.records.is_empty()) {
+        for (&index, queue) in
+            self.queues.iter_mut().filter(|(_, queue)| !queue.records.is_empty())
+        {
             let records = Some(queue.next_batch(&self.settings, self.identity));
             let data = PartitionProduceData { index, records };
             by_leader.entry(topic.leader(index)).or_default().push(data);
@@ -255,7 +257,8 @@ impl Producer {
                 Some(it) if it.error_code == ErrorCode::DuplicateSequenceNumber.code() => Ok(()),
                 Some(it) => {
                     let detail = it.record_errors.first();
-                    let detail = detail.and_then(|it| it.batch_index_error_message.as_deref());
+                    let detail =
+                        detail.and_then(|detail| detail.batch_index_error_message.as_deref());
                     check(subject, it.error_code, detail.or(it.error_message.as_deref()))
                 }
                 None => Err(Error::Malformed(format!("{subject}: no result"))),

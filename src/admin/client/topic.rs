@@ -126,7 +126,9 @@ impl Topic {
 
     /// A slot for readers. That of a topic that was opened alone is always free.
     pub fn read_slot(&self) -> ReadSlot {
-        ReadSlot::new(self.shared.as_ref().map_or_else(slots::pool, |it| Arc::clone(&it.0)))
+        ReadSlot::new(
+            self.shared.as_ref().map_or_else(slots::pool, |shared| Arc::clone(&shared.0)),
+        )
     }
 
     /// Its name.
@@ -212,7 +214,7 @@ impl Topic {
         let leader = self.leaders.borrow().get(&index).copied()?;
         let position = Position { partition: self.partition(index), topic_id: self.id, offset };
         let data = self.admin.client().peek(leader, position, isolation.id(), READ_TIMEOUT).await;
-        data.filter(|it| it.error_code == 0 && offset < it.high_watermark)
+        data.filter(|partition| partition.error_code == 0 && offset < partition.high_watermark)
     }
 
     async fn fetch(
@@ -337,7 +339,7 @@ async fn describe(admin: &Admin, name: &str) -> Result<TopicDescription> {
 /// Words a refusal as `--verify`, the demo and chaos runs show it, after `prefix`.
 fn reworded(prefix: &str, error: Error) -> Error {
     let Error::Refused { code, message, .. } = &error else { return error };
-    let why = message.as_deref().filter(|it| !it.is_empty()).unwrap_or(code.message());
+    let why = message.as_deref().filter(|message| !message.is_empty()).unwrap_or(code.message());
     Error::TopicRefused { code: *code, text: format!("{prefix}{code:?} ({}): {why}", code.code()) }
 }
 

@@ -146,8 +146,9 @@ fn stop_outcome(topic: stop_mirror_topics_response::MirrorTopicResult) -> TopicO
 impl From<StartPreview> for TopicPreview {
     fn from(topic: StartPreview) -> TopicPreview {
         let partitions = || topic.truncations.iter();
-        let deletions =
-            partitions().map(|it| (it.partition_index, it.deleted_from..it.deleted_to));
+        let deletions = partitions().map(|partition| {
+            (partition.partition_index, partition.deleted_from..partition.deleted_to)
+        });
         let count = |records| match topic.records_to_truncate {
             ..0 => Count::Unknown,
             _ => Count::new(records, records == 0 || !topic.are_others_minimums),
@@ -155,7 +156,9 @@ impl From<StartPreview> for TopicPreview {
         TopicPreview {
             records_to_truncate: Count::new(topic.records_to_truncate, !topic.is_minimum),
             timestamps: known(topic.first_timestamp).zip(known(topic.last_timestamp)),
-            truncations: partitions().map(|it| (it.partition_index, it.offset)).collect(),
+            truncations: partitions()
+                .map(|partition| (partition.partition_index, partition.offset))
+                .collect(),
             deleted_at_source: count(topic.records_deleted_at_source),
             deletions: deletions.collect(),
             copied_again: count(topic.records_copied_again),
@@ -526,7 +529,7 @@ mod tests {
 
     #[test]
     fn failures_show_the_code_and_prefer_the_servers_message() {
-        let failure = |code, message| failure(code, message, None).map(|it| it.to_string());
+        let failure = |code, message| failure(code, message, None).map(|error| error.to_string());
         assert_eq!(failure(0, None), None);
         let unknown = failure(137, None).unwrap();
         assert!(unknown.starts_with("UNKNOWN_MIRROR (137): "), "{unknown}");

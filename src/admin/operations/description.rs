@@ -141,7 +141,7 @@ impl BootstrapPort {
         });
         Some(BootstrapPort {
             leads_to: BootstrapTarget::from_code(mirror.bootstrap_target)?,
-            servers: Vec::from_iter(ports().filter_map(|it| it.address.as_deref())).join(","),
+            servers: Vec::from_iter(ports().filter_map(|port| port.address.as_deref())).join(","),
             problems: problems.collect(),
         })
     }

@@ -91,7 +91,7 @@ pub enum SaveError {
     Export(#[from] Error),
     #[error(
         "{partition} is {state}: {}",
-        reason.as_ref().map_or("it was not compared in time".to_owned(), |it| it.to_string())
+        reason.as_ref().map_or("it was not compared in time".to_owned(), ToString::to_string)
     )]
     NotCompared { partition: TopicPartition, state: String, reason: Option<Box<Problem>> },
     #[error("interrupted")]

@@ -52,7 +52,10 @@ async fn mark_mirrors(
 }
 
 fn mark_rows(status: &SourceStatus, rows: Vec<&mut PartitionRow>, mark_row: MarkRow) {
-    let found = status.partitions.iter().map(|it| ((&*it.topic_name, it.partition_index), it));
+    let found = status
+        .partitions
+        .iter()
+        .map(|partition| ((&*partition.topic_name, partition.partition_index), partition));
     let found = BTreeMap::from_iter(found);
     for row in rows {
         if let Some(&source) = found.get(&(row.topic.as_str(), row.partition)) {

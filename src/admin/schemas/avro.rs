@@ -181,7 +181,8 @@ impl<'a> Types<'a> {
 
 /// Like Java, this allows the letters of any script.
 fn is_member_name(name: &str) -> bool {
-    !name.starts_with(char::is_numeric) && name.chars().all(|it| it.is_alphanumeric() || it == '_')
+    !name.starts_with(char::is_numeric)
+        && name.chars().all(|character| character.is_alphanumeric() || character == '_')
 }
 
 fn parse_layouts(all: Value) -> Result<Vec<Schema>, Error> {

@@ -137,7 +137,9 @@ pub fn parse_settings(
     if let Some(key) = settings.keys().find(|key| key.starts_with("mirror.")) {
         bail!("'{key}' is a setting of mirrors, not of clients");
     }
-    jaas::complete(&mut settings, |it| Vec::from_iter(config::MissingLogin::of_client(it)))?;
+    jaas::complete(&mut settings, |settings| {
+        Vec::from_iter(config::MissingLogin::of_client(settings))
+    })?;
     let security = config::client_security(&settings)?;
     if let Some(note) = config::ignored_keys_note(settings.keys()) {
         eprint!("{}", paragraph(&note, terminal_width()));

@@ -172,7 +172,7 @@ async fn execute(arguments: &Arguments) -> Result<()> {
 impl Arguments {
     fn formatter(&self, client: &mut Properties) -> Result<Formatter> {
         if let Some(class) =
-            self.formatter.as_ref().filter(|it| !it.ends_with(".DefaultMessageFormatter"))
+            self.formatter.as_ref().filter(|class| !class.ends_with(".DefaultMessageFormatter"))
         {
             bail!(
                 "--formatter {class} is not supported: Java classes cannot run here. \

@@ -219,8 +219,9 @@ async fn partitions(admin: &Admin, topics: &[String]) -> Result<Vec<TopicPartiti
             continue;
         };
         for index in indexes.split(',') {
-            let found =
-                topic.topic_partitions().find(|it| index.trim().parse() == Ok(it.partition.0));
+            let found = topic
+                .topic_partitions()
+                .find(|partition| index.trim().parse() == Ok(partition.partition.0));
             partitions.insert(
                 found.with_context(|| format!("Topic '{name}' has no partition '{index}'."))?,
             );

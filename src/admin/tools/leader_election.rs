@@ -147,7 +147,7 @@ fn partitions(arguments: &Arguments) -> Result<Option<Vec<TopicPartitions>>> {
     listed.sort_by(|a, b| a.topic.cmp(&b.topic));
     let topics = listed.chunk_by(|a, b| a.topic == b.topic).map(|run| TopicPartitions {
         topic: run[0].topic.clone(),
-        partitions: run.iter().map(|it| it.partition).collect(),
+        partitions: run.iter().map(|election| election.partition).collect(),
     });
     Ok(Some(topics.collect()))
 }

@@ -80,7 +80,8 @@ impl Properties {
         if !self.0.contains_key("process.roles") {
             return;
         }
-        let protocol = self.0.get("security.protocol").map(|it| it.trim().to_uppercase());
+        let protocol =
+            self.0.get("security.protocol").map(|protocol| protocol.trim().to_uppercase());
         let protocol = protocol.unwrap_or_default();
         self.0.retain(|key, _| {
             let is_used = key.starts_with("ssl.") && protocol.ends_with("SSL")

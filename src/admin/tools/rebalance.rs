@@ -144,12 +144,12 @@ fn next_moves(
 ) -> Result<(Vec<Reassignment>, Vec<Reassignment>)> {
     let mut moves = plan::plan(&scan.layout, drained)?;
     scan.running.retain(|running| {
-        let found = moves.binary_search_by(|it| it.partition.cmp(&running.partition));
+        let found = moves.binary_search_by(|planned| planned.partition.cmp(&running.partition));
         found.map(|at| moves[at].from.clone_from(&running.from)).is_err()
     });
-    let is_stuck = |it: &Reassignment| scan.leaderless.contains(&it.partition);
+    let is_stuck = |reassignment: &Reassignment| scan.leaderless.contains(&reassignment.partition);
     let (mut stuck, moves): (Vec<_>, Vec<_>) = moves.into_iter().partition(is_stuck);
-    stuck.extend(scan.running.extract_if(.., |it| is_stuck(it)));
+    stuck.extend(scan.running.extract_if(.., |reassignment| is_stuck(reassignment)));
     for running in &scan.running {
         if let Some(down) = running.adding().find(|id| !scan.layout.racks.contains_key(id)) {
             bail!(
@@ -176,8 +176,11 @@ async fn carry_out(
         throttle.apply(batch).await?;
         if !is_running {
             for grows in [true, false] {
-                let moves = batch.iter().filter(|it| scan.layout.grows(it) == grows);
-                let targets: Vec<_> = moves.map(|it| (&it.partition, Some(&it.to[..]))).collect();
+                let moves =
+                    batch.iter().filter(|reassignment| scan.layout.grows(reassignment) == grows);
+                let targets: Vec<_> = moves
+                    .map(|reassignment| (&reassignment.partition, Some(&reassignment.to[..])))
+                    .collect();
                 if !targets.is_empty() {
                     admin.reassign(&targets, grows).await.context("cannot start a move")?;
                 }
@@ -193,7 +196,8 @@ async fn carry_out(
 async fn cancel(admin: &Admin) -> Result<()> {
     let running = admin.reassignments().await?;
     for batch in running.chunks(BATCH_PARTITIONS) {
-        let targets: Vec<_> = batch.iter().map(|it| (&it.partition, None)).collect();
+        let targets: Vec<_> =
+            batch.iter().map(|reassignment| (&reassignment.partition, None)).collect();
         admin.reassign(&targets, false).await.context("cannot cancel a move")?;
     }
     say(&format!("Cancelled {}.\n", plural(running.len(), "reassignment")));
@@ -203,7 +207,7 @@ async fn cancel(admin: &Admin) -> Result<()> {
 async fn scan(admin: &Admin) -> Result<ClusterScan> {
     let brokers = admin.retry(|| admin.brokers()).await?;
     let view = admin.client().view();
-    let rack = |id: &i32| (*id, view.brokers.get(id).and_then(|it| it.rack.clone()));
+    let rack = |id: &i32| (*id, view.brokers.get(id).and_then(|broker| broker.rack.clone()));
     let racks = brokers.iter().map(rack).collect();
     let mut sizes = Sizes::new();
     for broker in brokers {
@@ -225,7 +229,11 @@ async fn scan(admin: &Admin) -> Result<ClusterScan> {
             replicas.insert(name, partition.replicas.clone());
         }
     }
-    replicas.extend(running.iter().map(|it| (it.partition.clone(), it.to.clone())));
+    replicas.extend(
+        running
+            .iter()
+            .map(|reassignment| (reassignment.partition.clone(), reassignment.to.clone())),
+    );
     let hidden = sizes.keys().filter(|partition| !replicas.contains_key(partition));
     let hidden = hidden.map(|partition| partition.topic.to_string()).collect();
     let layout = Layout { racks, replicas, factors: BTreeMap::new() };
@@ -261,17 +269,23 @@ async fn internal_factors(admin: &Admin, layout: &Layout) -> Result<BTreeMap<Str
 
 /// Hands each partition to its first replica. A failure leaves a working leader in place.
 async fn elect_preferred_leaders(admin: &Admin, moved: &[Reassignment]) -> Result<()> {
-    let topics = by_topic(moved.iter().map(|it| (&it.partition, it.partition.partition.0)))
-        .map(|(topic, partitions)| TopicPartitions { topic, partitions });
+    let topics = by_topic(
+        moved
+            .iter()
+            .map(|reassignment| (&reassignment.partition, reassignment.partition.partition.0)),
+    )
+    .map(|(topic, partitions)| TopicPartitions { topic, partitions });
     let request = ElectLeadersRequest {
         topic_partitions: Some(topics.collect()),
         ..ElectLeadersRequest::default()
     };
     let response = admin.ensure_election(&request).await?;
-    let results = response.replica_election_results.iter().flat_map(|it| &it.partition_result);
+    let results =
+        response.replica_election_results.iter().flat_map(|topic| &topic.partition_result);
     let is_fine = |code| code == 0 || code == ErrorCode::ElectionNotNeeded.code();
-    let failed =
-        results.filter(|it| !is_fine(it.error_code) && !is_missing(it.error_code)).count();
+    let failed = results
+        .filter(|result| !is_fine(result.error_code) && !is_missing(result.error_code))
+        .count();
     if failed > 0 {
         warn(&format!(
             "The preferred leader of {} cannot lead yet: run kafka-leader-election later.",
@@ -291,7 +305,9 @@ mod tests {
         ClusterScan {
             layout: Layout {
                 racks: (1..=3).map(|id| (id, None)).collect(),
-                replicas: partitions.zip(replicas.iter().map(|it| it.to_vec())).collect(),
+                replicas: partitions
+                    .zip(replicas.iter().map(|replica| replica.to_vec()))
+                    .collect(),
                 factors: BTreeMap::new(),
             },
             running: Vec::new(),

@@ -247,7 +247,7 @@ async fn grow(
     check_all(admin.grow_topics(grown.collect()).await?)?;
     let count = usize::try_from(count)?;
     let has_grown =
-        |known: &[TopicDescription]| known.iter().all(|it| it.partitions.len() >= count);
+        |known: &[TopicDescription]| known.iter().all(|topic| topic.partitions.len() >= count);
     await_brokers(admin, &names(topics), has_grown).await;
     Ok(())
 }
@@ -262,7 +262,7 @@ async fn delete(admin: &Admin, topics: &[TopicDescription]) -> Result<()> {
 /// Fails with a line for each topic that was refused.
 fn check_all(results: Vec<client::Result<()>>) -> Result<()> {
     let refused: Vec<String> =
-        results.into_iter().filter_map(|it| Some(it.err()?.to_string())).collect();
+        results.into_iter().filter_map(|result| Some(result.err()?.to_string())).collect();
     if !refused.is_empty() {
         bail!("{}", refused.join("\n"));
     }

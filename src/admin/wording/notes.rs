@@ -57,7 +57,9 @@ fn notice(note: &Note, preview: bool) -> Option<Notice> {
         }
         Note::PatternsKept(kept) => Notice::PatternsKept { patterns: all(kept) },
         Note::PatternsUnknown { stopped } if stopped.is_empty() => Notice::PatternsUnknown,
-        Note::PatternsUnknown { stopped } if stopped.iter().any(|it| is_everything(it)) => {
+        Note::PatternsUnknown { stopped }
+            if stopped.iter().any(|pattern| is_everything(pattern)) =>
+        {
             Notice::AllPatternsRemoved { preview }
         }
         Note::PatternsUnknown { stopped } => {

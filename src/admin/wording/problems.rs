@@ -66,7 +66,8 @@ fn remark(notice: &Notice) -> Remark {
 
 /// For each mirror, the patterns that a stop has removed, and that a failback starts again.
 pub fn stopped_patterns(description: &Description) -> Vec<String> {
-    let stopped = description.mirrors.iter().filter(|(_, it)| !it.stopped_patterns.is_empty());
+    let stopped =
+        description.mirrors.iter().filter(|(_, mirror)| !mirror.stopped_patterns.is_empty());
     let lines = stopped.map(|(mirror, status)| {
         let patterns = status.stopped_patterns.join(", ");
         format!("Stopped patterns of mirror {mirror}: {}", escape(&patterns))

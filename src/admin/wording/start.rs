@@ -17,7 +17,8 @@ pub fn obstacles(previews: &[TopicPreview], policy: LocalRecordsPolicy) -> Vec<S
 /// The [`obstacles`] with their codes.
 pub(crate) fn refusal(previews: &[TopicPreview], policy: LocalRecordsPolicy) -> Vec<Notice> {
     let incomparable = previews.iter().filter(|preview| is_incomparable(preview));
-    let incomparable = Vec::from_iter(incomparable.filter_map(|it| it.outcome.refusal()));
+    let incomparable =
+        Vec::from_iter(incomparable.filter_map(|preview| preview.outcome.refusal()));
     let losses = match policy {
         LocalRecordsPolicy::Keep => previews.iter().filter_map(losses).collect(),
         LocalRecordsPolicy::Discard => Vec::new(),

@@ -18,7 +18,8 @@ pub fn some_of(names: &[impl Borrow<str>]) -> String {
 
 /// Like [`some_of`], for phrases in which the names are quoted already.
 pub fn some_phrases(phrases: &[impl Borrow<str>]) -> String {
-    let shown = Vec::from_iter(phrases.iter().take(TOPICS_MAX).map(|it| escape(it.borrow())));
+    let shown =
+        Vec::from_iter(phrases.iter().take(TOPICS_MAX).map(|phrase| escape(phrase.borrow())));
     match phrases.len() - shown.len() {
         0 => shown.join(", "),
         more => format!("{} and {more} more", shown.join(", ")),

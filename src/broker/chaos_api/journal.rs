@@ -342,7 +342,7 @@ impl fmt::Display for RequestEntry {
         // A fetch also names the partitions in which it has found nothing.
         let has_records = self.partitions.iter().any(|entry| entry.count.is_some());
         let mut partitions =
-            self.partitions.iter().filter(|it| !has_records || it.count.is_some());
+            self.partitions.iter().filter(|partition| !has_records || partition.count.is_some());
         partitions.by_ref().take(PARTITIONS_SHOWN).try_for_each(|entry| write!(f, " {entry}"))?;
         if let more @ 1.. = partitions.count() {
             write!(f, " and {more} more")?;

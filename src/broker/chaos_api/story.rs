@@ -90,7 +90,11 @@ impl RecordRef {
             let is_ours = |entry: &&PartitionEntry| {
                 entry.topic == self.topic && entry.partition == Some(self.partition)
             };
-            request.partitions.iter().filter(is_ours).for_each(|it| teller.add(request, it));
+            request
+                .partitions
+                .iter()
+                .filter(is_ours)
+                .for_each(|partition| teller.add(request, partition));
         }
         teller.finish()
     }
@@ -208,9 +212,10 @@ impl<'a> Teller<'a> {
         };
         // Until a group has committed past the record, its story goes on.
         let last = if self.story.committed_by.is_empty() { f64::INFINITY } else { last };
-        let between = self.events.iter().filter(|it| (first..=last).contains(&it.time_ms));
+        let between = self.events.iter().filter(|event| (first..=last).contains(&event.time_ms));
         let relevant = between.filter(|event| self.is_relevant(event));
-        let describe = |it: &Event| (it.time_ms, format!("{}: {}", it.kind.name(), it.text));
+        let describe =
+            |event: &Event| (event.time_ms, format!("{}: {}", event.kind.name(), event.text));
         let relevant = Vec::from_iter(relevant.map(describe));
         self.moments.extend(relevant);
         self.moments.sort_by(|one, other| one.0.total_cmp(&other.0));

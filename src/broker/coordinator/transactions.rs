@@ -235,7 +235,9 @@ impl TransactionMachine {
 
     /// Aborts an open transaction without its producer's consent, in a new epoch.
     fn abort(&mut self, now: TimestampMs, id: &str) {
-        let Some(open) = self.transactions.get(id).filter(|it| it.phase == Phase::Ongoing) else {
+        let Some(open) =
+            self.transactions.get(id).filter(|transaction| transaction.phase == Phase::Ongoing)
+        else {
             return;
         };
         if self.transitions.contains_key(id) {
@@ -254,7 +256,10 @@ impl TransactionMachine {
     }
 
     fn abort_mirrored(&mut self, now: TimestampMs) {
-        let overtaken = self.transactions.iter().filter(|(_, it)| self.is_overtaken_by_mirror(it));
+        let overtaken = self
+            .transactions
+            .iter()
+            .filter(|(_, transaction)| self.is_overtaken_by_mirror(transaction));
         for id in overtaken.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
             self.abort(now, &id);
         }
@@ -312,8 +317,8 @@ impl TransactionMachine {
     }
 
     fn on_failed(&mut self, id: &str, transition: &Transition, code: ErrorCode) {
-        let from = self.transactions.get(id).map(|it| it.phase);
-        let next = transition.next.as_ref().map(|it| it.phase);
+        let from = self.transactions.get(id).map(|transaction| transaction.phase);
+        let next = transition.next.as_ref().map(|transaction| transaction.phase);
         match (transition.to, from, next) {
             (Some(to), _, _) => self.reply(to, TransactionResponse::Refused(code)),
             (None, Some(Phase::AwaitingSource), _) => {
@@ -353,8 +358,8 @@ impl TransactionMachine {
     fn remove_expired(&mut self, now: TimestampMs) {
         self.set_timer(TransactionTimer::ExpiryCheck, self.limits.expiry_check_interval_ms);
         let unused_since = TimestampMs(now.0 - i64::from(self.limits.id_expiration_ms));
-        let expired = self.transactions.iter().filter(|(id, it)| {
-            it.phase.is_idle() && it.updated <= unused_since && !self.is_busy(id)
+        let expired = self.transactions.iter().filter(|(id, transaction)| {
+            transaction.phase.is_idle() && transaction.updated <= unused_since && !self.is_busy(id)
         });
         let ids: Vec<String> = expired.map(|(id, _)| id.clone()).collect();
         if ids.is_empty() {
@@ -401,8 +406,11 @@ impl Machine for TransactionMachine {
 
     fn on_loaded(&mut self, now: TimestampMs) -> Effects<Self> {
         self.set_timer(TransactionTimer::ExpiryCheck, self.limits.expiry_check_interval_ms);
-        let unfinished = self.transactions.iter().filter(|(_, it)| !it.phase.is_idle());
-        let unfinished = unfinished.map(|(id, it)| (id.clone(), it.phase, it.time_left_ms(now)));
+        let unfinished =
+            self.transactions.iter().filter(|(_, transaction)| !transaction.phase.is_idle());
+        let unfinished = unfinished.map(|(id, transaction)| {
+            (id.clone(), transaction.phase, transaction.time_left_ms(now))
+        });
         for (id, phase, time_left_ms) in unfinished.collect::<Vec<_>>() {
             match phase {
                 Phase::Ongoing => self.set_timer(TransactionTimer::Abort(id), time_left_ms),
@@ -479,7 +487,8 @@ impl Machine for TransactionMachine {
 
     fn on_markers_written(&mut self, now: TimestampMs, token: Token) -> Effects<Self> {
         if let Some(id) = self.tasks.remove(&token)
-            && let Some(next) = self.transactions.get(&id).and_then(|it| it.completed(now))
+            && let Some(next) =
+                self.transactions.get(&id).and_then(|transaction| transaction.completed(now))
         {
             self.append(&id, &next);
             self.transactions.insert(id.clone(), next);
@@ -513,7 +522,9 @@ impl Machine for TransactionMachine {
     }
 
     fn on_resigned(&mut self) -> Effects<Self> {
-        let writing = std::mem::take(&mut self.transitions).into_values().filter_map(|it| it.to);
+        let writing = std::mem::take(&mut self.transitions)
+            .into_values()
+            .filter_map(|transition| transition.to);
         let held = std::mem::take(&mut self.held).into_values().flatten().map(|(to, _)| to);
         let response = || TransactionResponse::Refused(ErrorCode::NotCoordinator);
         let calling = std::mem::take(&mut self.standby).into_requests();

@@ -345,7 +345,8 @@ impl Client {
 
     /// The addresses of the known brokers, followed by the bootstrap list.
     pub fn addresses(&self) -> Vec<String> {
-        let known = self.view().brokers.into_values().map(|it| address(&it.host, it.port));
+        let known =
+            self.view().brokers.into_values().map(|broker| address(&broker.host, broker.port));
         known.chain(self.inner.options.bootstrap.iter().cloned()).collect()
     }
 

@@ -85,7 +85,10 @@ impl Faults {
     }
 
     fn cut_streams(&self, is_cut: bool) {
-        self.shared.streams.outbound.change(|it| it.cut = is_cut.then_some(Cut::Reset));
+        self.shared
+            .streams
+            .outbound
+            .change(|conditions| conditions.cut = is_cut.then_some(Cut::Reset));
     }
 
     /// True while the links are cut.
@@ -98,7 +101,10 @@ impl Faults {
         let mut plan = self.shared.plan.lock();
         plan.delay_min = min;
         plan.delay_max = max.max(min);
-        self.shared.streams.outbound.change(|it| it.delay = (min + plan.delay_max) / 2);
+        self.shared
+            .streams
+            .outbound
+            .change(|conditions| conditions.delay = (min + plan.delay_max) / 2);
     }
 
     /// Loses this share of the calls: half of them before the peer receives the request, half

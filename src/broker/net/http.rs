@@ -91,8 +91,11 @@ mod tests {
 
     use super::*;
 
-    const LIMITS: HttpLimits =
-        HttpLimits { body_bytes_max: HEAD_BYTES_MAX, too_large: |it| it.into(), keep_alive: None };
+    const LIMITS: HttpLimits = HttpLimits {
+        body_bytes_max: HEAD_BYTES_MAX,
+        too_large: |message| message.into(),
+        keep_alive: None,
+    };
 
     fn slow_echo() -> Router {
         let echo = |body: String| async {

@@ -64,16 +64,17 @@ impl PeerVersions {
             .map(|api| (api.api_key, (api.min_version, api.max_version)))
             .collect();
         let lists = |key: i16| served.contains_key(&key);
-        let dialect = if response.supported_features.iter().any(|it| it.name == OWN_FEATURE) {
-            Dialect::Heliograph
-        } else if lists(ApiKey::ListMirrors.as_i16())
-            && lists(ApiKey::DescribeMirrors.as_i16())
-            && !UNUSED_KEYS.into_iter().any(lists)
-        {
-            Dialect::Kip1279
-        } else {
-            Dialect::Kafka
-        };
+        let dialect =
+            if response.supported_features.iter().any(|feature| feature.name == OWN_FEATURE) {
+                Dialect::Heliograph
+            } else if lists(ApiKey::ListMirrors.as_i16())
+                && lists(ApiKey::DescribeMirrors.as_i16())
+                && !UNUSED_KEYS.into_iter().any(lists)
+            {
+                Dialect::Kip1279
+            } else {
+                Dialect::Kafka
+            };
         PeerVersions { served, dialect }
     }
 

@@ -240,7 +240,7 @@ impl ActiveSegment {
     /// Asserts that the staged chunks, written at `position`, end where the last noted batch does.
     fn check_staged(&self, position: u64) {
         debug_assert_eq!(
-            position + self.staged.iter().map(|it| it.as_slice().len() as u64).sum::<u64>(),
+            position + self.staged.iter().map(|chunk| chunk.as_slice().len() as u64).sum::<u64>(),
             self.bytes,
             "every byte of a batch is written exactly once"
         );

@@ -136,7 +136,8 @@ impl CompactionJob {
         let mut rules = Rules::new(&latest, &aborted, &self.view.producers(), self.now);
         rules.delete_retention_ms =
             self.config.compaction.map_or(i64::MAX, |config| config.delete_retention_ms);
-        rules.tombstones_kept_from = self.config.compaction.and_then(|it| it.tombstones_kept_from);
+        rules.tombstones_kept_from =
+            self.config.compaction.and_then(|compaction| compaction.tombstones_kept_from);
         let (mut bytes_before, mut bytes_after, mut done) = (0, 0, Offset::ZERO);
         loop {
             // The first ones may have been deleted since.

@@ -104,13 +104,13 @@ pub async fn print(processes: &Processes, arguments: &Arguments, output: Output)
         let (mut lines, mut dropped, mut warnings) = (Vec::new(), false, Vec::new());
         if let Some(filter) = &event_filter {
             let page = reader.events(&EventFilter { last, ..filter.clone() }).await?;
-            lines.extend(page.entries.iter().map(|it| (it.time_ms, line(it, output))));
+            lines.extend(page.entries.iter().map(|entry| (entry.time_ms, line(entry, output))));
             dropped |= page.dropped;
             warnings = page.warnings;
         }
         if let Some(filter) = &request_filter {
             let page = reader.requests(&RequestFilter { last, ..filter.clone() }).await?;
-            lines.extend(page.entries.iter().map(|it| (it.time_ms, line(it, output))));
+            lines.extend(page.entries.iter().map(|entry| (entry.time_ms, line(entry, output))));
             dropped |= page.dropped;
             warnings = page.warnings;
         }

@@ -147,9 +147,9 @@ impl Processes {
         let mut report = merge(results.clone())?;
         if matches!(command, Command::RemoveRule { .. } | Command::UndoAll { .. }) {
             // A rule has missed only if it has hit no request in any process.
-            report
-                .warnings
-                .retain(|it| results.iter().flatten().all(|one| one.warnings.contains(it)));
+            report.warnings.retain(|warning| {
+                results.iter().flatten().all(|one| one.warnings.contains(warning))
+            });
         }
         Ok(report)
     }
@@ -328,7 +328,7 @@ fn prepare_shared_rule(rule: &mut Rule, status: &Status) -> Result<(), Error> {
         ));
     }
     let is_taken =
-        |name: &String| status.rules.iter().any(|it| it.rule.name.as_ref() == Some(name));
+        |name: &String| status.rules.iter().any(|rule| rule.rule.name.as_ref() == Some(name));
     if let Some(name) = rule.name.as_ref().filter(|name| is_taken(name)) {
         return Err(ErrorKind::Invalid.because(format!("rule '{name}' exists already")));
     }
@@ -352,11 +352,12 @@ fn merge(results: Vec<Result<Report, Error>>) -> Result<Report, Error> {
         }
         None => {
             let reports = || results.iter().flatten();
-            let warnings = distinct(reports().flat_map(|it| it.warnings.clone()).collect());
+            let warnings =
+                distinct(reports().flat_map(|report| report.warnings.clone()).collect());
             Ok(Report {
                 hit,
                 warnings,
-                records: reports().flat_map(|it| it.records.clone()).collect(),
+                records: reports().flat_map(|report| report.records.clone()).collect(),
             })
         }
     }

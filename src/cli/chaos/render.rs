@@ -10,7 +10,7 @@ use wildmatch::WildMatch;
 /// One line for each thing that was hit.
 pub fn report(command: &Command, report: &Report) -> String {
     if matches!(command, Command::Consume { .. }) {
-        let values = report.records.iter().map(|it| it.value.as_deref().unwrap_or("null"));
+        let values = report.records.iter().map(|record| record.value.as_deref().unwrap_or("null"));
         return values.flat_map(|value| [value, "\n"]).collect();
     }
     let verb = command.verb();
@@ -119,12 +119,14 @@ pub fn screen(mut actors: Vec<ActorInfo>, rows: usize, width: usize) -> String {
         let leads = actor.role.as_deref() == Some("leader");
         (*depth > 0, since_event, actor.path.contains("/__"), !leads, actor.role.is_none(), *depth)
     });
-    let shown: BTreeSet<String> = ranked[..room].iter().map(|(_, it)| it.path.clone()).collect();
+    let shown: BTreeSet<String> =
+        ranked[..room].iter().map(|(_, entry)| entry.path.clone()).collect();
     let parents: BTreeMap<String, Option<String>> =
         actors.iter().map(|actor| (actor.path.clone(), actor.parent.clone())).collect();
     actors.retain(|actor| shown.contains(&actor.path));
     for actor in &mut actors {
-        let ancestors = std::iter::successors(actor.parent.take(), |it| parents.get(it)?.clone());
+        let ancestors =
+            std::iter::successors(actor.parent.take(), |path| parents.get(path)?.clone());
         actor.parent = ancestors.take(parents.len()).find(|ancestor| shown.contains(ancestor));
     }
     format!("{}... and {hidden} more: give a pattern\n", tree(&actors, Some(width)))

@@ -74,12 +74,14 @@ impl MirrorSpec {
 /// Whoever can use the cluster can also use its mirror's login. Invalid settings are reported
 /// when the mirror is created.
 fn check_access(settings: &BTreeMap<String, String>, arguments: &Arguments) -> Result<()> {
-    let has_login = config::client_security(settings).is_ok_and(|it| it.has_login());
+    let has_login = config::client_security(settings).is_ok_and(|security| security.has_login());
     if !has_login {
         return Ok(());
     }
     let is_local = match &arguments.listen {
-        Some(host) => host == "localhost" || host.parse().is_ok_and(|it: IpAddr| it.is_loopback()),
+        Some(host) => {
+            host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback())
+        }
         None => arguments.container_listener.is_none(),
     };
     let risk = "could use your login to the source through this cluster: add --user NAME:PASSWORD";
@@ -167,8 +169,13 @@ async fn start_requested(
 
 async fn wait_for_topics(cluster: &Cluster, names: &[String]) {
     let brokers = Vec::from_iter(cluster.nodes.brokers().values().cloned());
-    for (broker, name) in brokers.iter().flat_map(|it| names.iter().map(move |name| (it, name))) {
-        broker.host.wait_for_image(RETRY_PAUSE, |it| it.topics.by_name(name).is_some()).await;
+    for (broker, name) in
+        brokers.iter().flat_map(|broker| names.iter().map(move |name| (broker, name)))
+    {
+        broker
+            .host
+            .wait_for_image(RETRY_PAUSE, |image| image.topics.by_name(name).is_some())
+            .await;
     }
     actors::node::readiness::wait_for_partitions(&brokers).await;
 }
@@ -323,7 +330,7 @@ pub async fn bootstrap_ports(
 ) -> Result<BTreeMap<String, String>> {
     let mut images = cluster.nodes.brokers().values().map(|broker| broker.host.image());
     let has_ports =
-        images.any(|image| image.mirror_names().any(|it| image.bootstrap_port(&it).is_some()));
+        images.any(|image| image.mirror_names().any(|name| image.bootstrap_port(&name).is_some()));
     if port.is_none() && !has_ports {
         return Ok(BTreeMap::new());
     }
@@ -333,7 +340,8 @@ pub async fn bootstrap_ports(
         update(&admin, &[setting].into(), "--bootstrap-port").await?;
         for broker in cluster.nodes.brokers().values() {
             let host = &broker.host;
-            host.wait_for_image(RETRY_PAUSE, |it| it.bootstrap_port(MIRROR) == Some(port)).await;
+            host.wait_for_image(RETRY_PAUSE, |image| image.bootstrap_port(MIRROR) == Some(port))
+                .await;
         }
     }
     let description =

@@ -70,21 +70,21 @@ fn records(of: &Inputs) -> Vec<Case> {
     batch.append(TimestampMs(1), None, Some(b"a record"), &[]);
     let batch = batch.build();
     let produce = |topics: &[(String, TopicId)]| {
-        build(|it: &mut ProduceRequest| {
-            (it.acks, it.timeout_ms) = (1, 30_000);
-            each(&mut it.topic_data, topics, |it, (name, id)| {
-                (it.name, it.topic_id) = (name.clone(), id.0);
-                each(&mut it.partition_data, [batch.clone()], |it, batch| {
-                    it.records = Some(batch)
+        build(|request: &mut ProduceRequest| {
+            (request.acks, request.timeout_ms) = (1, 30_000);
+            each(&mut request.topic_data, topics, |topic, (name, id)| {
+                (topic.name, topic.topic_id) = (name.clone(), id.0);
+                each(&mut topic.partition_data, [batch.clone()], |partition, batch| {
+                    partition.records = Some(batch)
                 });
             });
         })
     };
     let fetch = |topics: &[(String, TopicId)]| {
-        build(|it: &mut FetchRequest| {
-            each(&mut it.topics, topics, |it, (name, id)| {
-                (it.topic, it.topic_id) = (name.clone(), id.0);
-                it.partitions.push(Default::default());
+        build(|request: &mut FetchRequest| {
+            each(&mut request.topics, topics, |topic, (name, id)| {
+                (topic.topic, topic.topic_id) = (name.clone(), id.0);
+                topic.partitions.push(Default::default());
             });
         })
     };
@@ -111,24 +111,24 @@ fn records(of: &Inputs) -> Vec<Case> {
 }
 
 fn offsets(of: &Inputs) -> Vec<Case> {
-    let list = build(|it: &mut ListOffsetsRequest| {
-        it.replica_id = -1;
-        each(&mut it.topics, &of.topics, |it, (name, _)| {
-            it.name = name.clone();
-            each(&mut it.partitions, [-1], |it, latest| it.timestamp = latest);
+    let list = build(|request: &mut ListOffsetsRequest| {
+        request.replica_id = -1;
+        each(&mut request.topics, &of.topics, |topic, (name, _)| {
+            topic.name = name.clone();
+            each(&mut topic.partitions, [-1], |partition, latest| partition.timestamp = latest);
         });
     });
     let epochs = |topics: &[(String, TopicId)]| {
-        build(|it: &mut OffsetForLeaderEpochRequest| {
-            each(&mut it.topics, topics, |it, (name, _)| {
-                (it.topic, it.partitions) = (name.clone(), vec![Default::default()]);
+        build(|request: &mut OffsetForLeaderEpochRequest| {
+            each(&mut request.topics, topics, |topic, (name, _)| {
+                (topic.topic, topic.partitions) = (name.clone(), vec![Default::default()]);
             });
         })
     };
-    let delete = build(|it: &mut DeleteRecordsRequest| {
-        it.timeout_ms = 30_000;
-        each(&mut it.topics, &of.topics, |it, (name, _)| {
-            (it.name, it.partitions) = (name.clone(), vec![Default::default()]);
+    let delete = build(|request: &mut DeleteRecordsRequest| {
+        request.timeout_ms = 30_000;
+        each(&mut request.topics, &of.topics, |topic, (name, _)| {
+            (topic.name, topic.partitions) = (name.clone(), vec![Default::default()]);
         });
     });
     vec![
@@ -142,26 +142,27 @@ fn offsets(of: &Inputs) -> Vec<Case> {
 
 fn topics(of: &Inputs) -> Vec<Case> {
     let create = |topics: &[(String, TopicId)]| {
-        build(|it: &mut CreateTopicsRequest| {
-            it.validate_only = true;
-            each(&mut it.topics, topics, |it, (name, _)| {
-                (it.name, it.num_partitions, it.replication_factor) = (missing(name), 1, 1);
+        build(|request: &mut CreateTopicsRequest| {
+            request.validate_only = true;
+            each(&mut request.topics, topics, |topic, (name, _)| {
+                (topic.name, topic.num_partitions, topic.replication_factor) =
+                    (missing(name), 1, 1);
             });
         })
     };
-    let grow = build(|it: &mut CreatePartitionsRequest| {
-        (it.validate_only, it.timeout_ms) = (true, 30_000);
-        each(&mut it.topics, &of.topics, |it, (name, _)| {
-            (it.name, it.count, it.assignments) = (name.clone(), 3, None);
+    let grow = build(|request: &mut CreatePartitionsRequest| {
+        (request.validate_only, request.timeout_ms) = (true, 30_000);
+        each(&mut request.topics, &of.topics, |topic, (name, _)| {
+            (topic.name, topic.count, topic.assignments) = (name.clone(), 3, None);
         });
     });
     let delete = |topics: &[(String, TopicId)]| {
-        build(|it: &mut DeleteTopicsRequest| {
-            it.timeout_ms = 30_000;
+        build(|request: &mut DeleteTopicsRequest| {
+            request.timeout_ms = 30_000;
             match of.version {
-                ..6 => it.topic_names.extend(topics.iter().map(|(name, _)| name.clone())),
-                _ => each(&mut it.topics, topics, |it, (name, id)| {
-                    (it.name, it.topic_id) = (id.is_zero().then(|| name.clone()), id.0);
+                ..6 => request.topic_names.extend(topics.iter().map(|(name, _)| name.clone())),
+                _ => each(&mut request.topics, topics, |topic, (name, id)| {
+                    (topic.name, topic.topic_id) = (id.is_zero().then(|| name.clone()), id.0);
                 }),
             }
         })
@@ -191,14 +192,14 @@ fn metadata(of: &Inputs) -> Vec<Case> {
     };
     let named = |topics: &[(String, TopicId)]| {
         let mut it = all.clone();
-        each(it.topics.insert(Vec::new()), topics, |it, (name, id)| match of.version {
-            13.. if !id.is_zero() => (it.name, it.topic_id) = (None, id.0),
-            _ => it.name = Some(name.clone()),
+        each(it.topics.insert(Vec::new()), topics, |topic, (name, id)| match of.version {
+            13.. if !id.is_zero() => (topic.name, topic.topic_id) = (None, id.0),
+            _ => topic.name = Some(name.clone()),
         });
         it
     };
-    let partitions = build(|it: &mut DescribeTopicPartitionsRequest| {
-        each(&mut it.topics, &of.topics, |it, (name, _)| it.name = name.clone());
+    let partitions = build(|request: &mut DescribeTopicPartitionsRequest| {
+        each(&mut request.topics, &of.topics, |topic, (name, _)| topic.name = name.clone());
     });
     // The name is invalid, so that the topic is never created.
     let new = [(format!("{TOPIC}?"), TopicId::ZERO)];
@@ -214,27 +215,29 @@ fn metadata(of: &Inputs) -> Vec<Case> {
 
 fn groups(of: &Inputs) -> Vec<Case> {
     let find = |key_type, keys: &[String]| {
-        build(|it: &mut FindCoordinatorRequest| {
-            it.key_type = key_type;
+        build(|request: &mut FindCoordinatorRequest| {
+            request.key_type = key_type;
             match of.version {
-                ..4 => it.key = keys[0].clone(),
-                _ => it.coordinator_keys = keys.to_vec(),
+                ..4 => request.key = keys[0].clone(),
+                _ => request.coordinator_keys = keys.to_vec(),
             }
         })
     };
     let unknown = || (missing(GROUP), "member".to_owned());
-    let join = build(|it: &mut JoinGroupRequest| {
-        (it.group_id, it.member_id) = unknown();
-        it.session_timeout_ms = 30_000;
+    let join = build(|request: &mut JoinGroupRequest| {
+        (request.group_id, request.member_id) = unknown();
+        request.session_timeout_ms = 30_000;
     });
-    let sync = build(|it: &mut SyncGroupRequest| {
-        (it.group_id, it.member_id) = unknown();
-        (it.protocol_type, it.protocol_name) = (Some("consumer".into()), Some("range".into()));
+    let sync = build(|request: &mut SyncGroupRequest| {
+        (request.group_id, request.member_id) = unknown();
+        (request.protocol_type, request.protocol_name) =
+            (Some("consumer".into()), Some("range".into()));
     });
-    let heartbeat = build(|it: &mut HeartbeatRequest| (it.group_id, it.member_id) = unknown());
-    let leave = build(|it: &mut LeaveGroupRequest| match of.version {
-        ..3 => (it.group_id, it.member_id) = unknown(),
-        _ => (it.group_id, it.members) = (missing(GROUP), vec![Default::default()]),
+    let heartbeat =
+        build(|request: &mut HeartbeatRequest| (request.group_id, request.member_id) = unknown());
+    let leave = build(|request: &mut LeaveGroupRequest| match of.version {
+        ..3 => (request.group_id, request.member_id) = unknown(),
+        _ => (request.group_id, request.members) = (missing(GROUP), vec![Default::default()]),
     });
     let include_authorized_operations = of.version >= 3;
     let describe =
@@ -261,9 +264,10 @@ fn groups(of: &Inputs) -> Vec<Case> {
 }
 
 fn consumers(of: &Inputs) -> Vec<Case> {
-    let heartbeat = build(|it: &mut ConsumerGroupHeartbeatRequest| {
-        (it.group_id, it.member_id, it.member_epoch) = (missing(GROUP), "member".to_owned(), 1);
-        it.subscribed_topic_names = Some(vec![TOPIC.to_owned()]);
+    let heartbeat = build(|request: &mut ConsumerGroupHeartbeatRequest| {
+        (request.group_id, request.member_id, request.member_epoch) =
+            (missing(GROUP), "member".to_owned(), 1);
+        request.subscribed_topic_names = Some(vec![TOPIC.to_owned()]);
     });
     let group_ids = of.groups.clone();
     let describe = ConsumerGroupDescribeRequest { group_ids, include_authorized_operations: true };
@@ -275,17 +279,21 @@ fn consumers(of: &Inputs) -> Vec<Case> {
 
 fn share_and_streams_members(of: &Inputs) -> Vec<Case> {
     use protocol::messages::streams_group_heartbeat_request::{Subtopology, Topology};
-    let share = build(|it: &mut ShareGroupHeartbeatRequest| {
-        (it.group_id, it.member_id, it.member_epoch) = (missing(GROUP), "member".to_owned(), 1);
-        it.subscribed_topic_names = Some(vec![TOPIC.to_owned()]);
+    let share = build(|request: &mut ShareGroupHeartbeatRequest| {
+        (request.group_id, request.member_id, request.member_epoch) =
+            (missing(GROUP), "member".to_owned(), 1);
+        request.subscribed_topic_names = Some(vec![TOPIC.to_owned()]);
     });
-    let streams = build(|it: &mut StreamsGroupHeartbeatRequest| {
-        (it.group_id, it.member_id, it.member_epoch) = (missing(GROUP), "member".to_owned(), 1);
-        let reader = build(|it: &mut Subtopology| it.source_topics = vec![TOPIC.to_owned()]);
-        it.topology = Some(Topology { epoch: 0, subtopologies: vec![reader] });
+    let streams = build(|request: &mut StreamsGroupHeartbeatRequest| {
+        (request.group_id, request.member_id, request.member_epoch) =
+            (missing(GROUP), "member".to_owned(), 1);
+        let reader = build(|subtopology: &mut Subtopology| {
+            subtopology.source_topics = vec![TOPIC.to_owned()]
+        });
+        request.topology = Some(Topology { epoch: 0, subtopologies: vec![reader] });
     });
-    let update = build(|it: &mut StreamsGroupTopologyDescriptionUpdateRequest| {
-        it.group_id = GROUP.to_owned()
+    let update = build(|request: &mut StreamsGroupTopologyDescriptionUpdateRequest| {
+        request.group_id = GROUP.to_owned()
     });
     vec![
         case(&[(Group, Read), (Topic, Describe)], share),
@@ -303,35 +311,37 @@ fn share_and_streams_members(of: &Inputs) -> Vec<Case> {
 }
 
 fn commits(of: &Inputs) -> Vec<Case> {
-    let commit = build(|it: &mut OffsetCommitRequest| {
-        it.group_id = GROUP.to_owned();
-        each(&mut it.topics, &of.topics, |it, (name, id)| {
-            (it.name, it.topic_id, it.partitions) = (name.clone(), id.0, vec![Default::default()]);
+    let commit = build(|request: &mut OffsetCommitRequest| {
+        request.group_id = GROUP.to_owned();
+        each(&mut request.topics, &of.topics, |topic, (name, id)| {
+            (topic.name, topic.topic_id, topic.partitions) =
+                (name.clone(), id.0, vec![Default::default()]);
         });
     });
-    let delete = build(|it: &mut OffsetDeleteRequest| {
-        it.group_id = GROUP.to_owned();
-        each(&mut it.topics, &of.topics, |it, (name, _)| {
-            it.name = name.clone();
-            each(&mut it.partitions, [1], |it, index| it.partition_index = index);
+    let delete = build(|request: &mut OffsetDeleteRequest| {
+        request.group_id = GROUP.to_owned();
+        each(&mut request.topics, &of.topics, |topic, (name, _)| {
+            topic.name = name.clone();
+            each(&mut topic.partitions, [1], |partition, index| partition.partition_index = index);
         });
     });
     let fetch = |all: bool| {
-        build(|it: &mut OffsetFetchRequest| {
+        build(|request: &mut OffsetFetchRequest| {
             if of.version < 8 {
-                it.group_id = GROUP.to_owned();
-                each(it.topics.insert(Vec::new()), &of.topics, |it, (name, _)| {
-                    (it.name, it.partition_indexes) = (name.clone(), vec![0]);
+                request.group_id = GROUP.to_owned();
+                each(request.topics.insert(Vec::new()), &of.topics, |topic, (name, _)| {
+                    (topic.name, topic.partition_indexes) = (name.clone(), vec![0]);
                 });
-                it.topics.take_if(|_| all);
+                request.topics.take_if(|_| all);
                 return;
             }
-            each(&mut it.groups, &of.groups, |it, group| {
-                it.group_id = group.clone();
-                each(it.topics.insert(Vec::new()), &of.topics, |it, (name, id)| {
-                    (it.name, it.topic_id, it.partition_indexes) = (name.clone(), id.0, vec![0]);
+            each(&mut request.groups, &of.groups, |entry, group| {
+                entry.group_id = group.clone();
+                each(entry.topics.insert(Vec::new()), &of.topics, |topic, (name, id)| {
+                    (topic.name, topic.topic_id, topic.partition_indexes) =
+                        (name.clone(), id.0, vec![0]);
                 });
-                it.topics.take_if(|_| all);
+                entry.topics.take_if(|_| all);
             });
         })
     };
@@ -346,23 +356,23 @@ fn commits(of: &Inputs) -> Vec<Case> {
 }
 
 fn start_offsets(of: &Inputs) -> Vec<Case> {
-    let describe = build(|it: &mut DescribeShareGroupOffsetsRequest| {
-        each(&mut it.groups, &of.groups, |it, group| {
-            it.group_id = format!("{group}-starts");
-            each(it.topics.insert(Vec::new()), &of.topics, |it, (name, _)| {
-                (it.topic_name, it.partitions) = (name.clone(), vec![0]);
+    let describe = build(|request: &mut DescribeShareGroupOffsetsRequest| {
+        each(&mut request.groups, &of.groups, |entry, group| {
+            entry.group_id = format!("{group}-starts");
+            each(entry.topics.insert(Vec::new()), &of.topics, |topic, (name, _)| {
+                (topic.topic_name, topic.partitions) = (name.clone(), vec![0]);
             });
         });
     });
-    let alter = build(|it: &mut AlterShareGroupOffsetsRequest| {
-        it.group_id = format!("{GROUP}-starts");
-        each(&mut it.topics, &of.topics, |it, (name, _)| {
-            (it.topic_name, it.partitions) = (name.clone(), vec![Default::default()]);
+    let alter = build(|request: &mut AlterShareGroupOffsetsRequest| {
+        request.group_id = format!("{GROUP}-starts");
+        each(&mut request.topics, &of.topics, |topic, (name, _)| {
+            (topic.topic_name, topic.partitions) = (name.clone(), vec![Default::default()]);
         });
     });
-    let delete = build(|it: &mut DeleteShareGroupOffsetsRequest| {
-        it.group_id = format!("{GROUP}-starts");
-        each(&mut it.topics, &of.topics, |it, (name, _)| it.topic_name = name.clone());
+    let delete = build(|request: &mut DeleteShareGroupOffsetsRequest| {
+        request.group_id = format!("{GROUP}-starts");
+        each(&mut request.topics, &of.topics, |topic, (name, _)| topic.topic_name = name.clone());
     });
     vec![
         case(&[(Group, Describe), (Topic, Describe)], describe),
@@ -382,10 +392,11 @@ fn configs(of: &Inputs) -> Vec<Case> {
     ] {
         macro_rules! request {
             ($type:ident $(, $flag:ident)?) => {
-                build(|it: &mut $type| {
-                    $(it.$flag = true;)?
-                    each(&mut it.resources, &names, |it, name| {
-                        (it.resource_type, it.resource_name) = (kind, name.to_string());
+                build(|request: &mut $type| {
+                    $(request.$flag = true;)?
+                    each(&mut request.resources, &names, |resource, name| {
+                        resource.resource_type = kind;
+                        resource.resource_name = name.to_string();
                     });
                 })
             };
@@ -396,7 +407,8 @@ fn configs(of: &Inputs) -> Vec<Case> {
             case(&[(of, AlterConfigs)], request!(IncrementalAlterConfigsRequest, validate_only)),
         ]);
     }
-    let quotas = build(|it: &mut AlterClientQuotasRequest| it.entries.push(Default::default()));
+    let quotas =
+        build(|request: &mut AlterClientQuotasRequest| request.entries.push(Default::default()));
     cases.extend([
         case(&[(Cluster, DescribeConfigs)], ListConfigResourcesRequest::default()),
         case(&[(Cluster, DescribeConfigs)], DescribeClientQuotasRequest::default()),
@@ -407,26 +419,28 @@ fn configs(of: &Inputs) -> Vec<Case> {
 
 fn cluster(of: &Inputs) -> Vec<Case> {
     let (describe, alter) = ([(Cluster, Describe)], [(Cluster, Alter)]);
-    let quorum = build(|it: &mut DescribeQuorumRequest| {
-        each(&mut it.topics, ["__cluster_metadata"], |it, name| {
-            (it.topic_name, it.partitions) = (name.to_owned(), vec![Default::default()]);
+    let quorum = build(|request: &mut DescribeQuorumRequest| {
+        each(&mut request.topics, ["__cluster_metadata"], |topic, name| {
+            (topic.topic_name, topic.partitions) = (name.to_owned(), vec![Default::default()]);
         });
     });
-    let elect = build(|it: &mut ElectLeadersRequest| {
-        each(it.topic_partitions.insert(Vec::new()), [TOPIC], |it, name| {
-            (it.topic, it.partitions) = (name.to_owned(), vec![0]);
+    let elect = build(|request: &mut ElectLeadersRequest| {
+        each(request.topic_partitions.insert(Vec::new()), [TOPIC], |topic, name| {
+            (topic.topic, topic.partitions) = (name.to_owned(), vec![0]);
         });
     });
-    let features = build(|it: &mut UpdateFeaturesRequest| {
-        each(&mut it.feature_updates, ["unknown"], |it, name| {
-            (it.feature, it.max_version_level) = (name.to_owned(), 1);
+    let features = build(|request: &mut UpdateFeaturesRequest| {
+        each(&mut request.feature_updates, ["unknown"], |update, name| {
+            (update.feature, update.max_version_level) = (name.to_owned(), 1);
         });
     });
-    let describe_acls = build(|it: &mut DescribeAclsRequest| {
-        (it.resource_type_filter, it.operation, it.permission_type) = (1, 1, 1);
+    let describe_acls = build(|request: &mut DescribeAclsRequest| {
+        (request.resource_type_filter, request.operation, request.permission_type) = (1, 1, 1);
     });
-    let credentials = build(|it: &mut AlterUserScramCredentialsRequest| {
-        each(&mut it.deletions, ["nobody"], |it, name| (it.name, it.mechanism) = (name.into(), 1));
+    let credentials = build(|request: &mut AlterUserScramCredentialsRequest| {
+        each(&mut request.deletions, ["nobody"], |deletion, name| {
+            (deletion.name, deletion.mechanism) = (name.into(), 1)
+        });
     });
     let nodes = |endpoint_type| DescribeClusterRequest {
         endpoint_type,
@@ -467,7 +481,9 @@ fn mirrors(_: &Inputs) -> Vec<Case> {
     let (describe, change) =
         ([(ClusterMirror, Describe)], [(ClusterMirror, Alter), (Topic, AlterConfigs)]);
     let named = || {
-        build(|it: &mut DescribeMirrorsRequest| it.mirror_names = Some(vec![MIRROR.to_owned()]))
+        build(|request: &mut DescribeMirrorsRequest| {
+            request.mirror_names = Some(vec![MIRROR.to_owned()])
+        })
     };
     let with_operations =
         DescribeMirrorsRequest { include_authorized_operations: true, ..named() };
@@ -558,7 +574,9 @@ fn mirror_extensions(of: &Inputs) -> Vec<Case> {
 fn moving_a_group(mut swap: SwapMirrorTopicsRequest, of: &Inputs) -> SwapMirrorTopicsRequest {
     let moved = (of.groups[0].as_str(), mirror::standby::positions::Point { old: 0, new: 5 });
     let translation = mirror::standby::positions::Translation::new(0, [], [moved]);
-    each(&mut swap.topics[0].partitions, [translation], |it, new| it.translation = new.encode());
+    each(&mut swap.topics[0].partitions, [translation], |partition, new| {
+        partition.translation = new.encode()
+    });
     swap
 }
 
@@ -594,19 +612,19 @@ fn nodes(_: &Inputs) -> Vec<Case> {
 }
 
 fn cancellation() -> AlterPartitionReassignmentsRequest {
-    build(|it: &mut AlterPartitionReassignmentsRequest| {
-        each(&mut it.topics, [TOPIC], |it, name| {
-            (it.name, it.partitions) = (name.to_owned(), vec![Default::default()]);
+    build(|request: &mut AlterPartitionReassignmentsRequest| {
+        each(&mut request.topics, [TOPIC], |topic, name| {
+            (topic.name, topic.partitions) = (name.to_owned(), vec![Default::default()]);
         });
     })
 }
 
 fn log_dir_move() -> AlterReplicaLogDirsRequest {
-    build(|it: &mut AlterReplicaLogDirsRequest| {
-        each(&mut it.dirs, ["/nowhere"], |dir, path| {
+    build(|request: &mut AlterReplicaLogDirsRequest| {
+        each(&mut request.dirs, ["/nowhere"], |dir, path| {
             dir.path = path.to_owned();
-            each(&mut dir.topics, [TOPIC], |it, name| {
-                (it.name, it.partitions) = (name.to_owned(), vec![0]);
+            each(&mut dir.topics, [TOPIC], |topic, name| {
+                (topic.name, topic.partitions) = (name.to_owned(), vec![0]);
             });
         });
     })

@@ -36,7 +36,8 @@ impl Kafka {
     pub async fn start(users: impl Iterator<Item = String>) -> Kafka {
         let dir = tempfile::tempdir().unwrap();
         let free = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-        let ports @ [broker, controller] = free.map(|it| it.local_addr().unwrap().port());
+        let ports @ [broker, controller] =
+            free.map(|listener| listener.local_addr().unwrap().port());
         let users = Vec::from_iter(users.map(|user| format!("user_{user}=pw"))).join(" ");
         let logins = format!(
             "org.apache.kafka.common.security.plain.PlainLoginModule required username={ADMIN} \
@@ -87,8 +88,8 @@ impl Kafka {
     }
 
     pub fn serves(&self, to_controller: bool, api: ApiKey, version: i16) -> bool {
-        self.versions[usize::from(to_controller)].api_keys.iter().any(|it| {
-            it.api_key == api.as_i16() && (it.min_version..=it.max_version).contains(&version)
+        self.versions[usize::from(to_controller)].api_keys.iter().any(|key| {
+            key.api_key == api.as_i16() && (key.min_version..=key.max_version).contains(&version)
         }) && !api.is_mirroring()
     }
 

@@ -83,8 +83,9 @@ impl Outcome {
             Regex::new("([a-z_]*(?:error_code|authorized_operations)): (-?[0-9]+)").unwrap()
         });
         let text = format!("{response:?}");
-        let fields =
-            FIELD.captures_iter(&text).map(|it| (it[1].to_owned(), it[2].parse().unwrap()));
+        let fields = FIELD
+            .captures_iter(&text)
+            .map(|captures| (captures[1].to_owned(), captures[2].parse().unwrap()));
         let mut numbers: Vec<(String, i32)> = fields.collect();
         numbers.sort();
         // A listing may include internal topics, which differ between the clusters.
@@ -135,9 +136,9 @@ pub fn insufficient(case: &Case) -> BTreeSet<Vec<Grant>> {
 
 /// The user who has exactly these permissions.
 pub fn user(permissions: &[Grant]) -> String {
-    permissions
-        .iter()
-        .fold("u".to_owned(), |name, it| format!("{name}x{}y{}", it.0.code(), it.1.code()))
+    permissions.iter().fold("u".to_owned(), |name, permission| {
+        format!("{name}x{}y{}", permission.0.code(), permission.1.code())
+    })
 }
 
 /// Every version of every API that needs permissions. Deletions come last: listings would differ
@@ -178,15 +179,19 @@ async fn prepare(target: &Target) -> BTreeMap<String, TopicId> {
         let is_known = |permission: &&Grant| {
             permission.0 != ResourceType::ClusterMirror || matches!(target, Target::Heliograph(_))
         };
-        acls.creations
-            .extend(permissions.iter().filter(is_known).map(|it| allow(&user(&permissions), *it)));
+        acls.creations.extend(
+            permissions
+                .iter()
+                .filter(is_known)
+                .map(|permission| allow(&user(&permissions), *permission)),
+        );
     }
     target.call(ADMIN, false, 3, acls.into()).await.unwrap();
     let mut names = BTreeSet::from_iter(rows().into_iter().map(|(api, v)| topic_for(api, v)));
     names.insert(FORBIDDEN.to_owned());
-    let topics = build(|it: &mut CreateTopicsRequest| {
-        each(&mut it.topics, names, |it, name| {
-            (it.name, it.num_partitions, it.replication_factor) = (name, 2, 1);
+    let topics = build(|request: &mut CreateTopicsRequest| {
+        each(&mut request.topics, names, |topic, name| {
+            (topic.name, topic.num_partitions, topic.replication_factor) = (name, 2, 1);
         });
     });
     let created = target.call(ADMIN, false, 7, topics.into()).await.unwrap();
@@ -242,7 +247,7 @@ fn is_expected(case: &Case, permissions: &[Grant], kind: &str, outcome: &Outcome
     let lacks_mirror = case
         .needs
         .iter()
-        .any(|it| it.0 == ResourceType::ClusterMirror && !permissions.contains(it));
+        .any(|needed| needed.0 == ResourceType::ClusterMirror && !permissions.contains(needed));
     match kind {
         "enough" => {
             let sees_all = permissions.contains(&(ResourceType::Cluster, Operation::Describe));

@@ -62,9 +62,11 @@ async fn only_forwarded_apis_reach_the_source_and_only_with_the_callers_permissi
         }
     }
 
-    let lookup = build(|it: &mut MetadataRequest| {
-        it.allow_auto_topic_creation = true;
-        each(it.topics.insert(Vec::new()), ["orders-new"], |it, name| it.name = Some(name.into()));
+    let lookup = build(|request: &mut MetadataRequest| {
+        request.allow_auto_topic_creation = true;
+        each(request.topics.insert(Vec::new()), ["orders-new"], |topic, name| {
+            topic.name = Some(name.into())
+        });
     });
     let creates = async || {
         send("alice", 12, lookup.clone().into()).await;
@@ -99,11 +101,11 @@ async fn only_an_administrator_opens_further_groups_of_the_source_to_clients() {
     let key = "mirror.groups.include";
     let (_source, standby) = clusters("acl-groups", &[(key, "readers-1,readers-2")]).await;
     let include = async |groups: &str| {
-        let request = build(|it: &mut IncrementalAlterConfigsRequest| {
-            each(&mut it.resources, [MIRROR], |it, name| {
-                (it.resource_type, it.resource_name) = (MIRROR_CONFIG, name.into());
-                each(&mut it.configs, [groups], |it, value| {
-                    (it.name, it.value) = (key.into(), Some(value.into()));
+        let request = build(|request: &mut IncrementalAlterConfigsRequest| {
+            each(&mut request.resources, [MIRROR], |resource, name| {
+                (resource.resource_type, resource.resource_name) = (MIRROR_CONFIG, name.into());
+                each(&mut resource.configs, [groups], |setting, value| {
+                    (setting.name, setting.value) = (key.into(), Some(value.into()));
                 });
             });
         });

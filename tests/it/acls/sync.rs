@@ -60,7 +60,7 @@ async fn a_mirror_deletes_only_its_own_copies_and_keeps_them_after_a_stop() {
     destination.create_mirror_named("second", &source.cluster.bootstrap()).await;
     destination.set(MIRROR_CONFIG, "second", INCLUDE, Some("TOPIC;ord.*;Read;ALLOW;User:c")).await;
     destination
-        .wait_for_images("c is shared", |it| it.acls.copied_by("second").count() == 1)
+        .wait_for_images("c is shared", |image| image.acls.copied_by("second").count() == 1)
         .await;
     destination.set(MIRROR_CONFIG, "second", "bootstrap.servers", Some("127.0.0.1:1")).await;
     for user in ["a", "b", "c", "d"] {
@@ -130,7 +130,9 @@ async fn denials_are_copied_with_their_permissions_or_reported() {
     destination.set(MIRROR_CONFIG, MIRROR, INCLUDE, Some("*;*;*;*;User:[a-z]")).await;
     destination.start_mirroring_in(MIRROR, TOPIC).await;
     destination.start_mirroring_in(MIRROR, "orders-eu").await;
-    destination.wait_for_images("a sync", |it| it.acls.pending_topics(MIRROR).count() == 0).await;
+    destination
+        .wait_for_images("a sync", |image| image.acls.pending_topics(MIRROR).count() == 0)
+        .await;
     destination.stop_mirroring_in(MIRROR, "orders-eu").await;
     let deny = |user: &str, topic: &str| AclCreation {
         resource_name: topic.to_owned(),

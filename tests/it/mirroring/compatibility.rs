@@ -106,7 +106,7 @@ async fn mirror_settings_of_a_topic_are_listed_only_if_set_or_named() {
     let created: CreateTopicsResponse =
         destination.call(1, CreateTopicsRequest { topics, ..Default::default() }).await;
     let shown = created.topics[0].configs.as_ref().unwrap();
-    assert!(!shown.is_empty() && !shown.iter().any(|it| it.name.starts_with("mirror.")));
+    assert!(!shown.is_empty() && !shown.iter().any(|setting| setting.name.starts_with("mirror.")));
     let listed = async |key| {
         let names = settings(&destination, (TOPIC_CONFIG, "t"), key).await.into_keys();
         Vec::from_iter(names.filter(|name| name.starts_with("mirror.")))
@@ -128,7 +128,8 @@ async fn kips_versions_are_offered_only_to_heliograph_and_on_named_admin_listene
         let client_software_name = "apache-kafka-java".to_owned();
         let request = ApiVersionsRequest { client_software_name, ..versions_request() };
         let response: ApiVersionsResponse = destination.call(1, request).await;
-        let offered = |key: ApiKey| response.api_keys.iter().find(|it| it.api_key == key.as_i16());
+        let offered =
+            |key: ApiKey| response.api_keys.iter().find(|api| api.api_key == key.as_i16());
         assert_eq!(keys.map(|key| offered(key).unwrap().max_version), for_java);
         // Followers, mirrors and tools all negotiate through this kind of connection.
         let admin = destination.admin();
@@ -350,7 +351,7 @@ async fn start_with_more_partitions_than_the_source_has_is_refused() {
         (request.topics[0].topic_id, request.topics[0].num_partitions) = (topic_id.0, partitions);
         let response: StartMirrorTopicsResponse = destination.call(1, request).await;
         let image = destination.any().host.image();
-        (response.error_code, image.topics.by_id(topic_id).map(|it| it.partitions.len()))
+        (response.error_code, image.topics.by_id(topic_id).map(|topic| topic.partitions.len()))
     };
     assert_eq!(start_with(5).await, (37, None));
     assert_eq!(start_with(3).await, (0, Some(3)));

@@ -82,8 +82,10 @@ impl Fixture {
             self.call(1, DescribeMirrorDetailsRequest::default()).await;
         let syncs = response.mirrors.into_iter().flat_map(|mirror| mirror.syncs);
         let ran = syncs.filter(|sync| sync.last_success_ms > 0 || sync.errors > 0);
-        ran.map(|sync| (sync.name, sync.last_error.map(|it| Problem::decode(it).to_string())))
-            .collect()
+        ran.map(|sync| {
+            (sync.name, sync.last_error.map(|error| Problem::decode(error).to_string()))
+        })
+        .collect()
     }
 }
 

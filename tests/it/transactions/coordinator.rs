@@ -76,8 +76,10 @@ impl Producer {
             });
         }
         let response: AddPartitionsToTxnResponse = self.call(version, request).await;
-        let of_brokers =
-            response.results_by_transaction.into_iter().flat_map(|it| it.topic_results);
+        let of_brokers = response
+            .results_by_transaction
+            .into_iter()
+            .flat_map(|transaction| transaction.topic_results);
         let topics = of_brokers.chain(response.results_by_topic_v3_and_below);
         let results = topics.flat_map(|topic| topic.results_by_partition);
         results.map(|result| ErrorCode::from_code(result.partition_error_code)).collect()
@@ -99,7 +101,8 @@ impl Producer {
         let transactional_id_pattern = Some(pattern.to_owned());
         let request = ListTransactionsRequest { transactional_id_pattern, ..Default::default() };
         let response: ListTransactionsResponse = self.call(2, request).await;
-        let states = response.transaction_states.into_iter().map(|it| it.transaction_state);
+        let states =
+            response.transaction_states.into_iter().map(|described| described.transaction_state);
         (ErrorCode::from_code(response.error_code), states.collect())
     }
 }

@@ -79,7 +79,9 @@ impl Fixture {
             partition_indexes: vec![id.partition.0],
         });
         let request = (2, WriteTxnMarkersRequest { markers: vec![marker] }.into());
-        let code = |it: &WriteTxnMarkersResponse| it.markers[0].topics[0].partitions[0].error_code;
+        let code = |response: &WriteTxnMarkersResponse| {
+            response.markers[0].topics[0].partitions[0].error_code
+        };
         self.settled(async || self.leader(id).await, request, code).await.map(drop)
     }
 
@@ -88,10 +90,12 @@ impl Fixture {
         let (name, partition_indexes) = (self.name_of(id), vec![id.partition.0]);
         let topics = vec![describe_producers_request::TopicRequest { name, partition_indexes }];
         let request = (0, DescribeProducersRequest { topics }.into());
-        let code = |it: &DescribeProducersResponse| it.topics[0].partitions[0].error_code;
+        let code =
+            |response: &DescribeProducersResponse| response.topics[0].partitions[0].error_code;
         let described = self.settled(async || self.leader(id).await, request, code).await.unwrap();
         let producers = described.topics[0].partitions[0].active_producers.iter();
-        let open = producers.map(|it| (it.producer_id, it.current_txn_start_offset));
+        let open =
+            producers.map(|producer| (producer.producer_id, producer.current_txn_start_offset));
         open.filter(|(_, start)| *start >= 0).collect()
     }
 
@@ -106,15 +110,16 @@ impl Fixture {
         let topics =
             vec![fetch_request::FetchTopic { topic_id, partitions, ..Default::default() }];
         let fetch = FetchRequest { isolation_level: 1, topics, ..Default::default() };
-        let code = |it: &FetchResponse| it.responses[0].partitions[0].error_code;
+        let code = |response: &FetchResponse| response.responses[0].partitions[0].error_code;
         let fetched = self.settled(async || self.leader(id).await, (17, fetch.into()), code).await;
         let data = fetched.unwrap().responses.remove(0).partitions.remove(0);
         let mut aborted = data.aborted_transactions.unwrap_or_default();
         let mut values = Vec::new();
         for batch in protocol::batch::split(data.records.unwrap_or_default()).map(Result::unwrap) {
             let header = batch.header;
-            let found = aborted.iter().position(|it| {
-                it.producer_id == header.producer_id.0 && it.first_offset <= header.base_offset.0
+            let found = aborted.iter().position(|transaction| {
+                transaction.producer_id == header.producer_id.0
+                    && transaction.first_offset <= header.base_offset.0
             });
             match (header.is_control(), found) {
                 (true, Some(at)) => drop(aborted.remove(at)),
@@ -149,7 +154,7 @@ impl Fixture {
         let request =
             OffsetFetchRequest { group_id, topics, require_stable, ..Default::default() };
         let coordinator = async || self.coordinator_of(0, group).await;
-        let code = |it: &OffsetFetchResponse| it.error_code;
+        let code = |response: &OffsetFetchResponse| response.error_code;
         let fetched = self.settled(coordinator, (7, request.into()), code).await.unwrap();
         let partition = &fetched.topics[0].partitions[0];
         match ErrorCode::from_code(partition.error_code) {
@@ -174,7 +179,7 @@ impl<'a> Producer<'a> {
             transaction_timeout_ms: 600_000,
             ..InitProducerIdRequest::default()
         };
-        let code = |it: &InitProducerIdResponse| it.error_code;
+        let code = |response: &InitProducerIdResponse| response.error_code;
         let response = producer.call_coordinator(4, request, code).await.unwrap();
         (producer.id, producer.epoch) = (response.producer_id, response.producer_epoch);
         producer
@@ -201,8 +206,8 @@ impl<'a> Producer<'a> {
             v3_and_below_topics: vec![topic],
             transactions: Vec::new(),
         };
-        let code = |it: &AddPartitionsToTxnResponse| {
-            it.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code
+        let code = |response: &AddPartitionsToTxnResponse| {
+            response.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code
         };
         self.call_coordinator(3, request, code).await.map(drop)
     }
@@ -215,7 +220,10 @@ impl<'a> Producer<'a> {
             producer_epoch: self.epoch,
             group_id: group.to_owned(),
         };
-        self.call_coordinator(3, request, |it: &AddOffsetsToTxnResponse| it.error_code).await?;
+        self.call_coordinator(3, request, |response: &AddOffsetsToTxnResponse| {
+            response.error_code
+        })
+        .await?;
         Ok(())
     }
 
@@ -242,7 +250,8 @@ impl<'a> Producer<'a> {
     /// Writes one record, and returns its offset.
     pub async fn send(&mut self, id: TopicIdPartition, value: &str) -> Result<i64, ErrorCode> {
         let request = (self.versions.produce, self.next_write(id, value));
-        let code = |it: &ProduceResponse| it.responses[0].partition_responses[0].error_code;
+        let code =
+            |response: &ProduceResponse| response.responses[0].partition_responses[0].error_code;
         let sent =
             self.cluster.settled(async || self.cluster.leader(id).await, request, code).await;
         if sent.is_err() {
@@ -277,7 +286,8 @@ impl<'a> Producer<'a> {
         };
         let request = (self.versions.offset_commit, request.into());
         let coordinator = async || self.cluster.coordinator_of(0, group).await;
-        let code = |it: &TxnOffsetCommitResponse| it.topics[0].partitions[0].error_code;
+        let code =
+            |response: &TxnOffsetCommitResponse| response.topics[0].partitions[0].error_code;
         self.cluster.settled(coordinator, request, code).await.map(drop)
     }
 
@@ -289,7 +299,7 @@ impl<'a> Producer<'a> {
             producer_epoch: self.epoch,
             committed,
         };
-        let code = |it: &EndTxnResponse| it.error_code;
+        let code = |response: &EndTxnResponse| response.error_code;
         let ended = self.call_coordinator(self.versions.end, request, code).await?;
         if ended.producer_id >= 0 {
             (self.id, self.epoch) = (ended.producer_id, ended.producer_epoch);

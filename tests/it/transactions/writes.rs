@@ -90,7 +90,8 @@ async fn writes_keep_their_order_while_the_first_is_verified(
     cluster.wait_for_committed(id, &[]).await;
     let values = ["a", "b", "c", "d", "e"];
     let writes = values.map(|value| producer.next_write(id, value));
-    let frames = writes.iter().flat_map(|it| request_frame(it, NEWEST.produce, 1, None).unwrap());
+    let frames =
+        writes.iter().flat_map(|request| request_frame(request, NEWEST.produce, 1, None).unwrap());
     let mut unsent: Vec<u8> = frames.collect();
     let mut connection = OpenConnection::open(cluster.node(cluster.leader(id).await)).await;
     for offset in 2..7 {

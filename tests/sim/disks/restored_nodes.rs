@@ -210,29 +210,37 @@ async fn restore_among_faults(simulation: &mut Simulation) {
 fn complete_replica_takes_over_from_a_restored_leader() {
     for (min_isr, reboots) in [("1", false), ("2", false), ("1", true)] {
         let story = restore_the_last_leader;
-        simulation::run(41, 3, async |it| Box::pin(story(it, min_isr, reboots)).await);
+        simulation::run(41, 3, async |simulation| {
+            Box::pin(story(simulation, min_isr, reboots)).await
+        });
     }
 }
 
 #[test]
 fn follower_protects_the_last_write_before_its_stop() {
-    simulation::run(44, 5, async |it| Box::pin(stop_right_after_a_write(it)).await);
+    simulation::run(44, 5, async |simulation| {
+        Box::pin(stop_right_after_a_write(simulation)).await
+    });
 }
 
 #[test]
 fn follower_sets_its_records_aside_if_a_restored_leader_has_committed_new_ones() {
-    simulation::run(42, 5, async |it| Box::pin(write_to_a_restored_leader(it)).await);
+    simulation::run(42, 5, async |simulation| {
+        Box::pin(write_to_a_restored_leader(simulation)).await
+    });
 }
 
 #[test]
 fn records_that_an_unclean_election_gives_up_are_set_aside() {
-    simulation::run(43, 5, async |it| Box::pin(elect_uncleanly(it)).await);
+    simulation::run(43, 5, async |simulation| Box::pin(elect_uncleanly(simulation)).await);
 }
 
 #[test]
 #[ignore = "slow: seconds of processor time"]
 fn restored_node_among_other_faults_loses_nothing() {
     for seed in seeds(2) {
-        simulation::run(6_000 + seed, 3, async |it| Box::pin(restore_among_faults(it)).await);
+        simulation::run(6_000 + seed, 3, async |simulation| {
+            Box::pin(restore_among_faults(simulation)).await
+        });
     }
 }

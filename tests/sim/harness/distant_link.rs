@@ -97,7 +97,7 @@ impl DistantLink {
         let (mut state, now) = (self.state(), Instant::now());
         let length = u32::try_from(length).unwrap();
         let time =
-            |limit: Option<u32>| limit.map_or(Duration::ZERO, |it| ROUND_TRIP * length / it);
+            |limit: Option<u32>| limit.map_or(Duration::ZERO, |limit| ROUND_TRIP * length / limit);
         let busy_until = state.busy_until.unwrap_or(now).max(now) + time(state.capacity);
         state.busy_until = Some(busy_until);
         busy_until.max(free_at.max(now) + time(state.window))

@@ -82,7 +82,8 @@ fn pause_and_stop_keep_the_records_and_a_stop_drops_waiting_settings() {
         sleep(DELAY).await;
         pair.standby_holds(&held).unwrap();
         assert_eq!(pair.copied_setting("retention.ms"), None);
-        let is_dropped = |it: &Problem| matches!(it, Problem::DelayedSettingsDropped { .. });
+        let is_dropped =
+            |problem: &Problem| matches!(problem, Problem::DelayedSettingsDropped { .. });
         pair.standby.has_topic_problem(is_dropped).await.unwrap();
     });
 }

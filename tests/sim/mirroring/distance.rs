@@ -60,8 +60,8 @@ impl Distant<'_> {
     async fn write(&self, index: i32, records: usize, record_bytes: usize) {
         let source = &self.pair.source;
         let (now, value) = (source.brokers()[0].host.clock.wall_time(), vec![7; record_bytes]);
-        let batch =
-            (0..records).fold(BatchBuilder::new(), |it, _| it.record(now, None, Some(&value[..])));
+        let batch = (0..records)
+            .fold(BatchBuilder::new(), |builder, _| builder.record(now, None, Some(&value[..])));
         source.write(&TopicPartition::new(TOPIC, index), batch, &[]).await.unwrap();
     }
 
@@ -91,7 +91,8 @@ impl Distant<'_> {
             carried.push(self.link.state().bytes - before);
         }
         for index in 0..self.partitions {
-            let bytes = |site| batches(&log(site, index).unwrap()).into_iter().map(|it| it.bytes);
+            let bytes =
+                |site| batches(&log(site, index).unwrap()).into_iter().map(|batch| batch.bytes);
             assert!(bytes(&self.pair.source).eq(bytes(&self.pair.standby)), "partition {index}");
         }
         carried

@@ -59,7 +59,8 @@ fn longest_delay(groups: usize, round_trip: Duration) -> Duration {
             delays.push(began.elapsed());
         }
         let response: OffsetFetchResponse = standby.call_any(request).await.unwrap();
-        let copied = response.groups.iter().map(|it| it.topics[0].partitions[0].committed_offset);
+        let copied =
+            response.groups.iter().map(|group| group.topics[0].partitions[0].committed_offset);
         assert_eq!(Vec::from_iter(copied), vec![7; groups]);
         trace.end();
         source.cluster.end().await;

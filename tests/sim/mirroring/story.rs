@@ -400,7 +400,8 @@ impl Story {
             {
                 let (_, log) = standby.leader(*index).await;
                 let reaches = log.compaction_above(Offset(model.fork()));
-                copied_again += if reaches.iter().any(|it| !it.at_source) { *others } else { 0 };
+                copied_again +=
+                    if reaches.iter().any(|reach| !reach.at_source) { *others } else { 0 };
             }
             let local = i64::try_from(self.local_values().await.concat().len()).unwrap();
             [local, common.iter().map(|(deleted, _)| deleted).sum(), copied_again]

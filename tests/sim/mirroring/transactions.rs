@@ -57,7 +57,7 @@ fn replay(log: &[RecordBatch]) -> Vec<Record> {
             ControlRecord::of_batch(batch).unwrap()
         {
             let marker = (batch.header.base_offset.0, end == TransactionEnd::Commit);
-            for record in records.iter_mut().filter(|it| it.producer == producer) {
+            for record in records.iter_mut().filter(|record| record.producer == producer) {
                 record.marker.get_or_insert(marker);
             }
         }
@@ -84,7 +84,7 @@ impl Logs {
     fn open(&self) -> BTreeMap<(i32, i64), i64> {
         let mut counts = BTreeMap::new();
         for (records, index) in self.0.iter().zip(0..) {
-            for record in records.iter().filter(|it| it.marker.is_none()) {
+            for record in records.iter().filter(|record| record.marker.is_none()) {
                 *counts.entry((index, record.producer)).or_default() += 1;
             }
         }
@@ -95,14 +95,16 @@ impl Logs {
     fn tears(&self) -> BTreeMap<Tear, bool> {
         let all = || {
             let logs = self.0.iter().zip(0..);
-            logs.flat_map(|(records, index)| records.iter().map(move |it| (index, it)))
+            logs.flat_map(|(records, index)| records.iter().map(move |record| (index, record)))
         };
         let mut tears = BTreeMap::new();
-        for (aborted_in, open) in all().filter(|(_, it)| it.marker.is_none()) {
-            let same = all().filter(|(_, it)| it.transaction == open.transaction);
-            for (committed_in, _) in same.filter(|(_, it)| matches!(it.marker, Some((_, true)))) {
+        for (aborted_in, open) in all().filter(|(_, entry)| entry.marker.is_none()) {
+            let same = all().filter(|(_, entry)| entry.transaction == open.transaction);
+            for (committed_in, _) in
+                same.filter(|(_, entry)| matches!(entry.marker, Some((_, true))))
+            {
                 let [committed, aborted] =
-                    [committed_in, aborted_in].map(|it: i32| format!("{TOPIC}-{it}"));
+                    [committed_in, aborted_in].map(|index: i32| format!("{TOPIC}-{index}"));
                 let has_own_epoch = !open.transaction.starts_with(OLDER_PROTOCOL);
                 tears.insert((open.producer, committed, aborted), has_own_epoch);
             }
@@ -139,7 +141,9 @@ impl Logs {
     /// transactions that are open there are aborted.
     fn lost_after(&self, ends: &[i64]) -> i64 {
         let lost = self.0.iter().zip(ends).flat_map(|(records, end)| {
-            records.iter().filter(|it| it.marker.is_none_or(|(at, commits)| commits && at >= *end))
+            records
+                .iter()
+                .filter(|record| record.marker.is_none_or(|(at, commits)| commits && at >= *end))
         });
         lost.count().try_into().unwrap()
     }
@@ -197,7 +201,12 @@ impl Story {
     async fn mirror_and_cut(&self) {
         self.standby.cluster.to_source.heal();
         let preview = self.standby.preview_start().await;
-        assert!(preview.truncations.iter().all(|it| it.deleted_from == it.deleted_to));
+        assert!(
+            preview
+                .truncations
+                .iter()
+                .all(|truncation| truncation.deleted_from == truncation.deleted_to)
+        );
         assert_eq!(preview.records_to_truncate, 0, "only markers were written here");
         self.standby.start(Start::Keep).await;
         self.standby.wait_for("MIRRORING", |row| row.state == "MIRRORING" && row.lag >= 0).await;
@@ -249,7 +258,7 @@ impl Story {
         let standby = &self.standby;
         let now = || standby.brokers()[0].host.clock.wall_time().0;
         let logs = Logs::of(standby).await;
-        let oldest = logs.0.iter().flatten().map(|it| it.time).min().unwrap();
+        let oldest = logs.0.iter().flatten().map(|record| record.time).min().unwrap();
         let retention = 1 + self.below((now() - oldest).unsigned_abs() + 1_000);
         standby
             .set(MIRROR_RESOURCE, MIRROR, "mirror.topic.properties.exclude", "retention.ms")
@@ -258,7 +267,8 @@ impl Story {
         sleep(Duration::from_millis(100)).await;
         let expired = async || {
             let partitions = standby.check_stop().await.partitions.into_iter();
-            let counts = partitions.map(|it| (it.partition_index, it.records_expired));
+            let counts =
+                partitions.map(|partition| (partition.partition_index, partition.records_expired));
             Vec::from_iter(BTreeMap::from_iter(counts).into_values())
         };
         let previewed = expired().await;
@@ -277,8 +287,11 @@ impl Story {
                 "{previewed:?} before the stop, {counted:?} after"
             );
             assert!(start(index).await <= *count, "retention has deleted more than {counted:?}");
-            let mut records = logs.0[index].iter().filter(|it| it.offset < *count);
-            assert!(records.all(|it| it.time < expired_before), "{counted:?} are not that old");
+            let mut records = logs.0[index].iter().filter(|record| record.offset < *count);
+            assert!(
+                records.all(|record| record.time < expired_before),
+                "{counted:?} are not that old"
+            );
         }
         // The stop's own records may keep the last segment for another while.
         sleep(Duration::from_millis(retention) + CHECK).await;

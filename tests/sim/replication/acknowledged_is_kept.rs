@@ -134,8 +134,12 @@ fn a_lost_disk_among_other_faults_loses_nothing() {
 
 fn run_with_reassignments(seed: u64) {
     let options = Options { faults: 8, power_cuts: seed % 2 == 1 };
-    let faults = async |it: &mut Simulation| nemesis::run_with_reassignments(it, options).await;
-    simulate(3_000 + seed, 4, async |it| Box::pin(story_with(it, options, faults)).await);
+    let faults = async |simulation: &mut Simulation| {
+        nemesis::run_with_reassignments(simulation, options).await
+    };
+    simulate(3_000 + seed, 4, async |simulation| {
+        Box::pin(story_with(simulation, options, faults)).await
+    });
 }
 
 #[test]

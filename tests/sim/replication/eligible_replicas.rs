@@ -124,7 +124,10 @@ async fn lose_all_power_and_one_node(simulation: &mut Simulation) {
     }
     sleep(Duration::from_secs(1)).await;
     let more = write(simulation, "t", "later").await;
-    wait_until(simulation, "t", |it| it.isr.len() == 2 && !it.is_in_sync(nodes[2])).await;
+    wait_until(simulation, "t", |partition| {
+        partition.isr.len() == 2 && !partition.is_in_sync(nodes[2])
+    })
+    .await;
     for acknowledged in [records, more] {
         assert_holds(simulation, FIRST, "t", &acknowledged);
     }
@@ -135,13 +138,13 @@ async fn lose_the_last_leaders_disk(simulation: &mut Simulation) {
     let records = write(simulation, "t", "writer").await;
     for node in [FIFTH, FOURTH] {
         simulation.crash(&[node], Crash::Kill).await;
-        wait_until(simulation, "t", |it| it.eligibility.elr.contains(&node)).await;
+        wait_until(simulation, "t", |partition| partition.eligibility.elr.contains(&node)).await;
     }
     simulation.replace_disk(FOURTH);
     simulation.restart(FOURTH).await;
-    wait_until(simulation, "t", |it| it.eligibility.elr == [FIFTH]).await;
+    wait_until(simulation, "t", |partition| partition.eligibility.elr == [FIFTH]).await;
     simulation.heal().await;
-    wait_until(simulation, "t", |it| it.isr.len() == 2).await;
+    wait_until(simulation, "t", |partition| partition.isr.len() == 2).await;
     assert_holds(simulation, FOURTH, "t", &records);
 }
 
@@ -157,19 +160,19 @@ async fn lose_two_disks(simulation: &mut Simulation) {
     simulation.faults(FIFTH, FOURTH).cut();
     for (topic, _) in topics {
         write(simulation, topic, "before").await;
-        wait_until(simulation, topic, |it| it.isr.len() == 1).await;
+        wait_until(simulation, topic, |partition| partition.isr.len() == 1).await;
     }
     simulation.crash(&[FOURTH, FIFTH], Crash::Kill).await;
     simulation.replace_disk(FOURTH);
     simulation.replace_disk(FIFTH);
     simulation.heal().await;
-    wait_until(simulation, "shared", |it| it.isr.len() == 3).await;
+    wait_until(simulation, "shared", |partition| partition.isr.len() == 3).await;
     for (topic, _) in topics {
         assert_eq!(wait_until(simulation, topic, |_| true).await.leader, None);
     }
     elect_uncleanly(simulation).await;
     for (topic, _) in topics {
-        wait_until(simulation, topic, |it| it.isr.len() == 2).await;
+        wait_until(simulation, topic, |partition| partition.isr.len() == 2).await;
         assert_holds(simulation, FOURTH, topic, &write(simulation, topic, "after").await);
     }
     for node in [FOURTH, FIFTH] {
@@ -184,13 +187,13 @@ async fn lose_the_longest_log(simulation: &mut Simulation) {
     for node in [FOURTH, FIFTH, NodeId(3)] {
         written.push(write(simulation, "t", &format!("until-{node}")).await);
         simulation.crash(&[node], Crash::Kill).await;
-        wait_until(simulation, "t", |it| !it.is_in_sync(node)).await;
+        wait_until(simulation, "t", |partition| !partition.is_in_sync(node)).await;
     }
     simulation.restart(FOURTH).await;
     simulation.restart(FIFTH).await;
     sleep(Duration::from_secs(1)).await;
     elect_uncleanly(simulation).await;
-    wait_until(simulation, "t", |it| it.isr.len() == 2).await;
+    wait_until(simulation, "t", |partition| partition.isr.len() == 2).await;
     for records in &written[..2] {
         assert_holds(simulation, FOURTH, "t", records);
     }

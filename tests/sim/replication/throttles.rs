@@ -174,6 +174,8 @@ async fn roll_onto_empty_disks(simulation: &mut Simulation) {
 #[ignore = "slow: seconds of processor time"]
 fn rollout_onto_empty_disks_that_waits_for_readiness_loses_nothing() {
     for seed in seeds(1) {
-        simulation::run(seed, 3, async |it| Box::pin(roll_onto_empty_disks(it)).await);
+        simulation::run(seed, 3, async |simulation| {
+            Box::pin(roll_onto_empty_disks(simulation)).await
+        });
     }
 }

@@ -119,7 +119,8 @@ fn failover_names_a_missing_transaction_coordinator_and_completes_after_the_reme
         let status = trip.run_once("status --all").await.unwrap();
         assert_eq!(status["verdict"], "not-ready");
         let mut findings = status["check"]["findings"].as_array().unwrap().iter();
-        let blocker = findings.find(|it| it["code"] == "transaction-coordinators-below-min-isr");
+        let blocker =
+            findings.find(|finding| finding["code"] == "transaction-coordinators-below-min-isr");
         let missing = Item::Partition { topic: topic.to_owned(), partition: 0 };
         assert!(
             blocker.unwrap()["items"].as_array().unwrap().contains(&serde_json::json!(missing))

@@ -66,7 +66,7 @@ async fn offset_after_start(pair: &Pair) -> Option<i64> {
 async fn announced_rewind(site: &Site) -> Option<i64> {
     let preview = retry("a complete preview", async || {
         let preview = site.preview_start().await;
-        let error = preview.rewinds_error.as_ref().map(|it| Problem::decode(it).to_string());
+        let error = preview.rewinds_error.as_ref().map(|error| Problem::decode(error).to_string());
         error.map_or(Ok(preview), Err)
     });
     let rewinds = preview.await.rewinds;

@@ -30,7 +30,7 @@ async fn count<const N: usize>(desk: &Desk, keys: [ApiKey; N], work: impl Future
         false
     });
     Box::pin(work).await;
-    keys.map(|key| seen.lock().unwrap().iter().filter(|it| **it == key).count())
+    keys.map(|key| seen.lock().unwrap().iter().filter(|seen_key| **seen_key == key).count())
 }
 
 /// How often a dry run of a failover polls for a sign of life. With `--force`, it never does.

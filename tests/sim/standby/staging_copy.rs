@@ -82,8 +82,11 @@ pub(super) async fn await_staged(standby: &Site, expected: &Records) {
         retry("the staging log", async || {
             let topic_id = node.host.image().topics.staging_topics().next().ok_or("no topic")?.id;
             let id = TopicIdPartition { topic_id, partition: PartitionIndex(0) };
-            let log =
-                node.partitions.get(&id).and_then(|it| it.shared().view()).ok_or("no log")?;
+            let log = node
+                .partitions
+                .get(&id)
+                .and_then(|handle| handle.shared().view())
+                .ok_or("no log")?;
             let held = records(&log);
             if held == *expected { Ok(()) } else { Err(format!("{held:?}, not {expected:?}")) }
         })
@@ -295,7 +298,9 @@ fn clients_reach_neither_a_staging_topic_nor_a_sealed_one() {
         {
             let request = MetadataRequest { topics, ..Default::default() };
             let listed: MetadataResponse = standby.call_any(request).await.unwrap();
-            assert!(listed.topics.iter().all(|it| it.name.as_deref() != Some(&*hidden.name)));
+            assert!(
+                listed.topics.iter().all(|topic| topic.name.as_deref() != Some(&*hidden.name))
+            );
         }
         let request = DescribeLogDirsRequest { topics: None };
         let logs: DescribeLogDirsResponse = standby.call_any(request).await.unwrap();

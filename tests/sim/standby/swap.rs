@@ -193,8 +193,8 @@ fn long_outage_alone_does_not_count_as_missed_tombstones() {
         sleep(SETTLING).await;
         let image = pair.standby.brokers()[0].host.image();
         let topic = image.staged_topic(TOPIC).unwrap();
-        let [live, staged] =
-            [topic.live, topic.staged].map(|it| &it.partitions[&PartitionIndex(0)].history);
+        let [live, staged] = [topic.live, topic.staged]
+            .map(|version| &version.partitions[&PartitionIndex(0)].history);
         assert!(
             live.fetched_at.0 > 0 && staged.fetched_at > live.stopped_at,
             "{live:?} {staged:?}"

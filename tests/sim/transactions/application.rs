@@ -94,8 +94,8 @@ impl Application {
             require_stable: true,
             ..Default::default()
         };
-        let code = |it: &OffsetFetchResponse| match it.error_code {
-            0 => it.topics[0].partitions[0].error_code,
+        let code = |response: &OffsetFetchResponse| match response.error_code {
+            0 => response.topics[0].partitions[0].error_code,
             code => code,
         };
         let call = self.transport.call_coordinator(Coordinator::Group, request.into(), code);
@@ -104,7 +104,8 @@ impl Application {
         if may_commit && offset == Some(self.history.len() - 1) {
             self.history.last_mut().unwrap().outcome = Outcome::Committed;
         }
-        let last = self.history.iter().rposition(|it| it.outcome == Outcome::Committed);
+        let last =
+            self.history.iter().rposition(|transaction| transaction.outcome == Outcome::Committed);
         assert_eq!(offset, last, "the offset of {}", self.name);
     }
 

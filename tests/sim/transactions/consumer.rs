@@ -93,8 +93,9 @@ impl Consumer {
             let batch = batch.expect("whole batches");
             let (header, producer) = (batch.header, batch.header.producer_id.0);
             assert!(header.next_offset().0 <= data.last_stable_offset, "{header:?} is not stable");
-            let begun = ahead.extract_if(.., |it| it.first_offset <= header.last_offset().0);
-            aborting.extend(begun.map(|it| it.producer_id));
+            let begun = ahead
+                .extract_if(.., |transaction| transaction.first_offset <= header.last_offset().0);
+            aborting.extend(begun.map(|transaction| transaction.producer_id));
             if header.is_control() {
                 let record = ControlRecord::of_batch(&batch).unwrap();
                 if let Some(ControlRecord::EndTransaction { end: TransactionEnd::Abort, .. }) =

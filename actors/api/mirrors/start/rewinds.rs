@@ -62,7 +62,8 @@ async fn predict(
     mirror: &str,
     start: &PlannedStart,
 ) -> Result<Rewinds, Problem> {
-    let handle = super::handle(context, mirror).await.map_err(|it| Problem::other(it.message))?;
+    let handle =
+        super::handle(context, mirror).await.map_err(|error| Problem::other(error.message))?;
     let client = handle.source_client(TIMEOUT).await.ok_or(Problem::Restarting)?;
     let host = Arc::clone(&context.broker.host);
     let shared = Arc::clone(handle.shared());

@@ -124,7 +124,7 @@ impl StartSettings {
     ) {
         let mut stricter = theirs.clone();
         stricter.retain(|key, at_source| {
-            ours.get(key).is_some_and(|it| keeps_less(key, it, at_source))
+            ours.get(key).is_some_and(|own_value| keeps_less(key, own_value, at_source))
         });
         if !stricter.is_empty() {
             let settings = List::complete(differences(ours, &stricter, false));

@@ -78,7 +78,8 @@ fn merge_all(
     led: impl Iterator<Item = PartitionIndex>,
     previews: &[PartitionPreview],
 ) {
-    let previews: BTreeMap<_, _> = previews.iter().map(|it| (it.partition, it)).collect();
+    let previews: BTreeMap<_, _> =
+        previews.iter().map(|preview| (preview.partition, preview)).collect();
     for index in led {
         match previews.get(&index.0) {
             Some(preview) if preview.error_code == 0 && preview.offset < 0 => {}

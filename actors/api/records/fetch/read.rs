@@ -139,7 +139,8 @@ pub(super) async fn read_partition(
     let urgent = (from != spec.offset && records_len > 0)
         || options.replica.is_some()
             && (Offset::ZERO..Offset(data.log_start_offset)).contains(&spec.log_start);
-    let knows_less = |than| due.partition.last_reported.is_some_and(|it| it.high_watermark < than);
+    let knows_less =
+        |than| due.partition.last_reported.is_some_and(|reported| reported.high_watermark < than);
     let awaits_commit = options.replica.is_some() && knows_less(spec.offset);
     let commits = options.serves_consumers && knows_less(Offset(data.high_watermark));
     Ok(Read {
@@ -243,8 +244,9 @@ fn committed_for(
 ) -> Offset {
     let image = context.broker.host.image();
     let follower = options.replica.zip(image.topics.partition(handle.shared().id()));
-    let is_outside = follower
-        .is_some_and(|((id, _), it)| !it.is_in_sync(id) && !it.eligibility.elr.contains(&id));
+    let is_outside = follower.is_some_and(|((id, _), partition)| {
+        !partition.is_in_sync(id) && !partition.eligibility.elr.contains(&id)
+    });
     if is_outside { view.committed_at_most() } else { view.high_watermark() }
 }
 

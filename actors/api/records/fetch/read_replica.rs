@@ -28,6 +28,9 @@ pub(super) fn preferred_read_replica(
     partition.follower_ranges.most_caught_up(serving.leader_epoch, offset, |follower| {
         registration.is_in_sync(follower)
             && listener.reach(follower).is_some()
-            && image.cluster.broker(follower).is_some_and(|it| it.rack.as_deref() == Some(rack))
+            && image
+                .cluster
+                .broker(follower)
+                .is_some_and(|broker| broker.rack.as_deref() == Some(rack))
     })
 }

@@ -34,8 +34,9 @@ pub(super) async fn verify(
     transactional_id: &str,
     batches: &[&TransactionalBatch],
 ) -> Vec<Result<TransactionGuard, Error>> {
-    let producer =
-        |it: &TransactionalBatch| (it.batch.header.producer_id, it.batch.header.producer_epoch);
+    let producer = |write: &TransactionalBatch| {
+        (write.batch.header.producer_id, write.batch.header.producer_epoch)
+    };
     let Some((producer_id, producer_epoch)) = batches.first().map(|first| producer(first)) else {
         return Vec::new();
     };

@@ -168,7 +168,7 @@ impl SentPartition {
         }
         let image = follower.context.broker.host.image();
         let partition = image.topics.partition(self.id());
-        if !partition.is_some_and(|it| it.is_in_sync(follower.hello.follower)) {
+        if !partition.is_some_and(|partition| partition.is_in_sync(follower.hello.follower)) {
             return false;
         }
         self.reported_in = generation;

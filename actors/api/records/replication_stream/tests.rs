@@ -127,7 +127,7 @@ impl Peer {
     async fn append(&mut self) -> (Append, Vec<i64>) {
         let message = self.next().await;
         let Some(ToFollower::Append(append, batches)) = message else { panic!("{message:?}") };
-        (append, batch::split(batches).map(|it| it.unwrap().header.base_offset.0).collect())
+        (append, batch::split(batches).map(|batch| batch.unwrap().header.base_offset.0).collect())
     }
 
     /// The next append that has batches: its partition, and their offsets.
@@ -212,7 +212,7 @@ async fn full_window_holds_batches_back_until_its_partition_leaves_the_isr() {
 #[tokio::test]
 async fn new_epoch_or_smaller_isr_ends_the_streaming_of_an_idle_partition() {
     let changes: [fn(&mut PartitionChange); 2] =
-        [|it| it.leader = Some(Some(LEADER)), |it| it.isr = Some(vec![LEADER])];
+        [|change| change.leader = Some(Some(LEADER)), |change| change.isr = Some(vec![LEADER])];
     for change in changes {
         let mut leader = Leader::start().await;
         let mut peer = leader.follow_both(HELLO).await;

@@ -36,7 +36,8 @@ pub(super) fn collect<'a>(
         Some(Err(error)) => (comparison::stored(image, mirror), Some(error)),
         None => (comparison::stored(image, mirror), None),
     };
-    let created_users = comparison.as_ref().map(|it| security::created_users(host, image, it));
+    let created_users =
+        comparison.as_ref().map(|comparison| security::created_users(host, image, comparison));
     let topic_problems = described.topics.iter().flat_map(|topic| {
         topic.problems.iter().map(|problem| (topic.topic_name.as_str(), Problem::decode(problem)))
     });
@@ -71,7 +72,8 @@ pub(super) fn collect<'a>(
 
 fn losses<'a>(image: &'a MetadataImage, mirror: &'a str) -> BTreeMap<&'a str, TopicLoss> {
     let running = image.mirror_topics(mirror).filter(|topic| topic.is_running());
-    let losses = running.filter_map(|it| Some((it.name.as_str(), image.mirrors.loss(it.id)?)));
+    let losses =
+        running.filter_map(|topic| Some((topic.name.as_str(), image.mirrors.loss(topic.id)?)));
     losses.collect()
 }
 

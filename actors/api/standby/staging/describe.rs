@@ -34,7 +34,9 @@ pub async fn describe(
     }
     let mut inspections = Vec::new();
     for QueriedTopic { topic_name: name, .. } in &request.topics {
-        if let Some(topic) = image.staged_topic(name).filter(|it| it.staged.is_active_in(mirror)) {
+        if let Some(topic) =
+            image.staged_topic(name).filter(|topic| topic.staged.is_active_in(mirror))
+        {
             inspections.extend(Inspection::of(topic));
         } else {
             let partitions = image.topics.by_name(name).map_or(1, |live| live.partition_count());
@@ -111,7 +113,8 @@ fn space_queries(
     let mut queries: BTreeMap<NodeId, Vec<LogQuery>> = BTreeMap::new();
     for requested in topics {
         let Some(live) = image.topics.by_name(&requested.topic_name) else { continue };
-        let staging_id = image.topics.staging_of(live.id).map(|it| it.id.0).unwrap_or_default();
+        let staging_id =
+            image.topics.staging_of(live.id).map(|staging| staging.id.0).unwrap_or_default();
         for ((index, partition), divergence) in live.partitions.iter().zip(&requested.divergences)
         {
             for broker in partition.replicas.iter().filter(|id| image.cluster.is_active(**id)) {

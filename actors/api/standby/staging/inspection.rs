@@ -36,7 +36,10 @@ impl<'a> Inspection<'a> {
                 live_id: topic.live.id.0,
                 staging_id: topic.staged.id.0,
                 partition_index: index.0,
-                divergence: topic.staged.staging_start(index).map_or(0, |it| it.divergence.0),
+                divergence: topic
+                    .staged
+                    .staging_start(index)
+                    .map_or(0, |start| start.divergence.0),
                 ..LogQuery::default()
             };
             Inspection { topic, live, staged, query, logs: BTreeMap::new() }
@@ -115,5 +118,7 @@ pub(super) async fn call(
     let called = called.inspect_err(|error| {
         tracing::debug!(%broker, %error, "a broker did not report its staging logs");
     });
-    InspectStagingLogsResponse::try_from(called.ok()?).ok().filter(|it| it.error_code == 0)
+    InspectStagingLogsResponse::try_from(called.ok()?)
+        .ok()
+        .filter(|response| response.error_code == 0)
 }

@@ -89,7 +89,8 @@ async fn inspect_replica(
     let mut log = InspectedLog { state: MirroringState::Unknown.as_i8(), ..Default::default() };
     if let Some(live) = view_of(broker, query.live_id, &query) {
         let divergence = Offset(query.divergence.max(0));
-        log.last_common_epoch = live.epoch_at(Offset(divergence.0 - 1)).map_or(-1, |it| it.0);
+        log.last_common_epoch =
+            live.epoch_at(Offset(divergence.0 - 1)).map_or(-1, |epoch| epoch.0);
         // Without records above the divergence, the range of discarded epochs is empty.
         let unknown = if divergence < live.log_end() { 0 } else { i32::MAX };
         let first = live.epoch_at(divergence).filter(|_| divergence < live.log_end());

@@ -69,7 +69,8 @@ impl PartFetch {
             if offsets == 0 || missing <= 0 || room == 0 || fetched.throttle_time_ms > 0 {
                 break;
             }
-            let [bytes, room] = [batches.len(), room].map(|it| i64::try_from(it).unwrap_or(0));
+            let [bytes, room] =
+                [batches.len(), room].map(|count| i64::try_from(count).unwrap_or(0));
             let estimate = missing.saturating_mul(bytes + bytes / 4) / offsets;
             request.max_bytes = i32::try_from(estimate.clamp(1, room)).unwrap_or(i32::MAX);
             let partitions = request.topics.iter_mut().flat_map(|topic| &mut topic.partitions);

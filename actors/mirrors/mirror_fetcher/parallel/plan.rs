@@ -53,10 +53,12 @@ struct Extent {
 
 impl Extent {
     fn of(records: &Bytes) -> Option<Extent> {
-        let mut headers = batch::split(records.clone()).map_while(Result::ok).map(|it| it.header);
+        let mut headers =
+            batch::split(records.clone()).map_while(Result::ok).map(|batch| batch.header);
         let first = headers.next()?;
-        let (batches, end) =
-            headers.fold((1, first.next_offset()), |(count, _), it| (count + 1, it.next_offset()));
+        let (batches, end) = headers.fold((1, first.next_offset()), |(count, _), header| {
+            (count + 1, header.next_offset())
+        });
         let offsets = usize::try_from(end.since(first.base_offset)).ok()?.max(1);
         Some(Extent { bytes: records.len(), offsets, batches })
     }

@@ -34,7 +34,9 @@ impl LocalVersions {
     pub async fn query(context: &MirrorContext, image: &MetadataImage) -> Option<Self> {
         let topic = image.topics.by_name(raft::CONSUMER_OFFSETS);
         let topic = topic.filter(|_| image.is_forwarding(context.mirror()))?;
-        let nodes = BTreeSet::from_iter(topic.partitions.values().filter_map(|it| it.leader));
+        let nodes = BTreeSet::from_iter(
+            topic.partitions.values().filter_map(|partition| partition.leader),
+        );
         let queries = Vec::from_iter(nodes.iter().map(|node| query_node(context, *node)));
         let responses = join_all(queries).await;
         note_refusals(context, &responses);
@@ -46,7 +48,9 @@ impl LocalVersions {
     pub fn attach(&self, image: &MetadataImage, groups: &mut GroupOffsets) {
         for (group, offsets) in groups {
             let version = coordinator(image, group).and_then(|node| self.0.get(&node).copied());
-            offsets.values_mut().for_each(|it| it.local_version = version.unwrap_or(UNKNOWN));
+            offsets
+                .values_mut()
+                .for_each(|offset| offset.local_version = version.unwrap_or(UNKNOWN));
         }
     }
 }
@@ -73,7 +77,7 @@ pub fn without_overtaken(
 
 /// A coordinator accepts no version from before its load, so this waits a little for all of them.
 async fn query_node(context: &MirrorContext, node: NodeId) -> ListGroupsResponse {
-    let is_live = |image: &MetadataImage| image.cluster.unfenced().any(|it| it.id == node);
+    let is_live = |image: &MetadataImage| image.cluster.unfenced().any(|broker| broker.id == node);
     let until = Instant::now() + TIMEOUT;
     loop {
         let states_filter = vec![STALLED_STATE.to_owned()];
@@ -97,9 +101,11 @@ fn note_refusals(context: &MirrorContext, responses: &[ListGroupsResponse]) {
         List::abbreviated(groups).non_empty()
     };
     let problems = [
-        own(|it| it.conflicting_groups.clone()).map(|groups| Problem::CommitsConflict { groups }),
-        own(|it| it.denied_groups.clone()).map(|groups| Problem::CommitsDenied { groups }),
-        own(|it| it.groups.iter().map(|group| group.group_id.clone()).collect())
+        own(|response| response.conflicting_groups.clone())
+            .map(|groups| Problem::CommitsConflict { groups }),
+        own(|response| response.denied_groups.clone())
+            .map(|groups| Problem::CommitsDenied { groups }),
+        own(|response| response.groups.iter().map(|group| group.group_id.clone()).collect())
             .map(|groups| Problem::CommitsStalled { groups }),
     ];
     *context.shared.syncs.standby.refused_commits.lock() =

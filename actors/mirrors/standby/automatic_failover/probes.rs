@@ -79,7 +79,9 @@ pub(super) async fn lacks_login(client: &Client) -> bool {
     } else {
         // Only a listener that demands a login objects to the mechanism.
         let response = link.call(&Request::from(SaslHandshakeRequest::default()), TIMEOUT).await;
-        response.is_ok_and(|it| it.error_code() == ErrorCode::UnsupportedSaslMechanism.code())
+        response.is_ok_and(|response| {
+            response.error_code() == ErrorCode::UnsupportedSaslMechanism.code()
+        })
     };
     link.disconnect();
     is_lacking

@@ -79,7 +79,8 @@ impl SourceProfile {
 
     async fn read(&mut self, source: &SourceChecker<'_>) -> Result<(), Error> {
         let (image, mirror) = (source.host.image(), &source.shared.name);
-        let mut names = Vec::from_iter(image.active_topics(mirror).map(|it| it.name.clone()));
+        let mut names =
+            Vec::from_iter(image.active_topics(mirror).map(|topic| topic.name.clone()));
         names.push(TopicName::from(raft::CONSUMER_OFFSETS));
         let metadata: MetadataResponse =
             source.call_any(metadata_request(Some(&names)).into()).await?;
@@ -109,7 +110,9 @@ impl SourceProfile {
     /// No ordinary user can delete that topic. Its id is noted while the source `is_intact`.
     fn has_lost_offsets_topic(&mut self, metadata: &MetadataResponse, is_intact: bool) -> bool {
         let mut topics = metadata.topics.iter();
-        let found = match topics.find(|it| it.name.as_deref() == Some(raft::CONSUMER_OFFSETS)) {
+        let found = match topics
+            .find(|topic| topic.name.as_deref() == Some(raft::CONSUMER_OFFSETS))
+        {
             Some(topic) if topic.error_code == 0 => Some(TopicId(topic.topic_id)),
             Some(topic) if topic.error_code == ErrorCode::UnknownTopicOrPartition.code() => None,
             Some(topic) if is_temporary(topic.error_code) => return self.is_replaced,
@@ -159,7 +162,8 @@ fn replica_counts<'a>(
     let image = source.host.image();
     let counts = metadata.topics.iter().filter_map(|topic| {
         let name = topic.name.as_deref()?;
-        let copy = image.topics.by_name(name).filter(|it| it.is_active_in(&source.shared.name))?;
+        let copy =
+            image.topics.by_name(name).filter(|topic| topic.is_active_in(&source.shared.name))?;
         let count =
             topic.partitions.iter().map(|partition| partition.replica_nodes.len()).min()?;
         image.may_be_same_topic(copy.id, TopicId(topic.topic_id)).then_some((name, count))
@@ -171,7 +175,8 @@ fn replica_counts<'a>(
 fn broker_count(metadata: &MetadataResponse) -> usize {
     let partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
     let replicas = partitions.flat_map(|partition| &partition.replica_nodes);
-    BTreeSet::from_iter(metadata.brokers.iter().map(|it| &it.node_id).chain(replicas)).len()
+    BTreeSet::from_iter(metadata.brokers.iter().map(|broker| &broker.node_id).chain(replicas))
+        .len()
 }
 
 async fn default_replicas(source: &SourceChecker<'_>, metadata: &MetadataResponse) -> Option<i64> {

@@ -155,7 +155,7 @@ impl Prober<'_> {
     async fn shortfalls(&self, metadata: &MetadataResponse) -> BTreeMap<(String, i32), Shortfall> {
         let topics = metadata.topics.iter();
         let named = Vec::from_iter(
-            topics.filter_map(|it| Some((TopicName::from(it.name.as_deref()?), it))),
+            topics.filter_map(|topic| Some((TopicName::from(topic.name.as_deref()?), topic))),
         );
         let (client, until) = (self.client.clone(), Instant::now() + TIMEOUT);
         let checker = SourceChecker { host: self.host, shared: self.shared, client, until };
@@ -176,7 +176,7 @@ impl Prober<'_> {
                 };
             }
         };
-        let unserved = led.iter().copied().filter(|it| !ends.contains_key(&it.id()));
+        let unserved = led.iter().copied().filter(|partition| !ends.contains_key(&partition.id()));
         self.unless_fetched(unserved, Fault::LeaderSilent)
     }
 

@@ -169,7 +169,8 @@ impl Comparer<'_> {
     /// Explains why topics that match the mirror's patterns are not copied.
     async fn missing_topics(&self, missing: Vec<&TopicName>) -> Vec<MissingTopic> {
         let is_taken = |name: &TopicName| self.image.topics.by_name(name).is_some();
-        let absent = Vec::from_iter(missing.iter().copied().filter(|it| !is_taken(it)).cloned());
+        let absent =
+            Vec::from_iter(missing.iter().copied().filter(|name| !is_taken(name)).cloned());
         // A mirror starts a topic only if it may read the topic's settings.
         let settings = if absent.is_empty() {
             BTreeMap::new()
@@ -269,12 +270,15 @@ impl Comparer<'_> {
         let age_max = check_interval(host).saturating_mul(3) / 2;
         let cached: Vec<_> = {
             let cache = self.context.shared.syncs.standby.settings_cache.lock();
-            let found = names.iter().map(|it| cache.get(self.image.topics.id_of(it)?, age_max));
+            let found =
+                names.iter().map(|name| cache.get(self.image.topics.id_of(name)?, age_max));
             found.collect::<Option<_>>()?
         };
         let differences = self.compare_topics(names.iter().zip(cached.iter().map(AsRef::as_ref)));
         let mut earlier = stored(self.image, mirror)?.findings;
-        earlier.retain(|it| it.subject == Subject::Settings || it.problem == Problem::MinIsrLower);
+        earlier.retain(|finding| {
+            finding.subject == Subject::Settings || finding.problem == Problem::MinIsrLower
+        });
         (differences.clone().findings() == earlier).then_some(differences)
     }
 

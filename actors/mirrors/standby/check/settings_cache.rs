@@ -65,7 +65,9 @@ impl SettingsCache {
         let mut distinct: BTreeSet<Arc<SourceSettings>> = BTreeSet::new();
         for (name, result) in found {
             let Some(id) = image.topics.id_of(name) else { continue };
-            let Some(settings) = result.as_ref().ok().filter(|it| is_small(it)) else { continue };
+            let Some(settings) = result.as_ref().ok().filter(|settings| is_small(settings)) else {
+                continue;
+            };
             let settings = distinct.take(settings).unwrap_or_else(|| Arc::new(settings.clone()));
             distinct.insert(Arc::clone(&settings));
             self.topics.insert(id, settings);

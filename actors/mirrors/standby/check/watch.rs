@@ -159,7 +159,8 @@ impl Watcher {
     fn topics_written_since(&self, ends: &BTreeMap<(String, i32), SourceEnd>) -> BTreeSet<String> {
         let config = self.host.image().mirror_config(&self.shared.name).ok();
         let excluded = config.and_then(|config| PatternSet::new(&config.topics_exclude).ok());
-        let counts = |topic: &String| excluded.as_ref().is_none_or(|it| !it.matches(topic));
+        let counts =
+            |topic: &String| excluded.as_ref().is_none_or(|patterns| !patterns.matches(topic));
         let grown = ends.iter().filter(|(partition, end)| {
             self.source_ends.get(*partition).is_some_and(|now| now.shows_writes_since(**end))
         });
@@ -198,7 +199,8 @@ impl Watcher {
 
 /// The state of a mirror as a tool would see it. A large failover gets time to finish first.
 async fn protection(host: &Host, mirror: &str) -> Option<Protection> {
-    let partitions: usize = host.image().mirror_topics(mirror).map(|it| it.partitions.len()).sum();
+    let partitions: usize =
+        host.image().mirror_topics(mirror).map(|topic| topic.partitions.len()).sum();
     let request = DescribeMirrorDetailsRequest {
         mirror_names: vec![mirror.to_owned()],
         await_stops_ms: await_stops_ms(partitions),

@@ -166,7 +166,8 @@ fn request_length(queue: &VecDeque<ForwardedBatch>) -> usize {
 
 /// Kafka refuses a transactional request whose batches differ in their producer id or epoch.
 fn may_share_request(one: &ForwardedBatch, other: &ForwardedBatch) -> bool {
-    let producer = |it: &ForwardedBatch| (it.header.producer_id, it.header.producer_epoch);
+    let producer =
+        |batch: &ForwardedBatch| (batch.header.producer_id, batch.header.producer_epoch);
     one.acks == other.acks
         && one.transactional_id == other.transactional_id
         && (one.transactional_id.is_none() || producer(one) == producer(other))

@@ -175,14 +175,15 @@ impl SourceTransactions {
 /// With an older protocol, a delayed EndTxn could end the producer's next transaction.
 async fn check_protocol(client: &Client) -> Result<(), ErrorCode> {
     let request = net::versions_request();
-    let response = client.call_any(request, TIMEOUT).await.map_err(|it| link_failed(&it))?;
+    let response = client.call_any(request, TIMEOUT).await.map_err(|error| link_failed(&error))?;
     let response = ApiVersionsResponse::try_from(response).unwrap_or_default();
     if temporary::is_temporary(response.error_code) {
         return Err(ErrorCode::CoordinatorNotAvailable);
     }
     let features = response.finalized_features;
-    let is_supported =
-        features.iter().any(|it| it.name == "transaction.version" && it.max_version_level >= 2);
+    let is_supported = features
+        .iter()
+        .any(|feature| feature.name == "transaction.version" && feature.max_version_level >= 2);
     if is_supported { Ok(()) } else { Err(ErrorCode::PolicyViolation) }
 }
 
@@ -192,7 +193,7 @@ fn answer_of(request: &Request, response: Response) -> Result<Producer, ErrorCod
         (_, Response::EndTxn(it)) => (it.error_code, it.producer_id, it.producer_epoch),
         (Request::TxnOffsetCommit(sent), Response::TxnOffsetCommit(it)) => {
             let partitions = it.topics.iter().flat_map(|topic| &topic.partitions);
-            let code = partitions.map(|it| it.error_code).find(|code| *code != 0);
+            let code = partitions.map(|partition| partition.error_code).find(|code| *code != 0);
             (code.unwrap_or(0), sent.producer_id, sent.producer_epoch)
         }
         _ => return Err(ErrorCode::UnknownServerError),

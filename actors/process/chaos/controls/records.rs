@@ -161,7 +161,8 @@ pub async fn consume(
     let read = || async {
         let (mut records, mut bytes) = (Vec::new(), 0);
         let mut keep = |at: &TopicPartition, record: Record| {
-            let headers = record.headers.iter().flat_map(|it| it.value.iter().chain([&it.key]));
+            let headers =
+                record.headers.iter().flat_map(|header| header.value.iter().chain([&header.key]));
             bytes += record
                 .key
                 .iter()

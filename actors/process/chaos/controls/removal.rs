@@ -33,7 +33,12 @@ impl Controls {
                 self.reassign(topics).await?;
             }
             let image = self.image()?;
-            match image.topics.partitions().filter(|(_, it)| it.is_replica(id)).count() {
+            match image
+                .topics
+                .partitions()
+                .filter(|(_, partition)| partition.is_replica(id))
+                .count()
+            {
                 0 => Ok(()),
                 left => Err(not_yet(format!("node {id} still has {left} replicas"))),
             }
@@ -77,7 +82,8 @@ impl Controls {
         let defaults =
             [config.default_replication_factor, config.groups.offsets_topic_replication_factor];
         let defaults = defaults.map(|factor| usize::try_from(factor).unwrap_or(1));
-        let factors = image.topics.partitions().map(|(_, it)| it.target_replicas().len());
+        let factors =
+            image.topics.partitions().map(|(_, partition)| partition.target_replicas().len());
         let needed = factors.chain(defaults).max().unwrap_or(1);
         if others.len() < needed {
             let left = others.len();

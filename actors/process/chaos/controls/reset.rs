@@ -88,7 +88,8 @@ impl Controls {
 
     /// A mirror can be deleted only once the topic that a reset keeps has stopped.
     async fn stop_kept_topic(&self, mirror: &str) -> Result<(), Error> {
-        let (image, kept) = (self.image()?, self.initial_state().and_then(|it| it.kept_topic()));
+        let (image, kept) =
+            (self.image()?, self.initial_state().and_then(|state| state.kept_topic()));
         let mut running = image.mirror_topics(mirror).filter(|topic| topic.is_read_only());
         let Some(topic) = running.find(|topic| Some(&*topic.name) == kept) else { return Ok(()) };
         let topic = StopMirrorTopic { topic_name: topic.name.to_string(), ..Default::default() };

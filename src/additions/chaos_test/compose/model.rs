@@ -448,7 +448,8 @@ fn add_host(service: &mut Value, name: &str, host: &str) {
 
 /// A link, as in `db:database`, is one more name of a service.
 fn alias_links(services: &mut Map<String, Value>) {
-    let links = Vec::from_iter(services.values().flat_map(|it| items(&it["links"])).cloned());
+    let links =
+        Vec::from_iter(services.values().flat_map(|service| items(&service["links"])).cloned());
     for (name, alias) in links.iter().filter_map(|link| link.as_str()?.split_once(':')) {
         if let Some(service) = services.get_mut(name) {
             let aliases = &mut service["networks"]["default"]["aliases"];

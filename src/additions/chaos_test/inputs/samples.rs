@@ -61,7 +61,7 @@ impl Sample {
         let topic = created.iter().find(|topic| topic.name == self.topic);
         let count = topic.and_then(|topic| topic.partitions.len().try_into().ok());
         self.partitions = count.with_context(|| format!("{} was not created", self.topic))?;
-        if let Some(topic) = declared.iter().find(|it| it.topic.name == self.topic) {
+        if let Some(topic) = declared.iter().find(|input| input.topic.name == self.topic) {
             let encoder = |schema| Encoder::new(cluster, schema);
             self.key_schema = topic.key_schema.as_ref().map(encoder).transpose()?;
             self.value_schema = topic.value_schema.as_ref().map(encoder).transpose()?;
@@ -107,7 +107,10 @@ impl Sample {
     pub fn unused_key(&self, number: Number) -> Option<String> {
         // No id of a run begins with 1.
         let own = self.key(&format!("1{number:015}")).filter(|_| self.fixed_key().is_none());
-        [format!("unused-{number}")].into_iter().chain(own).find(|it| self.encode_key(it).is_ok())
+        [format!("unused-{number}")]
+            .into_iter()
+            .chain(own)
+            .find(|key| self.encode_key(key).is_ok())
     }
 
     /// Its key, if that is the same for all its records.

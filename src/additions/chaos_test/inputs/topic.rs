@@ -97,7 +97,8 @@ impl<'a> Writer<'a> {
             sample.topic == at.topic.as_str()
                 && sample.fixed_key().is_none_or(|key| sample.partition_of(key) == at.partition.0)
         };
-        let samples = self.stage.subject.samples.iter().enumerate().filter(|(_, it)| fits(it));
+        let samples =
+            self.stage.subject.samples.iter().enumerate().filter(|(_, sample)| fits(sample));
         let sample =
             samples.map(|(index, _)| index).max_by_key(|index| self.results_of(*index))?;
         Some(Order { kind: InputKind::Valid(sample), at: Some(at) })
@@ -123,7 +124,7 @@ impl<'a> Writer<'a> {
             let (written, passed) = self.stage.history(|history| {
                 (
                     history.current().count(),
-                    history.current().filter(|it| history.is_passed(*it)).count(),
+                    history.current().filter(|input| history.is_passed(*input)).count(),
                 )
             });
             let millis = usize::try_from(began.elapsed().as_millis()).unwrap_or(usize::MAX);
@@ -289,8 +290,9 @@ impl<'a> Writer<'a> {
             let at = order.at.clone().expect("it has no sample's topic");
             let sample = self.first_sample(&at.topic);
             // A key of its own, so that a tombstone deletes nothing. A bad record can have any.
-            let mut samples = subject.samples.iter().filter(|it| it.topic == sample.topic);
-            let key = samples.find_map(|it| it.unused_key(number)).or_else(|| sample.key(&id));
+            let mut samples = subject.samples.iter().filter(|other| other.topic == sample.topic);
+            let key =
+                samples.find_map(|sample| sample.unused_key(number)).or_else(|| sample.key(&id));
             return (sample, at, key.unwrap_or_else(|| generated_key(0)));
         };
         let (sample, turn) = (&subject.samples[index], number / subject.samples.len());

@@ -127,10 +127,13 @@ impl Rehearsal<'_> {
                 let is_past = |input: &Input| {
                     commits.get(&input.at).map(|commit| commit.offset) > input.offset
                 };
-                stage.history(|history| history.current().any(|it| is_past(&history.inputs[it])))
+                stage.history(|history| {
+                    history.current().any(|index| is_past(&history.inputs[index]))
+                })
             };
-            let is_copied =
-                Wait::new(MIRROR_TIMEOUT, POLL_INTERVAL).until(is_copied, |it| *it).await;
+            let is_copied = Wait::new(MIRROR_TIMEOUT, POLL_INTERVAL)
+                .until(is_copied, |is_done| *is_done)
+                .await;
             ensure!(is_copied, Miss::NoMoment("no commit has reached the standby"));
             let (from, to) = (Endpoint::Mirror(MIRROR.to_owned()), Endpoint::Source);
             let cut = Command::Cut { from, to, one_way: false, reset: true, dial: false };
@@ -138,7 +141,7 @@ impl Rehearsal<'_> {
             stage.note_fault(FaultKind::Mirror, "The standby began to fall behind.");
             let first = stage.history(|history| history.inputs.len());
             let passed = |history: &History| {
-                history.valid_from(first).filter(|it| history.is_passed(*it)).count()
+                history.valid_from(first).filter(|input| history.is_passed(*input)).count()
             };
             let lags = || stage.history(passed) >= LAG_RECORDS;
             let lags = stage.until(stage.plan.stuck_after, lags).await;

@@ -53,7 +53,7 @@ async fn crash_node(
     stage.execute(Command::Crash { node: NodeRef::Id(node) }).await?;
     stage.note_fault(FaultKind::Broker, format!("Node {node} crashed, {what}."));
     stage.release(holds).await?;
-    let has_moved = |successor: &Option<i32>| successor.is_some_and(|it| it != node);
+    let has_moved = |successor: &Option<i32>| successor.is_some_and(|successor| successor != node);
     let wait = Wait::new(ELECTION_TIMEOUT, POLL_INTERVAL);
     let successor = wait.until(|| resolve(stage, &role), has_moved).await;
     ensure!(has_moved(&successor), "no node has taken over as {role}");
@@ -130,15 +130,17 @@ async fn gather_output(stage: &Stage<'_>) -> Result<i32> {
     for role in roles.into_iter().flatten().chain([NodeRef::Controller]) {
         spared.extend(resolve(stage, &role).await);
     }
-    let need = |node: &i32| spared.iter().position(|it| it == node).unwrap_or(usize::MAX);
+    let need = |node: &i32| spared.iter().position(|other| other == node).unwrap_or(usize::MAX);
     let victim = NODES.into_iter().max_by_key(need).expect("there are nodes");
     let (plan, outputs) = (stage.plan, stage.history(History::written_topics));
     let names = outputs.iter().cloned().chain(plan.input_topics().map(str::to_owned));
     let mut moved_ms = 0.0;
     for topic in Box::pin(stage.admin.topics(&Vec::from_iter(names))).await? {
         let is_output = outputs.contains(&topic.name);
-        for partition in
-            topic.partitions.iter().filter(|it| is_output != (it.leader == Some(victim)))
+        for partition in topic
+            .partitions
+            .iter()
+            .filter(|partition| is_output != (partition.leader == Some(victim)))
         {
             let node = NodeRef::Id(if is_output { victim } else { victim % 3 + 1 });
             let (topic, partition) = (topic.name.clone(), partition.index);
@@ -148,8 +150,11 @@ async fn gather_output(stage: &Stage<'_>) -> Result<i32> {
     }
     let has_followed = || {
         stage.history(|history| {
-            let mut writes = history.requests_since(moved_ms).filter(|it| it.api == "Produce");
-            writes.any(|it| it.node == victim && it.error.is_none() && it.time_ms >= moved_ms)
+            let mut writes =
+                history.requests_since(moved_ms).filter(|request| request.api == "Produce");
+            writes.any(|request| {
+                request.node == victim && request.error.is_none() && request.time_ms >= moved_ms
+            })
         })
     };
     let has_followed = stage.until(stage.plan.stuck_after, has_followed).await;

@@ -116,7 +116,8 @@ pub async fn before_commit(stage: &Stage<'_>) -> Result<()> {
             .current()
             .any(|number| history.has_results(number) && !history.is_committed(number))
     };
-    let is_visible = stage.history(|it| it.has_ids() && !it.habits.commits_in_transactions);
+    let is_visible =
+        stage.history(|history| history.has_ids() && !history.habits.commits_in_transactions);
     let holds = match commit_apis(stage) {
         Ok((api, _)) if !is_visible => hit_commit(stage, api, Effect::Hold).await?,
         Ok((api, _)) => stage.inject(api, Effect::Hold).await?,
@@ -143,7 +144,8 @@ pub async fn before_commit(stage: &Stage<'_>) -> Result<()> {
         "The application was killed, after its output and before its commit.",
     );
     stage.kill(&holds).await?;
-    let is_uncommitted = |history: &History| history.current().any(|it| !history.is_committed(it));
+    let is_uncommitted =
+        |history: &History| history.current().any(|input| !history.is_committed(input));
     let has_hit = if is_visible { stage.history(is_ahead) } else { stage.history(is_uncommitted) };
     ensure!(has_hit, Miss::WrongMoment("it had committed everything"));
     Ok(())
@@ -247,7 +249,10 @@ pub async fn stop(stage: &Stage<'_>) -> Result<()> {
 
 /// Waits for an application that has been asked to stop, and kills what is left.
 pub async fn await_stop(stage: &Stage<'_>) -> Result<()> {
-    if !stage.until(GRACE_PERIOD, || stage.application(|it| it.live()) == 0).await {
+    if !stage
+        .until(GRACE_PERIOD, || stage.application(|application| application.live()) == 0)
+        .await
+    {
         stage.warn("The application was still running 30 s after SIGTERM, and was killed.");
     }
     stage.kill(&[]).await

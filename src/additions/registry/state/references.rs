@@ -65,7 +65,9 @@ impl State {
                 }
             }
             let winners = nearest.finish_level().into_iter();
-            users = winners.map(|it| (it.subject.as_str(), it.references.as_slice())).collect();
+            users = winners
+                .map(|version| (version.subject.as_str(), version.references.as_slice()))
+                .collect();
         }
         nearest.into_chosen()
     }

@@ -211,7 +211,7 @@ async fn scan_partition(partition: &mut Partition, ends: &SourceEnds) -> Result<
         let source_start = partition.source.start().await?;
         deleted = stranded
             .range(checkpoint.next..)
-            .filter(|it| it.same_at_source() < source_start)
+            .filter(|run| run.same_at_source() < source_start)
             .count();
     }
     // A later comparison in the same run does not see what has been saved or copied since.

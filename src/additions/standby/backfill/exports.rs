@@ -46,7 +46,9 @@ impl DivergedLogs {
         topics: Option<TopicSelector>,
         now: TimestampMs,
     ) -> Result<DivergedLogs> {
-        let is_halted = |it: &PartitionRow| it.is(MirroringState::Failed) || it.is_failing_back();
+        let is_halted = |partition: &PartitionRow| {
+            partition.is(MirroringState::Failed) || partition.is_failing_back()
+        };
         let are_named = topics.is_some();
         let options = Options {
             mirror: mirror.to_owned(),
@@ -200,7 +202,9 @@ pub async fn export_counted(
     let due = Vec::from_iter(due);
     let mut records = 0;
     for chunk in due.chunks(CONCURRENCY) {
-        let tails = chunk.iter().map(|it| scan::source_tail(it, ends.offsets[&it.id]));
+        let tails = chunk
+            .iter()
+            .map(|partition| scan::source_tail(partition, ends.offsets[&partition.id]));
         for (partition, tail) in chunk.iter().zip(concurrently(tails).await?) {
             let scan = scan::scan_tail(partition, tail, &ends.hanging, sink.as_mut()).await?;
             records += scan.foreign_records;
@@ -222,7 +226,7 @@ pub async fn export_hanging(
     for partition in partitions {
         let Partition { id, topic, spanning, mirrored_end, .. } = partition;
         let own = hanging.iter().filter(|transaction| transaction.partition == *id);
-        let Some(first) = own.map(|it| it.first_offset).min() else { continue };
+        let Some(first) = own.map(|transaction| transaction.first_offset).min() else { continue };
         let end = partition.source.end(Isolation::Uncommitted).await?;
         let is_in_doubt = |batch: &BatchHeader| {
             hanging.iter().any(|transaction| transaction.includes(id, batch))

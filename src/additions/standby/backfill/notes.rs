@@ -32,15 +32,17 @@ impl Report {
     fn comparison_notes(&self) -> Vec<Note> {
         let warnings = &self.warnings;
         let notes = [
-            partitions_where(&self.partitions, |it| {
-                it.source_lost_mirrored_records && it.totals.records > 0 && !it.is_frozen
+            partitions_where(&self.partitions, |partition| {
+                partition.source_lost_mirrored_records
+                    && partition.totals.records > 0
+                    && !partition.is_frozen
             })
             .map(|partitions| Note::LostRecordsBackfilled { partitions }),
-            self.count(|it| it.totals.lost_at_source)
+            self.count(|partition| partition.totals.lost_at_source)
                 .map(|(records, partitions)| Note::CopiedRecordsLost { records, partitions }),
-            self.count(|it| it.retries_left_out)
+            self.count(|partition| partition.retries_left_out)
                 .map(|(records, partitions)| Note::RetriedRecordsLeftOut { records, partitions }),
-            self.count(|it| it.retries_copied)
+            self.count(|partition| partition.retries_copied)
                 .map(|(records, partitions)| Note::RetriedRecordsCopied { records, partitions }),
             warnings.are_transactions_hidden.then_some(Note::CannotFindHangingTransactions),
             transaction_list(&warnings.hanging_transactions)
@@ -57,15 +59,16 @@ impl Report {
 
     fn restoration_notes(&self) -> Vec<Note> {
         let notes = [
-            self.count(|it| it.totals.padding).map(|(offsets, partitions)| Note::LogsPadded {
-                offsets,
-                topics: topic_names(&partitions),
+            self.count(|partition| partition.totals.padding).map(|(offsets, partitions)| {
+                Note::LogsPadded { offsets, topics: topic_names(&partitions) }
             }),
-            self.count(|it| it.totals.in_open_transactions).map(|(records, partitions)| {
-                Note::OpenTransactionsNotRestored { records, partitions }
-            }),
-            partitions_where(&self.partitions, |it| {
-                it.is_frozen && it.source_has_own_records && it.source_lost_mirrored_records
+            self.count(|partition| partition.totals.in_open_transactions).map(
+                |(records, partitions)| Note::OpenTransactionsNotRestored { records, partitions },
+            ),
+            partitions_where(&self.partitions, |partition| {
+                partition.is_frozen
+                    && partition.source_has_own_records
+                    && partition.source_lost_mirrored_records
             })
             .map(|partitions| Note::GroupsRepeatRestored { partitions }),
         ];
@@ -77,14 +80,20 @@ impl Report {
         &self,
         of: fn(&PartitionReport) -> T,
     ) -> Option<(T, Vec<TopicPartition>)> {
-        let partitions = partitions_where(&self.partitions, |it| of(it) > T::default())?;
+        let partitions =
+            partitions_where(&self.partitions, |partition| of(partition) > T::default())?;
         Some((self.partitions.iter().map(of).sum(), partitions))
     }
 
     fn committed_only_on(&self, cluster: Cluster) -> Option<List<Detail>> {
         let transactions = self.partitions.iter().flat_map(|partition| {
-            let found = partition.disagreements.iter().filter(|it| it.committed_on == cluster);
-            found.map(|it| transaction_in(&partition.id, it.producer_id, it.first_offset))
+            let found = partition
+                .disagreements
+                .iter()
+                .filter(|disagreement| disagreement.committed_on == cluster);
+            found.map(|disagreement| {
+                transaction_in(&partition.id, disagreement.producer_id, disagreement.first_offset)
+            })
         });
         List::complete(transactions).non_empty()
     }
@@ -92,10 +101,12 @@ impl Report {
     /// The notes about the records from before the failover that are backfilled.
     pub fn stranded_notes(&self) -> Vec<Note> {
         let aborted = self
-            .count(|it| it.totals.stranded.saturating_sub(it.totals.of_unknown_outcome))
+            .count(|partition| {
+                partition.totals.stranded.saturating_sub(partition.totals.of_unknown_outcome)
+            })
             .map(|(records, partitions)| Note::StrandedRecords { records, partitions });
         let unknown = self
-            .count(|it| it.totals.of_unknown_outcome)
+            .count(|partition| partition.totals.of_unknown_outcome)
             .map(|(records, partitions)| Note::OutcomeUnknown { records, partitions });
         aborted.into_iter().chain(unknown).collect()
     }
@@ -104,17 +115,19 @@ impl Report {
 fn partition_notes(all: &[PartitionReport]) -> Vec<Note> {
     let shifts = BTreeSet::from_iter(all.iter().filter_map(|partition| partition.shift));
     let shifted = shifts.into_iter().map(|shift| {
-        partitions_where(all, |it| it.shift == Some(shift))
+        partitions_where(all, |partition| partition.shift == Some(shift))
             .map(|partitions| Note::OffsetsShift { partitions, reason: shift.into() })
     });
     let has_abandoned_records =
-        |it: &PartitionReport| it.totals.only_at_source > 0 && !it.is_frozen;
+        |partition: &PartitionReport| partition.totals.only_at_source > 0 && !partition.is_frozen;
     let others = [
         partitions_where(all, has_abandoned_records)
             .map(|partitions| Note::SourceRecordsStay { partitions }),
-        partitions_where(all, |it| has_abandoned_records(it) && it.is_compacted)
-            .map(|partitions| Note::SourceRecordsEnterState { partitions }),
-        partitions_where(all, |it| it.offsets_expired > 0)
+        partitions_where(all, |partition| {
+            has_abandoned_records(partition) && partition.is_compacted
+        })
+        .map(|partitions| Note::SourceRecordsEnterState { partitions }),
+        partitions_where(all, |partition| partition.offsets_expired > 0)
             .map(|partitions| Note::DeletedBeforeBackfill { partitions }),
     ];
     shifted.chain(others).flatten().collect()
@@ -132,9 +145,10 @@ fn topic_notes(all: &[Rc<TopicPair>]) -> Vec<Note> {
         non_empty(all.iter().filter(|topic| applies(topic)).map(|topic| topic.name().to_owned()))
     };
     let others = [
-        topics_where(|it| it.has_append_time).map(|topics| Note::TimestampsReplaced { topics }),
+        topics_where(|topic| topic.has_append_time)
+            .map(|topics| Note::TimestampsReplaced { topics }),
         topics_where(TopicPair::has_grown).map(|topics| Note::SourceGetsPartitions { topics }),
-        topics_where(|it| it.standby_partitions() < it.partitions_at_source())
+        topics_where(|topic| topic.standby_partitions() < topic.partitions_at_source())
             .map(|topics| Note::SourceHasMorePartitions { topics }),
     ];
     settings.chain(others.into_iter().flatten()).collect()
@@ -145,17 +159,17 @@ fn group_notes(all: &[Group]) -> Vec<Note> {
         non_empty(all.iter().filter(|group| applies(group)).map(|group| group.id.clone()))
     };
     let shared = [
-        groups_where(|it| it.is_inexact).map(|groups| Note::GroupsMayRepeat { groups }),
-        groups_where(|it| it.placements.values().any(|placement| placement.reads_exported))
+        groups_where(|group| group.is_inexact).map(|groups| Note::GroupsMayRepeat { groups }),
+        groups_where(|group| group.placements.values().any(|placement| placement.reads_exported))
             .map(|groups| Note::GroupsReadExported { groups }),
-        groups_where(|it| it.placements.values().any(|placement| placement.skips_exported))
+        groups_where(|group| group.placements.values().any(|placement| placement.skips_exported))
             .map(|groups| Note::GroupsSkipExported { groups }),
         groups_where(Group::repeats_stranded).map(|groups| Note::GroupsRepeatStranded { groups }),
         groups_where(Group::repeats_around_retries)
             .map(|groups| Note::GroupsRepeatAroundRetries { groups }),
         groups_where(Group::replaces_forgotten_offset)
             .map(|groups| Note::GroupsRestored { groups }),
-        groups_where(|it| !it.left_alone.is_empty())
+        groups_where(|group| !group.left_alone.is_empty())
             .map(|groups| Note::GroupsKeepSourceOffsets { groups }),
     ];
     let mut notes = Vec::from_iter(shared.into_iter().flatten());
@@ -187,8 +201,9 @@ fn rewound_note(group: &Group) -> Option<Note> {
 }
 
 fn transaction_list(all: &[OpenTransaction]) -> Option<List<Detail>> {
-    let details =
-        all.iter().map(|it| transaction_in(&it.partition, it.producer_id, it.first_offset));
+    let details = all.iter().map(|transaction| {
+        transaction_in(&transaction.partition, transaction.producer_id, transaction.first_offset)
+    });
     List::complete(details).non_empty()
 }
 
@@ -205,7 +220,9 @@ fn partitions_where(
     all: &[PartitionReport],
     applies: impl Fn(&PartitionReport) -> bool,
 ) -> Option<Vec<TopicPartition>> {
-    non_empty(all.iter().filter(|it| applies(it)).map(|it| it.id.clone()))
+    non_empty(
+        all.iter().filter(|partition| applies(partition)).map(|partition| partition.id.clone()),
+    )
 }
 
 fn non_empty<T>(names: impl Iterator<Item = T>) -> Option<Vec<T>> {

@@ -62,7 +62,7 @@ pub async fn pad(context: &Context<'_>, partitions: &mut [Partition]) -> Result<
     }
     Box::pin(check_nobody_reads_padding(context, partitions)).await?;
     let _step = context.events.begin(ProgressStep::Padding);
-    let due = Vec::from_iter(partitions.iter_mut().filter(|it| is_due(it)));
+    let due = Vec::from_iter(partitions.iter_mut().filter(|partition| is_due(partition)));
     let offsets = due.iter().map(|partition| partition.totals.padding).sum();
     let (store, meter) =
         (&context.store, &Meter::new(context.events, offsets, context.options.rate_mb));

@@ -90,7 +90,12 @@ impl Report {
 
     /// The topics in which records get other offsets.
     pub fn shifted_topics(&self) -> Vec<String> {
-        topic_names(self.partitions.iter().filter(|it| it.shift.is_some()).map(|it| &it.id))
+        topic_names(
+            self.partitions
+                .iter()
+                .filter(|partition| partition.shift.is_some())
+                .map(|partition| &partition.id),
+        )
     }
 
     /// The number of records that only the source has, and that no earlier run has saved.
@@ -218,8 +223,8 @@ impl OffsetConflict {
         let groups = conflicts.chunk_by(|a, b| a.group == b.group);
         let sum = |all: &[OffsetConflict]| FailbackDetail::CostOfChoice {
             group: all[0].group.clone(),
-            repeated: all.iter().map(|it| cost(it).repeated).sum(),
-            skipped: all.iter().map(|it| cost(it).skipped).sum(),
+            repeated: all.iter().map(|group| cost(group).repeated).sum(),
+            skipped: all.iter().map(|group| cost(group).skipped).sum(),
         };
         groups.map(sum).collect()
     }

@@ -50,7 +50,7 @@ pub async fn relax(context: &Context<'_>, partitions: &mut [Partition]) -> Resul
     let ours = context.standby.topic_settings(&names).await?;
     let theirs = context.source.topic_settings(&names).await.map_err(Error::SourceSettings)?;
     let mut changes = BTreeMap::new();
-    for partition in partitions.iter_mut().filter(|it| holds_final_settings(it)) {
+    for partition in partitions.iter_mut().filter(|partition| holds_final_settings(partition)) {
         let name = partition.topic.name();
         let Some((ours, theirs)) = ours.get(name).zip(theirs.get(name)) else {
             return Err(FailbackFailure::SourceNotReady.into());
@@ -65,8 +65,9 @@ pub async fn relax(context: &Context<'_>, partitions: &mut [Partition]) -> Resul
 /// Gives the lost topics their final settings. This must precede their applications' start.
 pub async fn finish(context: &Context<'_>, partitions: &[Partition]) -> Result<()> {
     let lost = partitions.iter().filter(|partition| holds_final_settings(partition));
-    let changes =
-        lost.map(|it| (it.topic.name().to_owned(), it.checkpoint.final_settings.clone()));
+    let changes = lost.map(|partition| {
+        (partition.topic.name().to_owned(), partition.checkpoint.final_settings.clone())
+    });
     Box::pin(apply(&context.source, changes.collect())).await
 }
 
@@ -126,8 +127,9 @@ async fn are_in_force(
     for broker in source.brokers().await? {
         let found = source.topic_settings_at(Some(broker), &names, Some(&keys)).await?;
         for (name, changes) in topics {
-            let explicit =
-                |key| found.get(name)?.get(key).filter(|it| it.is_explicit)?.value.as_ref();
+            let explicit = |key| {
+                found.get(name)?.get(key).filter(|setting| setting.is_explicit)?.value.as_ref()
+            };
             if changes.iter().any(|(key, value)| explicit(key) != value.as_ref()) {
                 return Ok(false);
             }

@@ -174,7 +174,8 @@ impl StagingTopics {
 
 /// Describes the staging logs. With `sync`, the brokers also write them to disk.
 pub async fn describe(backfill: &Backfill<'_>, sync: bool) -> Result<StagedLogs> {
-    let names = Vec::from_iter(topics::of(&backfill.partitions).map(|it| it.name().to_owned()));
+    let names =
+        Vec::from_iter(topics::of(&backfill.partitions).map(|topic| topic.name().to_owned()));
     backfill.staging().describe(&names, sync).await.map_err(staging_error)
 }
 

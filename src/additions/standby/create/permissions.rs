@@ -145,17 +145,18 @@ impl Needs<'_> {
                 granted_by_name.extend(matching);
                 continue;
             }
-            for operation in needed.iter().filter(|it| it.is_denied_by(future)) {
+            for operation in needed.iter().filter(|operation| operation.is_denied_by(future)) {
                 missing.add(resource.clone(), *operation);
             }
         }
         for (topic, bits) in granted_by_name {
-            for operation in needed.iter().filter(|it| it.is_denied_by(bits)) {
+            for operation in needed.iter().filter(|operation| operation.is_denied_by(bits)) {
                 missing.add(Resource::Topic(topic.clone()), *operation);
             }
         }
-        let is_closed = |bits: &i32| copying.iter().any(|it| it.is_denied_by(*bits));
-        let lacks_reading = missing.operations.values().flatten().any(|it| copying.contains(it));
+        let is_closed = |bits: &i32| copying.iter().any(|operation| operation.is_denied_by(*bits));
+        let lacks_reading =
+            missing.operations.values().flatten().any(|operation| copying.contains(operation));
         missing.prevents_copying = lacks_reading
             && (existing.values().all(is_closed) || named.values().any(|bits| *bits == 0));
         Ok(())
@@ -236,7 +237,9 @@ impl Needs<'_> {
         let request = DescribeGroupsRequest { groups, ..Default::default() };
         let mut response: DescribeGroupsResponse =
             self.source.retry(|| self.source.call_any(request.clone())).await?;
-        response.groups.retain(|it| it.error_code == ErrorCode::GroupAuthorizationFailed.code());
+        response
+            .groups
+            .retain(|group| group.error_code == ErrorCode::GroupAuthorizationFailed.code());
         Ok(response.groups.into_iter().map(|group| group.group_id).collect())
     }
 
@@ -279,7 +282,10 @@ impl Needs<'_> {
             ..Default::default()
         };
         if forwarded.matches(PROBE)
-            && self.probe(end.into()).await?.is_some_and(|it| it.error_code() == id_denied)
+            && self
+                .probe(end.into())
+                .await?
+                .is_some_and(|response| response.error_code() == id_denied)
         {
             missing.add(Resource::AllTransactionalIds, Operation::Write);
         }

@@ -36,9 +36,9 @@ fn with_taken_names_first(mut blockers: Vec<Blocker>) -> Vec<Blocker> {
         taken.append(topics);
         false
     });
-    blockers.retain(
-        |it| !matches!(it, Blocker::TopicKeepsLess { topic, .. } if taken.contains(topic)),
-    );
+    blockers.retain(|blocker| {
+        !matches!(blocker, Blocker::TopicKeepsLess { topic, .. } if taken.contains(topic))
+    });
     if !taken.is_empty() {
         blockers.insert(0, Blocker::TopicNamesTaken { topics: taken });
     }

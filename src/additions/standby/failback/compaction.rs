@@ -32,6 +32,7 @@ pub(super) async fn check(
 
 /// How long a record is safe from compaction.
 fn lag_ms(settings: &BTreeMap<String, Setting>) -> i64 {
-    let value = |key: &str| settings.get(key).and_then(|it| it.value.as_deref()).unwrap_or("");
+    let value =
+        |key: &str| settings.get(key).and_then(|setting| setting.value.as_deref()).unwrap_or("");
     if value(POLICY).contains("compact") { value(LAG).parse().unwrap_or(0) } else { i64::MAX }
 }

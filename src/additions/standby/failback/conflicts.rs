@@ -44,7 +44,7 @@ impl<'a> Conflict<'a> {
         if matches!(self, Conflict::NamesTaken(_)) {
             let rows = admin.describe(Some(mirror)).await?;
             let has_begun =
-                |name| rows.iter().any(|it| &it.topic == name && it.backfill.is_some());
+                |name| rows.iter().any(|row| &row.topic == name && row.backfill.is_some());
             if !names.iter().all(has_begun) {
                 return Box::pin(save_whole_topics(&source, names, sink)).await;
             }

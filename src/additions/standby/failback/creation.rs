@@ -56,7 +56,7 @@ pub struct Durability {
 
 impl Durability {
     fn new(replicas: usize, min_isr: Option<&str>) -> Durability {
-        Durability { replicas, min_isr: min_isr.and_then(|it| it.parse().ok()) }
+        Durability { replicas, min_isr: min_isr.and_then(|text| text.parse().ok()) }
     }
 }
 
@@ -106,7 +106,7 @@ impl Creation {
         let replicas = i16::try_from(replicas).unwrap_or(i16::MAX);
         creation
             .existing
-            .extend(names.iter().filter(|it| find(&at_source, it).is_some()).cloned());
+            .extend(names.iter().filter(|name| find(&at_source, name).is_some()).cloned());
         let mut their_settings = source.topic_settings(&creation.existing).await?;
         let (mut absent, mut taken, mut too_wide) = (Vec::new(), Vec::new(), Vec::new());
         for topic in standby.topics(&names).await? {
@@ -127,7 +127,8 @@ impl Creation {
                 too_wide.push(topic.name);
             } else {
                 let settings = their_settings.remove(&topic.name).unwrap_or_default();
-                let fewest = theirs.partitions.iter().map(|it| it.replicas.len()).min();
+                let fewest =
+                    theirs.partitions.iter().map(|partition| partition.replicas.len()).min();
                 let durability = Durability::new(fewest.unwrap_or(0), value(&settings, MIN_ISR));
                 creation.durability.entry(durability).or_default().push(topic.name.clone());
                 creation.compare(&topic.name, ours, &settings);
@@ -151,7 +152,10 @@ impl Creation {
 
     /// A client has created these with the source's default, or some brokers are down.
     pub fn topics_with_few_replicas(&self) -> Vec<String> {
-        let few = self.durability.iter().filter(|(it, _)| it.replicas < self.usual_replicas);
+        let few = self
+            .durability
+            .iter()
+            .filter(|(durability, _)| durability.replicas < self.usual_replicas);
         few.flat_map(|(_, topics)| topics).cloned().collect()
     }
 

@@ -21,7 +21,8 @@ pub fn status(status: &Status) -> String {
 
 fn state(status: &Status) -> String {
     let after = humantime::format_duration(Duration::from_millis(status.after_ms.unsigned_abs()));
-    let reason = status.reason.as_ref().map(|it| it.text(Clusters::STANDBY)).unwrap_or_default();
+    let reason =
+        status.reason.as_ref().map(|reason| reason.text(Clusters::STANDBY)).unwrap_or_default();
     let situation = match status.trigger {
         None | Some(Trigger::Silence) => "Kafka does not respond",
         Some(Trigger::Unavailable) => "Most of Kafka's partitions cannot take writes",

@@ -66,7 +66,7 @@ pub fn state_advice(report: &Report) -> Vec<String> {
 
 /// How to shorten a drain that waits for members of groups.
 pub fn drain_advice(activities: &[FailbackDetail]) -> Option<&'static str> {
-    let has_members = |it: &_| matches!(it, &FailbackDetail::GroupsActiveOnStandby { .. });
+    let has_members = |detail: &_| matches!(detail, &FailbackDetail::GroupsActiveOnStandby { .. });
     activities.iter().any(has_members).then_some(
         "If those applications have stopped, the failback is waiting for their sessions to \
          expire, which takes 45 s by default. Kafka Streams, static members and killed \

@@ -226,7 +226,7 @@ fn alter(entity_type: &str, name: &str, settings: &str) -> Command {
 pub fn grant(principal: Option<&str>, operations: &[&str]) -> Command {
     let command = Command::new(Side::Source, "kafka-acls --add").with(
         "--allow-principal",
-        principal.filter(|it| is_usable(it)).unwrap_or(UNKNOWN_PRINCIPAL),
+        principal.filter(|principal| is_usable(principal)).unwrap_or(UNKNOWN_PRINCIPAL),
     );
     operations.iter().fold(command, |command, operation| command.with("--operation", operation))
 }

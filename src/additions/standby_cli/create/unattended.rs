@@ -44,7 +44,8 @@ pub(super) async fn create(
         planned => planned.map_err(|error| explain(dialog, error, connection, &kafka))?,
     };
     // An operator who stays on the standby for good may have deleted the mirror.
-    let writable = Vec::from_iter(topics.into_iter().filter(|it| plan.new_topics.contains(it)));
+    let writable =
+        Vec::from_iter(topics.into_iter().filter(|topic| plan.new_topics.contains(topic)));
     if !writable.is_empty() {
         return Err(Halt::Skipped(
             StandbyNotice::SkippedExistingTopics { topics: writable }.into(),

@@ -112,7 +112,10 @@ impl CommonArguments {
             ("--acls", self.acls.and_then(word)),
             ("--offsets", self.offsets.and_then(word)),
             ("--rate", self.rate.map(|rate| rate.to_string())),
-            ("--quiet-period", Some(duration(self.quiet_period)).filter(|it| it != QUIET_PERIOD)),
+            (
+                "--quiet-period",
+                Some(duration(self.quiet_period)).filter(|period| period != QUIET_PERIOD),
+            ),
             ("--timeout", self.timeout.map(duration)),
             ("--shift-offsets", self.shifted_topics().map(str::to_owned)),
         ];

@@ -19,14 +19,18 @@ const SHOWN_MAX: usize = 10;
 pub fn show_planned(dialog: &Dialog, plan: &Plan) {
     let list = |key: &str, heading: &str, sentences: Vec<String>, shown_max: usize| {
         dialog.say_all((!sentences.is_empty()).then_some(heading));
-        dialog.say_all(sentences.iter().take(shown_max).map(|it| format!("- {}", escape(it))));
+        dialog.say_all(
+            sentences.iter().take(shown_max).map(|sentence| format!("- {}", escape(sentence))),
+        );
         dialog.say_all((sentences.len() > shown_max).then_some("- --json lists the others."));
         dialog.set(key, sentences);
     };
     let settings = plan.creation.differences.iter().map(sentence).collect();
     let heading = "These settings differ, and Kafka's values will apply:";
     list("settingDifferences", heading, settings, SHOWN_MAX);
-    if let Some(acls) = plan.access.as_ref().map(|it| &it.acls).filter(|it| it.needs_consent) {
+    if let Some(acls) =
+        plan.access.as_ref().map(|access| &access.acls).filter(|acls| acls.needs_consent)
+    {
         let ours = acls.missing.iter().cloned().map(Change::AclOnlyOnStandby);
         let theirs = acls.only_at_source.iter().cloned().map(Change::AclOnlyAtSource);
         let heading =
@@ -35,7 +39,7 @@ pub fn show_planned(dialog: &Dialog, plan: &Plan) {
         list(
             "aclDifferences",
             heading,
-            ours.chain(theirs).map(|it| sentence(&it)).collect(),
+            ours.chain(theirs).map(|text| sentence(&text)).collect(),
             usize::MAX,
         );
     }
@@ -51,8 +55,9 @@ pub async fn show(
 ) {
     let mut topics = scope.selected_topics.clone();
     topics.retain(|topic| !plan.lost_topics.contains(topic));
-    let stays =
-        |change: &&Change| !plan.access.as_ref().is_some_and(|it| change.is_covered_by(it));
+    let stays = |change: &&Change| {
+        !plan.access.as_ref().is_some_and(|access| change.is_covered_by(access))
+    };
     let Connection { admin, mirror, .. } = connection;
     let principal = kafka.principal();
     let finding = Changes::find(admin, mirror, &kafka.admin, principal.as_deref(), &topics);

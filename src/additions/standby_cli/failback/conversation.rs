@@ -212,7 +212,7 @@ impl<'a> Conversation<'a> {
             Ok(ending) => Box::pin(self.show_ending(ending)).await,
             Err(Error::Blocked(blockers))
                 if self.arguments.save_conflicts
-                    && blockers.iter().any(|it| Conflict::of(it).is_some()) =>
+                    && blockers.iter().any(|blocker| Conflict::of(blocker).is_some()) =>
             {
                 Box::pin(self.save_conflicts(&blockers)).await
             }
@@ -307,7 +307,8 @@ impl<'a> Conversation<'a> {
             Box::pin(changes::show(dialog, self.connection, kafka, scope, plan)).await;
         }
         if self.options.is_dry_run {
-            dialog.say_all(plan.questions.iter().map(|it| blocker_text(it, self.options)));
+            dialog
+                .say_all(plan.questions.iter().map(|blocker| blocker_text(blocker, self.options)));
         }
         let action = if self.options.is_restore { "Restore these topics" } else { "Fail back" };
         dialog.confirm(&format!("{action} to Kafka at {}?", kafka.servers)).await
@@ -401,7 +402,8 @@ impl<'a> Conversation<'a> {
         self.new_address.get_or_init(|| address.to_owned());
         let Connection { memory, mirror, .. } = self.connection;
         let remembered = memory.recall(mirror, "--from").ok().flatten();
-        let Some(Remembered { from, on }) = remembered.filter(|it| self.connection.is_at(&it.on))
+        let Some(Remembered { from, on }) =
+            remembered.filter(|remembered| self.connection.is_at(&remembered.on))
         else {
             return;
         };

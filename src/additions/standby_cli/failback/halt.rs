@@ -111,7 +111,8 @@ impl EndedRun<'_> {
         let principal = self.kafka.and_then(Kafka::principal);
         let (mut lines, mut grants, mut errors) = (Vec::new(), Vec::new(), Vec::new());
         // Nobody is told to change a cluster that may be the wrong one.
-        let is_accepted = !blockers.iter().any(|it| matches!(it, Blocker::NewCluster { .. }));
+        let is_accepted =
+            !blockers.iter().any(|blocker| matches!(blocker, Blocker::NewCluster { .. }));
         for blocker in blockers {
             let text = blocker_text(blocker, self.options);
             let typed = json!(blocker);

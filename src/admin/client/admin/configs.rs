@@ -97,7 +97,8 @@ impl Admin {
             None => self.send(request).await?,
         };
         let mut topics = BTreeMap::new();
-        for result in response.results.into_iter().filter(|it| !is_missing(it.error_code)) {
+        for result in response.results.into_iter().filter(|result| !is_missing(result.error_code))
+        {
             check(&result.resource_name, result.error_code, result.error_message.as_deref())?;
             let settings = result.configs.into_iter().map(|entry| {
                 let is_default = entry.config_source == DEFAULT_SOURCE;
@@ -123,7 +124,7 @@ impl Admin {
             }
         };
         let entries = entries(resource, self.retry(attempt).await?)?;
-        Ok(entries.into_iter().filter_map(|it| Some((it.name, it.value?))).collect())
+        Ok(entries.into_iter().filter_map(|entry| Some((entry.name, entry.value?))).collect())
     }
 
     /// Some or all settings with their sources and synonyms. The request goes to the same broker
@@ -147,13 +148,15 @@ impl Admin {
         // The active controller changes any node's settings, even while that node is down.
         let is_controller = self.client.endpoint_type() == EndpointType::Controllers;
         let first = changes.first().map(|(resource, _)| resource);
-        let node = first.filter(|it| !is_controller || it.kind == BROKER_LOGGER);
+        let node = first.filter(|resource| !is_controller || resource.kind == BROKER_LOGGER);
         let node = node.and_then(Resource::node);
         let response: IncrementalAlterConfigsResponse =
             self.call_node_or_once(node, alter_request(changes).into()).await?;
         let results = response.responses.iter();
         Ok(results
-            .map(|it| check(&it.resource_name, it.error_code, it.error_message.as_deref()))
+            .map(|result| {
+                check(&result.resource_name, result.error_code, result.error_message.as_deref())
+            })
             .collect())
     }
 
@@ -166,9 +169,10 @@ impl Admin {
                 Some(node) => self.call(node, alter_request(changes)).await?,
                 None => self.call_any(alter_request(changes)).await?,
             };
-            let mut results = response.responses.iter().filter(|it| !is_missing(it.error_code));
-            results.try_for_each(|it| {
-                check(&it.resource_name, it.error_code, it.error_message.as_deref())
+            let mut results =
+                response.responses.iter().filter(|result| !is_missing(result.error_code));
+            results.try_for_each(|result| {
+                check(&result.resource_name, result.error_code, result.error_message.as_deref())
             })
         };
         self.retry(attempt).await

@@ -124,7 +124,8 @@ fn fetched(position: &Position, data: &PartitionData, isolation: Isolation) -> R
     let end = batches.last().map_or(position.offset, |batch| batch.header.next_offset().0);
     let aborted = data.aborted_transactions.iter().flatten();
     let aborted = aborted.filter(|_| isolation == Isolation::Committed);
-    let aborted = aborted.map(|it| (it.producer_id, it.first_offset)).collect();
+    let aborted =
+        aborted.map(|transaction| (transaction.producer_id, transaction.first_offset)).collect();
     let batches = committed(batches, aborted).map_err(|error| malformed(partition, error))?;
     Ok(Fetched { batches, next_offset: end.max(position.offset) })
 }
@@ -137,7 +138,8 @@ pub fn records(
     let Position { partition, offset, .. } = position.clone();
     let records = batch.verify_crc().and_then(|()| batch.records());
     let records = records.map_err(|error| malformed(&partition, error))?;
-    let wanted = records.filter(move |it| !it.as_ref().is_ok_and(|it| it.offset.0 < offset));
+    let wanted = records
+        .filter(move |result| !result.as_ref().is_ok_and(|record| record.offset.0 < offset));
     Ok(wanted.map(move |record| record.map_err(|error| malformed(&partition, error))))
 }
 

@@ -102,6 +102,7 @@ pub fn by_topic<'a, T>(
 
 /// The topics of some partitions, sorted and each once.
 pub fn topic_names<'a>(partitions: impl IntoIterator<Item = &'a TopicPartition>) -> Vec<String> {
-    let names: BTreeSet<&str> = partitions.into_iter().map(|it| it.topic.as_str()).collect();
+    let names: BTreeSet<&str> =
+        partitions.into_iter().map(|partition| partition.topic.as_str()).collect();
     names.into_iter().map(str::to_owned).collect()
 }

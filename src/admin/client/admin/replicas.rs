@@ -75,14 +75,14 @@ impl Admin {
         };
         let mut running = Vec::new();
         for topic in self.retry(attempt).await? {
-            running.extend(topic.partitions.iter().map(|it| {
+            running.extend(topic.partitions.iter().map(|partition| {
                 let without = |others: &[i32]| {
-                    it.replicas.iter().copied().filter(|id| !others.contains(id)).collect()
+                    partition.replicas.iter().copied().filter(|id| !others.contains(id)).collect()
                 };
                 Reassignment {
-                    partition: TopicPartition::new(&topic.name, it.partition_index),
-                    from: without(&it.adding_replicas),
-                    to: without(&it.removing_replicas),
+                    partition: TopicPartition::new(&topic.name, partition.partition_index),
+                    from: without(&partition.adding_replicas),
+                    to: without(&partition.removing_replicas),
                 }
             }));
         }
@@ -115,7 +115,9 @@ impl Admin {
                 self.call_any(request.clone()).await?;
             check("the reassignment", response.error_code, response.error_message.as_deref())?;
             for topic in &response.responses {
-                for result in topic.partitions.iter().filter(|it| !is_moot(it.error_code)) {
+                for result in
+                    topic.partitions.iter().filter(|partition| !is_moot(partition.error_code))
+                {
                     let partition = TopicPartition::new(&topic.name, result.partition_index);
                     check(partition, result.error_code, result.error_message.as_deref())?;
                 }

@@ -85,7 +85,7 @@ impl Admin {
         let mut request = metadata_request(Some(names));
         request.include_topic_authorized_operations = true;
         let mut response: MetadataResponse = self.retry(|| self.call_any(request.clone())).await?;
-        response.topics.retain(|it| operation.is_denied_by(it.topic_authorized_operations));
+        response.topics.retain(|topic| operation.is_denied_by(topic.topic_authorized_operations));
         Ok(response.topics.into_iter().filter_map(|topic| topic.name).collect())
     }
 
@@ -130,7 +130,9 @@ impl Admin {
         };
         let response: CreatePartitionsResponse = self.send(request).await?;
         let results = response.results.iter();
-        Ok(results.map(|it| check(&it.name, it.error_code, it.error_message.as_deref())).collect())
+        Ok(results
+            .map(|result| check(&result.name, result.error_code, result.error_message.as_deref()))
+            .collect())
     }
 
     /// Deletes topics, and returns a result for each.
@@ -157,8 +159,12 @@ impl Admin {
     ) -> Result<Vec<Result<()>>> {
         let request = DeleteTopicsRequest { topics, topic_names, timeout_ms: CHANGE_TIMEOUT_MS };
         let response: DeleteTopicsResponse = self.send(request).await?;
-        let results = response.responses.into_iter().map(|it| {
-            check(it.name.unwrap_or_default(), it.error_code, it.error_message.as_deref())
+        let results = response.responses.into_iter().map(|result| {
+            check(
+                result.name.unwrap_or_default(),
+                result.error_code,
+                result.error_message.as_deref(),
+            )
         });
         Ok(results.collect())
     }
@@ -172,7 +178,9 @@ impl Admin {
         let mut response: MetadataResponse = self.call_any(request).await?;
         if allow_auto_topic_creation {
             // A cluster with ZooKeeper responds like this while it creates a topic.
-            response.topics.retain(|it| it.error_code != ErrorCode::LeaderNotAvailable.code());
+            response
+                .topics
+                .retain(|topic| topic.error_code != ErrorCode::LeaderNotAvailable.code());
         }
         descriptions(response)
     }
@@ -264,7 +272,7 @@ impl TopicDescription {
 
     /// The leader of a partition, if it exists and has one.
     pub fn leader(&self, partition: i32) -> Option<i32> {
-        let found = self.partitions.binary_search_by_key(&partition, |it| it.index);
+        let found = self.partitions.binary_search_by_key(&partition, |partition| partition.index);
         self.partitions[found.ok()?].leader
     }
 }

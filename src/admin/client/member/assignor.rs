@@ -43,7 +43,10 @@ impl Assignor {
         let mut assigned = vec![Vec::new(); members.len()];
         let mut next = 0;
         for (topic, &size) in sizes {
-            let subscribers = members.values().enumerate().filter(|(_, it)| it.contains(topic));
+            let subscribers = members
+                .values()
+                .enumerate()
+                .filter(|(_, subscription)| subscription.contains(topic));
             let subscribers: Vec<usize> = subscribers.map(|(member, _)| member).collect();
             let Some(&first) = subscribers.first() else { continue };
             let mut partitions = (0..).take(size).map(|index| TopicPartition::new(topic, index));

@@ -122,7 +122,9 @@ impl Session<'_> {
             .call_versioned(ApiKey::JoinGroup, self.rebalance_timeout, |_| request.into())
             .await?;
         if joined.error_code == ErrorCode::MemberIdRequired.code() {
-            self.member.committer.send_modify(|it| it.member_id.clone_from(&joined.member_id));
+            self.member
+                .committer
+                .send_modify(|committer| committer.member_id.clone_from(&joined.member_id));
         }
         self.group.check(joined.error_code, None)?;
         let (member_id, generation) = (joined.member_id.clone(), joined.generation_id);
@@ -185,7 +187,8 @@ impl Session<'_> {
         let shares = assignor.assign(&members, &sizes);
         self.assigned_topics = Some((names, sizes));
         let assignments = members.into_keys().zip(shares).map(|(member_id, share)| {
-            let topics = by_topic(share.iter().map(|it| (it, it.partition.0)));
+            let topics =
+                by_topic(share.iter().map(|partition| (partition, partition.partition.0)));
             let topics = topics.map(|(topic, partitions)| {
                 consumer_protocol_assignment::TopicPartition { topic, partitions }
             });

@@ -79,8 +79,9 @@ async fn heartbeat(
     target: &mut Owned,
 ) -> Result<(Duration, Option<Vec<TopicPartition>>)> {
     let Committer { member_id, generation } = member.committer.borrow().clone();
-    let listed =
-        owned.iter().map(|(id, it)| TopicPartitions { topic_id: id.0, partitions: it.clone() });
+    let listed = owned
+        .iter()
+        .map(|(id, indexes)| TopicPartitions { topic_id: id.0, partitions: indexes.clone() });
     let request = ConsumerGroupHeartbeatRequest {
         member_id,
         member_epoch: generation,
@@ -93,7 +94,7 @@ async fn heartbeat(
     member.committer.send_modify(|committer| committer.generation = response.member_epoch);
     if let Some(assignment) = response.assignment {
         let topics = assignment.topic_partitions.into_iter();
-        *target = topics.map(|it| (TopicId(it.topic_id), it.partitions)).collect();
+        *target = topics.map(|topic| (TopicId(topic.topic_id), topic.partitions)).collect();
     }
     let interval = Duration::from_millis(response.heartbeat_interval_ms.unsigned_abs().into());
     if target == owned {

@@ -168,7 +168,9 @@ impl PartitionReader {
             Isolation::Uncommitted => batches.into(),
             Isolation::Committed => {
                 let aborted = data.aborted_transactions.iter().flatten();
-                let aborted = aborted.map(|it| (it.producer_id, it.first_offset)).collect();
+                let aborted = aborted
+                    .map(|transaction| (transaction.producer_id, transaction.first_offset))
+                    .collect();
                 committed(batches, aborted).map_err(|error| self.failure(error))?
             }
         };

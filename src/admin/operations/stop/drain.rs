@@ -316,7 +316,8 @@ fn special_groups(groups: &[SourceGroupStatus]) -> Vec<Activity> {
     let names = |is_selected: fn(&&SourceGroupStatus) -> bool| {
         groups.iter().filter(is_selected).map(|group| group.group_id.clone()).collect()
     };
-    let without_offsets = names(|it| it.has_members && it.offset_sum < 0 && !it.is_connect);
+    let without_offsets =
+        names(|group| group.has_members && group.offset_sum < 0 && !group.is_connect);
     group_activities([
         (GroupActivity::PendingOffsets, names(|group| group.has_pending_offsets)),
         (GroupActivity::ConnectWorkers, names(|group| group.is_connect)),
@@ -365,15 +366,16 @@ fn active_partitions(
     let stopped = stopped_topics(rows);
     let mut active: BTreeMap<PartitionActivity, Vec<TopicPartition>> = BTreeMap::new();
     for (&(topic, partition), &(at_source, at_destination)) in &pairs {
-        let why = match (at_source.filter(|it| it.high_watermark >= 0), at_destination) {
-            (_, None) => Some(PartitionActivity::OnlyAtSource),
-            (_, Some(row)) if !row.is(MirroringState::Mirroring) => {
-                let (state, reason) = (row.state.to_string(), row.reason.clone());
-                Some(PartitionActivity::NotMirroring { state, reason })
-            }
-            (None, Some(_)) => Some(PartitionActivity::SourceEndUnknown),
-            (Some(at_source), Some(row)) => judge(at_source, row),
-        };
+        let why =
+            match (at_source.filter(|partition| partition.high_watermark >= 0), at_destination) {
+                (_, None) => Some(PartitionActivity::OnlyAtSource),
+                (_, Some(row)) if !row.is(MirroringState::Mirroring) => {
+                    let (state, reason) = (row.state.to_string(), row.reason.clone());
+                    Some(PartitionActivity::NotMirroring { state, reason })
+                }
+                (None, Some(_)) => Some(PartitionActivity::SourceEndUnknown),
+                (Some(at_source), Some(row)) => judge(at_source, row),
+            };
         if let Some(why) = why.filter(|_| !stopped.contains(topic)) {
             active.entry(why).or_default().push(TopicPartition::new(topic, partition));
         }

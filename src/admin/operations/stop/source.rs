@@ -46,8 +46,10 @@ pub struct Observation {
 
 impl Observation {
     fn of(status: SourceStatus) -> Observation {
-        let below =
-            status.partitions.iter().filter(|it| it.is_below_min_isr || it.is_min_isr_unknown);
+        let below = status
+            .partitions
+            .iter()
+            .filter(|partition| partition.is_below_min_isr || partition.is_min_isr_unknown);
         let below_min_isr = below.map(|partition| partition.topic_name.clone()).collect();
         Observation { status, below_min_isr, ..Observation::default() }
     }
@@ -165,7 +167,11 @@ pub fn is_timeout(error: &Problem) -> bool {
 /// The end of each partition; -1 if unknown.
 pub fn ends(status: &SourceStatus) -> BTreeMap<(&str, i32), i64> {
     let partitions = status.partitions.iter();
-    partitions.map(|it| ((it.topic_name.as_str(), it.partition_index), end(it))).collect()
+    partitions
+        .map(|partition| {
+            ((partition.topic_name.as_str(), partition.partition_index), end(partition))
+        })
+        .collect()
 }
 
 /// Includes what is not committed yet: with acks=1, that may have been acknowledged.

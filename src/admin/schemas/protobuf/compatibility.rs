@@ -100,13 +100,13 @@ impl Check {
 
     fn oneofs(&mut self, reader: &MessageDescriptor, writer: &MessageDescriptor) {
         let mut names = BTreeSet::new();
-        for oneof in reader.oneofs().filter(|it| !it.is_synthetic()) {
+        for oneof in reader.oneofs().filter(|oneof| !oneof.is_synthetic()) {
             names.insert(oneof.name().to_owned());
-            let mut written = oneof.fields().filter_map(|it| writer.get_field(it.number()));
+            let mut written = oneof.fields().filter_map(|field| writer.get_field(field.number()));
             let Some(first) = written.next() else { continue };
             let origin = declared_oneof(&first);
             if let Some(other) =
-                written.find(|it| origin.is_none() || declared_oneof(it) != origin)
+                written.find(|field| origin.is_none() || declared_oneof(field) != origin)
             {
                 let problem = format!(
                     "the writer can set both {} and {}, but the reader's oneof keeps only one",
@@ -116,10 +116,11 @@ impl Check {
                 self.breaking(oneof.full_name(), &problem);
             }
         }
-        for oneof in writer.oneofs().filter(|it| names.contains(it.name())) {
+        for oneof in writer.oneofs().filter(|oneof| names.contains(oneof.name())) {
             for written in oneof.fields() {
-                let read = reader.get_field(written.number()).and_then(|it| declared_oneof(&it));
-                if read.is_none_or(|it| it.name() != oneof.name()) {
+                let read =
+                    reader.get_field(written.number()).and_then(|field| declared_oneof(&field));
+                if read.is_none_or(|read| read.name() != oneof.name()) {
                     let problem = format!("the reader's oneof {} lacks this field", oneof.name());
                     self.breaking(written.full_name(), &problem);
                 }
@@ -129,12 +130,15 @@ impl Check {
 
     /// Extensions may be added and removed. There is no rule for one that changes.
     fn extensions(&mut self, reader: &MessageDescriptor, writer: &MessageDescriptor) {
-        let shape = |it: &prost_reflect::ExtensionDescriptor| {
-            (format!("{:?}", it.kind()), it.cardinality(), it.is_group())
+        let shape = |extension: &prost_reflect::ExtensionDescriptor| {
+            (format!("{:?}", extension.kind()), extension.cardinality(), extension.is_group())
         };
-        let mut changed: Vec<_> =
-            reader.extensions().filter(|it| writer.get_field(it.number()).is_some()).collect();
-        let by_number: BTreeMap<_, _> = reader.extensions().map(|it| (it.number(), it)).collect();
+        let mut changed: Vec<_> = reader
+            .extensions()
+            .filter(|extension| writer.get_field(extension.number()).is_some())
+            .collect();
+        let by_number: BTreeMap<_, _> =
+            reader.extensions().map(|extension| (extension.number(), extension)).collect();
         for written in writer.extensions() {
             let read = by_number.get(&written.number());
             if reader.get_field(written.number()).is_some()
@@ -142,7 +146,7 @@ impl Check {
             {
                 changed.push(written);
             } else if let (Some(Kind::Message(read)), Kind::Message(written)) =
-                (read.map(|it| it.kind()), written.kind())
+                (read.map(|field| field.kind()), written.kind())
             {
                 self.pending.push_back((read, written));
             }

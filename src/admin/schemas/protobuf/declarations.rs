@@ -54,8 +54,9 @@ pub(super) fn prepare(
     resolves: fn(&str) -> bool,
 ) -> Result<(UndeclaredOptions, Wording), Fault> {
     let imports: BTreeSet<&str> = file.dependency.iter().map(String::as_str).collect();
-    let imported = pool.all_extensions().filter(|it| imports.contains(it.parent_file().name()));
-    let extensions = imported.map(|it| it.name().to_owned()).collect();
+    let imported =
+        pool.all_extensions().filter(|extension| imports.contains(extension.parent_file().name()));
+    let extensions = imported.map(|extension| extension.name().to_owned()).collect();
     let mut walk = Walk { extensions, options: Vec::new(), wording: Wording::default() };
     walk.file(file)?;
     let mut undeclared = UndeclaredOptions::new();
@@ -75,9 +76,10 @@ pub(super) fn prepare(
             if first.is_extension {
                 return walk.extensions.contains(name) && resolves(&first.name_part);
             }
-            standard.as_ref().is_some_and(|it| it.get_field_by_name(name).is_some())
+            standard.as_ref().is_some_and(|message| message.get_field_by_name(name).is_some())
         };
-        undeclared.insert(place.path, list.extract_if(.., |it| !is_declared(it)).collect());
+        undeclared
+            .insert(place.path, list.extract_if(.., |option| !is_declared(option)).collect());
     }
     Ok((undeclared, walk.wording))
 }
@@ -96,9 +98,9 @@ pub(super) fn all_messages(file: &FileDescriptor) -> Vec<MessageDescriptor> {
 /// Java clients spell a map out as a message with the option `map_entry`. The library panics if
 /// such a message is malformed.
 pub(super) fn check_maps(file: &FileDescriptor) -> Result<(), Fault> {
-    for entry in all_messages(file).iter().filter(|it| it.is_map_entry()) {
-        let has_pair = entry.fields().map(|it| it.number()).eq([1, 2])
-            && entry.fields().all(|it| !it.is_list() && !it.is_map());
+    for entry in all_messages(file).iter().filter(|message| message.is_map_entry()) {
+        let has_pair = entry.fields().map(|field| field.number()).eq([1, 2])
+            && entry.fields().all(|field| !field.is_list() && !field.is_map());
         if !has_pair || entry.map_entry_key_field().kind().default_value().into_map_key().is_none()
         {
             let message = format!("{} is not a valid map: use map<KEY, VALUE>", entry.full_name());
@@ -124,7 +126,9 @@ impl Place {
             Err(child.fault(format!("a full name is longer than {FULL_NAME_BYTES_MAX} bytes")))
         } else if child.path.len() > 2 * (DEPTH_MAX + 1) {
             Err(child.fault(format!("messages are nested over {DEPTH_MAX} deep")))
-        } else if name.is_empty() || name.chars().any(|it| !it.is_alphanumeric() && it != '_') {
+        } else if name.is_empty()
+            || name.chars().any(|character| !character.is_alphanumeric() && character != '_')
+        {
             Err(child.fault(format!("{name:?} is not a valid name")))
         } else {
             Ok(child)
@@ -248,7 +252,8 @@ impl<'a> Walk<'a> {
     ) -> Result<(), Fault> {
         for (index, declared) in (0..).zip(enums) {
             let place = parent.child(&[step, index], declared.name())?;
-            let reserved = declared.reserved_range.iter().map(|it| (it.start(), it.end()));
+            let reserved =
+                declared.reserved_range.iter().map(|range| (range.start(), range.end()));
             place.check_ranges(reserved.collect())?;
             collect_options!(self, place, "EnumOptions", declared);
             for (index, value) in (0..).zip(&mut declared.value) {
@@ -262,15 +267,23 @@ impl<'a> Walk<'a> {
 
 /// The first and the last number of each reserved range.
 pub(super) fn reserved_ranges(message: &DescriptorProto) -> Vec<(i32, i32)> {
-    message.reserved_range.iter().map(|it| (it.start(), it.end().saturating_sub(1))).collect()
+    message
+        .reserved_range
+        .iter()
+        .map(|range| (range.start(), range.end().saturating_sub(1)))
+        .collect()
 }
 
 /// The first and the last number of each range for extensions.
 pub(super) fn extension_ranges(message: &DescriptorProto) -> Vec<(i32, i32)> {
-    message.extension_range.iter().map(|it| (it.start(), it.end().saturating_sub(1))).collect()
+    message
+        .extension_range
+        .iter()
+        .map(|range| (range.start(), range.end().saturating_sub(1)))
+        .collect()
 }
 
 /// A field's oneof, except for the one that the compiler makes for an `optional` field.
 pub(super) fn declared_oneof(field: &FieldDescriptor) -> Option<OneofDescriptor> {
-    field.containing_oneof().filter(|it| !it.is_synthetic())
+    field.containing_oneof().filter(|oneof| !oneof.is_synthetic())
 }

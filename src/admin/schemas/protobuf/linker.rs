@@ -66,12 +66,15 @@ pub(super) fn link(schema: &str, dependencies: &[Dependency]) -> Result<LinkedFi
     if schema.trim().is_empty() {
         return Err(Error::schema("the schema is empty"));
     }
-    if dependencies.iter().any(|it| it.name == ROOT_NAME) {
+    if dependencies.iter().any(|dependency| dependency.name == ROOT_NAME) {
         return Err(Error::schema(format!("a reference must not be named \"{ROOT_NAME}\"")));
     }
     let mut linker = Linker {
         pool: DescriptorPool::new(),
-        references: dependencies.iter().map(|it| (it.name.as_str(), it.text.as_str())).collect(),
+        references: dependencies
+            .iter()
+            .map(|dependency| (dependency.name.as_str(), dependency.text.as_str()))
+            .collect(),
         exports: BTreeMap::new(),
     };
     linker.add(ROOT_NAME, Source::parse(schema)?, 0)
@@ -107,7 +110,7 @@ impl Linker<'_> {
         }
         let (undeclared_options, wording) = outcome.map_err(|fault| locate(fault, &locations))?;
         let descriptor = self.pool.get_file_by_name(name).expect("the file was just added");
-        declarations::check_maps(&descriptor).map_err(|it| locate(it, &locations))?;
+        declarations::check_maps(&descriptor).map_err(|error| locate(error, &locations))?;
         Ok(LinkedFile { descriptor, header, undeclared_options, wording })
     }
 
@@ -211,7 +214,7 @@ impl Source {
             return Ok(Source { file: parse_text(schema)?, bytes: None });
         };
         let decoded = FileDescriptorProto::decode(bytes.as_slice()).ok();
-        let Some(file) = decoded.filter(|it| it.encoded_len() > 0) else {
+        let Some(file) = decoded.filter(|options| options.encoded_len() > 0) else {
             return Err(Error::schema("expected .proto text, or a file's descriptor in base64"));
         };
         if file.syntax() == "editions" {
@@ -228,7 +231,7 @@ const INVALID_IMPORT: &str = "the path of an import must be relative, without ba
 fn parse_text(text: &str) -> Result<FileDescriptorProto, Error> {
     let text = text.trim_start_matches('\u{feff}');
     let non_ascii = |line: &str| line.bytes().filter(|byte| !byte.is_ascii()).count();
-    if let Some(index) = text.lines().position(|it| non_ascii(it) > LINE_NON_ASCII_BYTES_MAX) {
+    if let Some(index) = text.lines().position(|line| non_ascii(line) > LINE_NON_ASCII_BYTES_MAX) {
         let message =
             format!("a line has over {LINE_NON_ASCII_BYTES_MAX} non-ASCII bytes: split it");
         return Err(Error::InvalidSchema { message, line: Some(index + 1) });
@@ -266,8 +269,11 @@ fn with_header(bytes: &[u8], header: &FileDescriptorProto) -> Result<Vec<u8>, De
 
 /// Adds the line of the innermost declaration that contains the fault.
 fn locate(fault: Fault, locations: &SourceCodeInfo) -> Error {
-    let around = locations.location.iter().filter(|it| fault.path.starts_with(&it.path));
-    let innermost = around.filter(|it| !it.path.is_empty()).max_by_key(|it| it.path.len());
-    let index = innermost.and_then(|it| usize::try_from(*it.span.first()?).ok());
+    let around =
+        locations.location.iter().filter(|location| fault.path.starts_with(&location.path));
+    let innermost = around
+        .filter(|location| !location.path.is_empty())
+        .max_by_key(|location| location.path.len());
+    let index = innermost.and_then(|location| usize::try_from(*location.span.first()?).ok());
     Error::InvalidSchema { message: fault.message, line: index.map(|index| index + 1) }
 }

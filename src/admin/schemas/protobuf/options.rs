@@ -19,7 +19,8 @@ pub(super) fn print(declared: &DynamicMessage, undeclared: &[UninterpretedOption
 fn entries(message: &DynamicMessage, brackets: [char; 2]) -> Vec<(String, String)> {
     let mut entries = Vec::new();
     let mut add = |name: &str, kind: Kind, value| {
-        entries.extend(literals(value, &kind).into_iter().map(|it| (name.to_owned(), it)));
+        entries
+            .extend(literals(value, &kind).into_iter().map(|literal| (name.to_owned(), literal)));
     };
     for (field, value) in message.fields() {
         add(field.name(), field.kind(), value);
@@ -41,16 +42,21 @@ pub(super) fn literals(value: &Value, kind: &Kind) -> Vec<String> {
         Value::F64(number) => format!("{number:?}").to_lowercase(),
         Value::String(text) => quote(text.as_bytes()),
         Value::Bytes(bytes) => quote(bytes),
-        Value::EnumNumber(number) => match kind.as_enum().and_then(|it| it.get_value(*number)) {
-            Some(known) => known.name().to_owned(),
-            None => number.to_string(),
-        },
+        Value::EnumNumber(number) => {
+            match kind.as_enum().and_then(|enumeration| enumeration.get_value(*number)) {
+                Some(known) => known.name().to_owned(),
+                None => number.to_string(),
+            }
+        }
         Value::Message(message) => {
             let entries = entries(message, ['[', ']']).into_iter();
-            let entries: Vec<_> = entries.map(|(name, it)| format!("{name}: {it}")).collect();
+            let entries: Vec<_> =
+                entries.map(|(name, literal)| format!("{name}: {literal}")).collect();
             format!("{{ {} }}", entries.join(", "))
         }
-        Value::List(list) => return list.iter().flat_map(|it| literals(it, kind)).collect(),
+        Value::List(list) => {
+            return list.iter().flat_map(|element| literals(element, kind)).collect();
+        }
         Value::Map(map) => {
             let entry = kind.as_message().expect("the entries of a map are messages");
             let kind = entry.map_entry_value_field().kind();
@@ -73,11 +79,11 @@ pub(super) fn undeclared_entry(option: &UninterpretedOption) -> (String, String)
     });
     let values = [
         option.identifier_value.clone(),
-        option.positive_int_value.map(|it| it.to_string()),
-        option.negative_int_value.map(|it| it.to_string()),
-        option.double_value.map(|it| format!("{it:?}")),
+        option.positive_int_value.map(|number| number.to_string()),
+        option.negative_int_value.map(|number| number.to_string()),
+        option.double_value.map(|number| format!("{number:?}")),
         option.string_value.as_deref().map(quote),
-        option.aggregate_value.as_ref().map(|it| format!("{{ {it} }}")),
+        option.aggregate_value.as_ref().map(|aggregate| format!("{{ {aggregate} }}")),
     ];
     (parts.collect::<Vec<_>>().join("."), values.into_iter().flatten().collect())
 }

@@ -31,10 +31,11 @@ pub(super) fn print(file: &LinkedFile, order: Order) -> String {
     if !descriptor.package_name().is_empty() {
         head += &format!("package {};\n", descriptor.package_name());
     }
-    let extensions = descriptor.extensions().map(|it| printer.extension(&it)).collect();
+    let extensions =
+        descriptor.extensions().map(|extension| printer.extension(&extension)).collect();
     let mut types = printer.with_messages(extensions, descriptor.messages().collect());
-    types.extend(descriptor.enums().map(|it| printer.enumeration(&it)));
-    let services = descriptor.services().map(|it| printer.service(&it)).collect();
+    types.extend(descriptor.enums().map(|enumeration| printer.enumeration(&enumeration)));
+    let services = descriptor.services().map(|service| printer.service(&service)).collect();
     let options = printer.option_lines(&descriptor.options(), &[]);
     let mut sections = vec![head, printer.imports(), options, types, services];
     sections.retain(|section| !section.is_empty());
@@ -79,7 +80,7 @@ impl Printer<'_> {
         members: Vec<Member>,
         mut messages: VecDeque<MessageDescriptor>,
     ) -> String {
-        let implicit = members.iter().flat_map(|it| &it.implicit_messages);
+        let implicit = members.iter().flat_map(|member| &member.implicit_messages);
         let implicit: BTreeSet<&str> = implicit.map(String::as_str).collect();
         let mut until_next_implicit = |text: &mut String| {
             while let Some(message) = messages.pop_front()
@@ -102,24 +103,24 @@ impl Printer<'_> {
         let mut text = self.option_lines(&message.options(), message.path());
         text += &self.reserved(reserved_ranges(proto), &proto.reserved_name);
         text += &self.ranges("extensions", extension_ranges(proto));
-        let plain = message.fields().filter(|it| declared_oneof(it).is_none());
+        let plain = message.fields().filter(|field| declared_oneof(field).is_none());
         let mut members = self.fields(plain.collect());
-        let mut oneofs: Vec<_> = message.oneofs().filter(|it| !it.is_synthetic()).collect();
+        let mut oneofs: Vec<_> = message.oneofs().filter(|oneof| !oneof.is_synthetic()).collect();
         if self.order == Order::Sorted {
-            oneofs.sort_unstable_by_key(|it| it.fields().map(|field| field.number()).min());
+            oneofs.sort_unstable_by_key(|oneof| oneof.fields().map(|field| field.number()).min());
         }
         // Oneofs follow the other fields, as in the text that Java clients register.
         for oneof in oneofs {
             let fields = self.fields(oneof.fields().collect());
             let mut body = self.option_lines(&oneof.options(), oneof.path());
-            body.extend(fields.iter().map(|it| it.text.as_str()));
-            let implicit = fields.into_iter().flat_map(|it| it.implicit_messages);
+            body.extend(fields.iter().map(|field| field.text.as_str()));
+            let implicit = fields.into_iter().flat_map(|field| field.implicit_messages);
             let text = block(&format!("oneof {}", oneof.name()), &body);
             members.push(Member { text, implicit_messages: implicit.collect() });
         }
-        members.extend(message.child_extensions().map(|it| self.extension(&it)));
+        members.extend(message.child_extensions().map(|extension| self.extension(&extension)));
         text += &self.with_messages(members, message.child_messages().collect());
-        text.extend(message.child_enums().map(|it| self.enumeration(&it)));
+        text.extend(message.child_enums().map(|enumeration| self.enumeration(&enumeration)));
         text
     }
 
@@ -205,7 +206,7 @@ impl Printer<'_> {
 
     fn enumeration(&self, declared: &EnumDescriptor) -> String {
         let mut body = self.option_lines(&declared.options(), declared.path());
-        let ranges = declared.reserved_ranges().map(|it| it.into_inner()).collect();
+        let ranges = declared.reserved_ranges().map(|range| range.into_inner()).collect();
         body += &self.reserved(ranges, &declared.enum_descriptor_proto().reserved_name);
         let mut values: Vec<_> = declared.values().collect();
         values.sort_unstable_by_key(|value| {
@@ -286,7 +287,7 @@ fn camel_case(name: &str) -> String {
     let mut words = name.split('_');
     let mut text = words.next().unwrap_or_default().to_owned();
     for mut letters in words.map(str::chars) {
-        text.extend(letters.next().map(|it| it.to_ascii_uppercase()));
+        text.extend(letters.next().map(|letter| letter.to_ascii_uppercase()));
         text.extend(letters);
     }
     text

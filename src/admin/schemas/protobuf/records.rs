@@ -71,11 +71,14 @@ fn find_message(file: &FileDescriptor, name: Option<&str>) -> Result<MessageDesc
     let first = file.messages().next().ok_or("the schema declares no message")?;
     let Some(name) = name else { return Ok(first) };
     let qualified = format!("{}.{name}", file.package_name());
-    let find =
-        |name| file.parent_pool().get_message_by_name(name).filter(|it| it.parent_file() == *file);
+    let find = |name| {
+        file.parent_pool()
+            .get_message_by_name(name)
+            .filter(|message| message.parent_file() == *file)
+    };
     find(name).or_else(|| find(&qualified)).ok_or_else(|| {
         let messages = all_messages(file);
-        let declared = messages.iter().filter(|it| !it.is_map_entry());
+        let declared = messages.iter().filter(|message| !message.is_map_entry());
         let names: Vec<_> = declared.map(MessageDescriptor::full_name).collect();
         format!("the schema has no message {name}: use one of {}", names.join(", "))
     })
@@ -83,7 +86,8 @@ fn find_message(file: &FileDescriptor, name: Option<&str>) -> Result<MessageDesc
 
 fn read_indexes(file: &FileDescriptor, bytes: &mut &[u8]) -> Option<MessageDescriptor> {
     let mut next = || {
-        let zigzag = encoding::decode_varint(bytes).ok().filter(|it| it.is_multiple_of(2))?;
+        let zigzag =
+            encoding::decode_varint(bytes).ok().filter(|zigzag| zigzag.is_multiple_of(2))?;
         usize::try_from(zigzag / 2).ok()
     };
     let count = next()?;
@@ -92,7 +96,7 @@ fn read_indexes(file: &FileDescriptor, bytes: &mut &[u8]) -> Option<MessageDescr
         let child = message.child_messages().nth(next()?)?;
         message = child;
     }
-    Some(message).filter(|it| !it.is_map_entry())
+    Some(message).filter(|message| !message.is_map_entry())
 }
 
 /// The path of the first field that cannot be converted, which the library's errors leave out.
@@ -111,7 +115,7 @@ fn faulty_path(message: &MessageDescriptor, json: &Json) -> String {
 
 fn check_json_depth(json: &Json, depth: usize) -> Result<(), String> {
     check_depth(depth)?;
-    let members = json.as_object().into_iter().flat_map(|it| it.values());
+    let members = json.as_object().into_iter().flat_map(|object| object.values());
     let mut children = json.as_array().into_iter().flatten().chain(members);
     children.try_for_each(|child| check_json_depth(child, depth + 1))
 }
@@ -139,7 +143,8 @@ impl Inspector {
         depth: usize,
     ) -> Result<DynamicMessage, String> {
         self.measure(&descriptor, &mut &*bytes, depth)?;
-        let message = DynamicMessage::decode(descriptor, bytes).map_err(|it| it.to_string())?;
+        let message =
+            DynamicMessage::decode(descriptor, bytes).map_err(|error| error.to_string())?;
         self.check_message(&message, depth)?;
         Ok(message)
     }
@@ -171,10 +176,10 @@ impl Inspector {
             if wire_type == WireType::LengthDelimited {
                 encoding::decode_varint(&mut data).map_err(malformed)?;
             }
-            let kind = message.get_field(number).map(|it| it.kind());
+            let kind = message.get_field(number).map(|field| field.kind());
             let extension = kind.is_none().then(|| message.get_extension(number)).flatten();
-            self.charge(extension.as_ref().map_or(0, |it| it.full_name().len()))?;
-            let kind = kind.or(extension.map(|it| it.kind()));
+            self.charge(extension.as_ref().map_or(0, |extension| extension.full_name().len()))?;
+            let kind = kind.or(extension.map(|extension| extension.kind()));
             if let Some(Kind::Message(inner)) = &kind {
                 self.measure(inner, &mut data, depth + 1)?;
             } else if matches!(kind, Some(Kind::String | Kind::Bytes)) {
@@ -190,7 +195,7 @@ impl Inspector {
     /// JSON spells out the symbol of an enum's value, which takes one byte in the record.
     fn value_bytes(&mut self, kind: &Kind) -> usize {
         let Some(symbols) = kind.as_enum() else { return VALUE_BYTES };
-        let longest = || symbols.values().map(|it| it.name().len()).max().unwrap_or(0);
+        let longest = || symbols.values().map(|symbol| symbol.name().len()).max().unwrap_or(0);
         let known = self.symbol_bytes.entry(symbols.full_name().to_owned());
         VALUE_BYTES + *known.or_insert_with(longest)
     }
@@ -207,12 +212,12 @@ impl Inspector {
         check_depth(depth)?;
         let descriptor = message.descriptor();
         if let Some(field) =
-            descriptor.fields().find(|it| it.is_required() && !message.has_field(it))
+            descriptor.fields().find(|field| field.is_required() && !message.has_field(field))
         {
             return Err(format!("the required field {} is missing", field.full_name()));
         }
         if descriptor.full_name() == ANY_MESSAGE {
-            let any: Any = message.transcode_to().map_err(|it| it.to_string())?;
+            let any: Any = message.transcode_to().map_err(|error| error.to_string())?;
             if let Some(packed) = descriptor.parent_pool().get_message_by_name(packed_name(&any)) {
                 self.decode(packed, &any.value, depth + 1)?;
             }
@@ -225,7 +230,7 @@ impl Inspector {
         if let Value::Message(message) = value {
             return self.check_message(message, depth + 1);
         }
-        let entries = value.as_map().into_iter().flat_map(|it| it.values());
+        let entries = value.as_map().into_iter().flat_map(|map| map.values());
         for element in value.as_list().into_iter().flatten().chain(entries) {
             self.check_value(element, depth)?;
         }

@@ -36,7 +36,8 @@ fn proto3(body: &str) -> String {
 }
 
 fn with_files(body: &str, files: &[(&str, &str)]) -> Result<ProtobufSchema, Error> {
-    let files = files.iter().map(|it| Dependency { name: it.0.to_owned(), text: proto3(it.1) });
+    let files =
+        files.iter().map(|file| Dependency { name: file.0.to_owned(), text: proto3(file.1) });
     ProtobufSchema::parse(&proto3(body), &files.collect::<Vec<_>>())
 }
 
@@ -62,7 +63,7 @@ fn assert_refused<T>(outcome: Result<T, Error>, expected: &str) {
 fn text_and_descriptor_have_the_same_identity_and_message_indexes() {
     let names = |schema: &ProtobufSchema| -> Vec<String> {
         let messages = declarations::all_messages(&schema.file.descriptor);
-        messages.iter().map(|it| it.full_name().to_owned()).collect()
+        messages.iter().map(|message| message.full_name().to_owned()).collect()
     };
     for original in [SHOP, LEGACY].map(schema) {
         let copy = ProtobufSchema::parse(&original.serialized(), &[]).unwrap();
@@ -117,7 +118,8 @@ fn identity_and_normalization_ignore_only_what_has_no_meaning() {
         ("oneof o { option (x) = 1; M a = 1; }", "oneof o { M a = 1; }", false, false),
     ];
     for (left, right, is_same, is_same_normalized) in cases {
-        let [one, other] = [left, right].map(|it| schema(&format!("message M {{ {it} }}")));
+        let [one, other] =
+            [left, right].map(|fields| schema(&format!("message M {{ {fields} }}")));
         assert_eq!(one.identity() == other.identity(), is_same, "{right}");
         assert_eq!(
             one.normalized_text() == other.normalized_text(),
@@ -168,7 +170,7 @@ fn imports_come_from_references_and_built_in_files() {
     assert_refused(with_files(user, &[a, ("c", "import 'a';")]), "not defined");
     assert_refused(with_files(user, &[("c", "import public 'c';")]), "\"c\" is unknown");
     let [old, new] = ["message A { bool x = 1; }", "message A { float x = 1; }"]
-        .map(|it| with_files(user, &[("c", it)]).unwrap());
+        .map(|imported| with_files(user, &[("c", imported)]).unwrap());
     assert!(new.check_reads(&old)[0].to_string().contains("A.x"));
 }
 
@@ -340,10 +342,10 @@ fn deep_and_expanding_records_are_refused() {
     let decode = |data: Vec<u8>| to_json(&schema, &[vec![0], data].concat());
     let url = field(1, b"type.googleapis.com/M".to_vec());
     let pack = |inner, _| field(2, [url.clone(), field(2, inner)].concat());
-    for data in [(0..63).fold(vec![], |it, _| field(1, it)), (0..32).fold(vec![], pack)] {
+    for data in [(0..63).fold(vec![], |inner, _| field(1, inner)), (0..32).fold(vec![], pack)] {
         schema.encode(None, &decode(data).unwrap()).unwrap();
     }
-    assert_refused(decode((0..1000).fold(vec![], |it, _| field(1, it))), "nested");
+    assert_refused(decode((0..1000).fold(vec![], |inner, _| field(1, inner))), "nested");
     assert_refused(decode((0..1000).fold(vec![], pack)), "nested");
     assert_refused(decode(field(3, vec![]).repeat(500_000)), "too many");
     let deep = (0..120).fold(json!({}), |inner, _| json!({"m": inner}));

@@ -61,7 +61,8 @@ pub async fn create(admin: &Admin, resource: &Resource, entries: &BTreeSet<Entry
     let response: CreateAclsResponse =
         call(admin, CreateAclsRequest { creations: creations.collect() }).await?;
     let mut results = response.results.iter();
-    Ok(results.try_for_each(|it| check_code(it.error_code, it.error_message.as_deref()))?)
+    Ok(results
+        .try_for_each(|result| check_code(result.error_code, result.error_message.as_deref()))?)
 }
 
 /// Removes these entries, or all if there are none, and returns how many were removed.

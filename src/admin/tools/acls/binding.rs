@@ -124,9 +124,9 @@ impl fmt::Display for Resource {
         write!(
             f,
             "ResourcePattern(resourceType={}, name={}, patternType={})",
-            name(self.resource_type, |it: ResourceType| it as i8),
+            name(self.resource_type, |resource_type: ResourceType| resource_type as i8),
             printable(&self.name),
-            name(self.pattern_type, |it: PatternType| it as i8),
+            name(self.pattern_type, |pattern_type: PatternType| pattern_type as i8),
         )
     }
 }
@@ -138,8 +138,8 @@ impl fmt::Display for Entry {
             "(principal={}, host={}, operation={}, permissionType={})",
             printable(&self.principal),
             printable(&self.host),
-            name_among(&Operation::VARIANTS, self.operation, |it| it as i8),
-            name(self.permission, |it: Permission| it as i8),
+            name_among(&Operation::VARIANTS, self.operation, |operation| operation as i8),
+            name(self.permission, |permission: Permission| permission as i8),
         )
     }
 }

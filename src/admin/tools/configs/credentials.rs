@@ -98,5 +98,6 @@ fn request(
 async fn send(admin: &Admin, request: AlterUserScramCredentialsRequest) -> Result<()> {
     let response: AlterUserScramCredentialsResponse = call(admin, request).await?;
     let mut results = response.results.iter();
-    Ok(results.try_for_each(|it| check_code(it.error_code, it.error_message.as_deref()))?)
+    Ok(results
+        .try_for_each(|result| check_code(result.error_code, result.error_message.as_deref()))?)
 }

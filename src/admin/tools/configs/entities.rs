@@ -55,7 +55,7 @@ pub async fn describe(
         settings => settings.map_err(Error::without_subject)?,
     };
     // Brokers describe any group id. As in Kafka's tool, one that is not in use has nothing.
-    let is_set = settings.iter().any(|it| it.config_source == entity.dynamic_source());
+    let is_set = settings.iter().any(|setting| setting.config_source == entity.dynamic_source());
     let is_unused = entity.kind == EntityType::Groups
         && !is_set
         && !admin.groups().await?.iter().any(|group| group.id == entity.name);

@@ -75,7 +75,8 @@ pub async fn alter(
     let response: AlterClientQuotasResponse =
         call(admin, AlterClientQuotasRequest { entries, validate_only: false }).await?;
     let mut results = response.entries.iter();
-    Ok(results.try_for_each(|it| check_code(it.error_code, it.error_message.as_deref()))?)
+    Ok(results
+        .try_for_each(|result| check_code(result.error_code, result.error_message.as_deref()))?)
 }
 
 async fn entries(admin: &Admin, parts: &[Part]) -> Result<BTreeMap<Entity, Quotas>> {

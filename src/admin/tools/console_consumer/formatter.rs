@@ -290,10 +290,18 @@ impl Formatter {
                 return Ok(());
             }
             Deserializer::Registry => return self.write_decoded(out, bytes),
-            Deserializer::Short => bytes.try_into().map(|it| i16::from_be_bytes(it).to_string()),
-            Deserializer::Integer => bytes.try_into().map(|it| i32::from_be_bytes(it).to_string()),
-            Deserializer::Long => bytes.try_into().map(|it| i64::from_be_bytes(it).to_string()),
-            Deserializer::Double => bytes.try_into().map(|it| java_double(f64::from_be_bytes(it))),
+            Deserializer::Short => {
+                bytes.try_into().map(|array| i16::from_be_bytes(array).to_string())
+            }
+            Deserializer::Integer => {
+                bytes.try_into().map(|array| i32::from_be_bytes(array).to_string())
+            }
+            Deserializer::Long => {
+                bytes.try_into().map(|array| i64::from_be_bytes(array).to_string())
+            }
+            Deserializer::Double => {
+                bytes.try_into().map(|array| java_double(f64::from_be_bytes(array)))
+            }
         };
         let Ok(number) = number else { bail!("{} bytes are not a {format:?}", bytes.len()) };
         out.extend_from_slice(number.as_bytes());

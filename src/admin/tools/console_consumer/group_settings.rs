@@ -32,7 +32,8 @@ pub fn take(id: String, properties: &mut Properties) -> Result<GroupSettings> {
 /// Those of the listed assignors that exist here.
 fn assignors(strategy: Option<String>) -> Result<Vec<Assignor>> {
     let Some(strategy) = strategy else { return Ok(Assignor::ALL.to_vec()) };
-    let known = |class: &String| Assignor::ALL.into_iter().find(|it| it.class() == *class);
+    let known =
+        |class: &String| Assignor::ALL.into_iter().find(|assignor| assignor.class() == *class);
     let assignors: Vec<Assignor> = split_list(&strategy).iter().filter_map(known).collect();
     if assignors.is_empty() {
         let classes = Assignor::ALL.map(Assignor::class).join(" or ");

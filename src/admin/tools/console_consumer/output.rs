@@ -31,7 +31,7 @@ pub async fn write(text: Vec<u8>) -> (usize, io::Result<()>) {
 /// `… | head -n 1` ends even though no further record arrives.
 pub async fn closed() {
     let status = rustix::fs::fstat(io::stdout());
-    if status.is_ok_and(|it| FileType::from_raw_mode(it.st_mode) == FileType::Fifo)
+    if status.is_ok_and(|status| FileType::from_raw_mode(status.st_mode) == FileType::Fifo)
         && let Ok(copy) = io::stdout().as_fd().try_clone_to_owned()
         // The checked constructor would make the pipe non-blocking for every process.
         && let Ok(pipe) = Sender::from_owned_fd_unchecked(copy)

@@ -254,11 +254,13 @@ impl Reader {
         if let Some(&(_, Cursor::Seeking(spec))) = seeking {
             partitions.retain(|(_, cursor)| *cursor == Cursor::Seeking(spec));
             return Box::pin(async move {
-                let partitions: Vec<_> = partitions.iter().map(|(it, _)| &it.partition).collect();
+                let partitions: Vec<_> =
+                    partitions.iter().map(|(position, _)| &position.partition).collect();
                 Reply::Offsets(leader, spec, admin.offsets_at(leader, &partitions, spec).await)
             });
         }
-        let mut positions: Vec<Position> = partitions.into_iter().map(|(it, _)| it).collect();
+        let mut positions: Vec<Position> =
+            partitions.into_iter().map(|(position, _)| position).collect();
         let first = self.fetches % positions.len();
         positions.rotate_left(first);
         self.fetches += 1;
@@ -438,7 +440,9 @@ impl Reader {
             ErrorCode::StaleMemberEpoch,
         ];
         let Err(error) = self.commit().await else { return Ok(()) };
-        if !error.is_retriable() && !error.code().is_some_and(|it| REBALANCE_CODES.contains(&it)) {
+        if !error.is_retriable()
+            && !error.code().is_some_and(|code| REBALANCE_CODES.contains(&code))
+        {
             return Err(error.into());
         }
         warn(&format!("Offsets were not committed, so records may be read again: {error}"));

@@ -220,8 +220,9 @@ mod tests {
         let text =
             |bytes: Option<&[u8]>| String::from_utf8_lossy(bytes.unwrap_or(b"~")).into_owned();
         let shown = lines.iter().map(|line| {
-            let header =
-                |it: &RecordHeader| text(Some(&it.key)) + "=" + &text(it.value.as_deref());
+            let header = |header: &RecordHeader| {
+                text(Some(&header.key)) + "=" + &text(header.value.as_deref())
+            };
             let headers = line.headers.iter().map(header).collect::<Vec<_>>().join(" ");
             format!("{headers}|{}|{}", text(line.key.as_deref()), text(line.value.as_deref()))
         });

@@ -23,7 +23,8 @@ pub fn take(properties: &mut Properties, sync: bool) -> Result<ProducerSettings>
     if is_idempotent && acks != ACKS_ALL {
         bail!("enable.idempotence=true needs acks=all");
     }
-    let mut bytes = |key| properties.take::<u32>(key).map(|it| it.map(|it| it as usize));
+    let mut bytes =
+        |key| properties.take::<u32>(key).map(|setting| setting.map(|number| number as usize));
     let record_bytes_max = bytes("max.request.size")?.unwrap_or(1 << 20).min(1 << 30);
     let batch_bytes = bytes("batch.size")?;
     let batch_bytes_max = batch_bytes.unwrap_or(BATCH_BYTES_DEFAULT).min(record_bytes_max);
@@ -32,7 +33,9 @@ pub fn take(properties: &mut Properties, sync: bool) -> Result<ProducerSettings>
     let compression = properties.take_choice("compression.type", &codecs)?;
     let retries = properties.take("retries")?.unwrap_or(u32::MAX);
     let mut millis = |key, default| {
-        properties.take_millis(key).map(|it| it.unwrap_or(Duration::from_millis(default)))
+        properties
+            .take_millis(key)
+            .map(|duration| duration.unwrap_or(Duration::from_millis(default)))
     };
     Ok(ProducerSettings {
         record_bytes_max,

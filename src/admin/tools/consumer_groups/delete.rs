@@ -51,9 +51,9 @@ pub async fn offsets(
     id: &str,
     partitions: &[TopicPartition],
 ) -> Result<Vec<Error>> {
-    let requested = partitions
-        .iter()
-        .map(|it| (it, OffsetDeleteRequestPartition { partition_index: it.partition.0 }));
+    let requested = partitions.iter().map(|partition| {
+        (partition, OffsetDeleteRequestPartition { partition_index: partition.partition.0 })
+    });
     let topics = by_topic(requested)
         .map(|(name, partitions)| OffsetDeleteRequestTopic { name, partitions });
     let request = OffsetDeleteRequest { group_id: id.to_owned(), topics: topics.collect() };

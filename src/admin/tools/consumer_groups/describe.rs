@@ -42,7 +42,8 @@ pub async fn print(
 /// `None` if there are no offsets to show.
 async fn table(admin: &Admin, id: &str, view: View, verbose: bool) -> Result<Option<String>> {
     let group = admin.group(id);
-    let described = group.describe().await?.filter(|it| it.group_type != "share");
+    let described =
+        group.describe().await?.filter(|description| description.group_type != "share");
     let described = described.with_context(|| format!("Consumer group '{id}' does not exist."))?;
     match described.state.as_str() {
         "Stable" => {}
@@ -57,7 +58,8 @@ async fn table(admin: &Admin, id: &str, view: View, verbose: bool) -> Result<Opt
         View::Members => Some(members(id, &described, verbose)),
         View::State => {
             let broker = admin.client().view().brokers.remove(&described.coordinator);
-            let address = or_missing(broker.map(|it| format!("{}:{}", it.host, it.port)));
+            let address =
+                or_missing(broker.map(|broker| format!("{}:{}", broker.host, broker.port)));
             Some(state(id, &described, &address, verbose))
         }
     })
@@ -74,20 +76,24 @@ fn offsets(
         lags.iter().map(|(partition, lag)| (partition, lag, owner(lag))).collect();
     // The members with the most partitions come first, and partitions without one last.
     rows.sort_by_key(|&(_, _, owner)| {
-        Reverse(owner.map(|it| (it.assignment.len(), Reverse(&it.id))))
+        Reverse(owner.map(|member| (member.assignment.len(), Reverse(&member.id))))
     });
-    let epoch = |lag: &PartitionLag| lag.committed.map(|it| it.leader_epoch).filter(|it| *it >= 0);
+    let epoch = |lag: &PartitionLag| {
+        lag.committed.map(|commit| commit.leader_epoch).filter(|epoch| *epoch >= 0)
+    };
     Table::new(&rows)
         .column("GROUP", 15, |_| id)
         .column("TOPIC", 15, |row| &row.0.topic)
         .column("PARTITION", 10, |row| row.0.partition)
         .column_if(verbose, "LEADER-EPOCH", 15, |row| or_missing(epoch(row.1)))
-        .column("CURRENT-OFFSET", 15, |row| or_missing(row.1.committed.map(|it| it.offset)))
+        .column("CURRENT-OFFSET", 15, |row| {
+            or_missing(row.1.committed.map(|commit| commit.offset))
+        })
         .column("LOG-END-OFFSET", 15, |row| or_missing(row.1.end))
         .column("LAG", 15, |row| or_missing(row.1.lag()))
-        .column("CONSUMER-ID", 15, |row| or_missing(row.2.map(|it| &it.id)))
-        .column("HOST", 15, |row| or_missing(row.2.map(|it| &it.host)))
-        .column("CLIENT-ID", 0, |row| or_missing(row.2.map(|it| &it.client_id)))
+        .column("CONSUMER-ID", 15, |row| or_missing(row.2.map(|member| &member.id)))
+        .column("HOST", 15, |row| or_missing(row.2.map(|member| &member.host)))
+        .column("CLIENT-ID", 0, |row| or_missing(row.2.map(|member| &member.client_id)))
         .render()
 }
 
@@ -95,32 +101,36 @@ fn members(id: &str, group: &GroupDescription, verbose: bool) -> String {
     let members = &group.members;
     let has_instances = members.iter().any(|member| member.instance_id.is_some());
     let has = |upgraded| members.iter().any(|member| member.is_upgraded == Some(upgraded));
-    let target =
-        |member: &Member| or_missing(member.progress.as_ref().map(|it| assignment(&it.1)));
+    let target = |member: &Member| {
+        or_missing(member.progress.as_ref().map(|progress| assignment(&progress.1)))
+    };
     Table::new(members)
         .column("GROUP", 15, |_| id)
-        .column("CONSUMER-ID", 15, |it| &it.id)
-        .column_if(has_instances, "GROUP-INSTANCE-ID", 17, |it| {
-            it.instance_id.as_deref().unwrap_or("")
+        .column("CONSUMER-ID", 15, |member| &member.id)
+        .column_if(has_instances, "GROUP-INSTANCE-ID", 17, |member| {
+            member.instance_id.as_deref().unwrap_or("")
         })
-        .column("HOST", 15, |it| &it.host)
-        .column("CLIENT-ID", 15, |it| &it.client_id)
-        .column("#PARTITIONS", 15, |it| it.assignment.len())
-        .column_if(verbose, "CURRENT-EPOCH", 15, |it| {
-            or_missing(it.progress.as_ref().map(|it| it.0))
+        .column("HOST", 15, |member| &member.host)
+        .column("CLIENT-ID", 15, |member| &member.client_id)
+        .column("#PARTITIONS", 15, |member| member.assignment.len())
+        .column_if(verbose, "CURRENT-EPOCH", 15, |member| {
+            or_missing(member.progress.as_ref().map(|progress| progress.0))
         })
-        .column_if(verbose, "CURRENT-ASSIGNMENT", 20, |it| assignment(&it.assignment))
-        .column_if(verbose, "TARGET-EPOCH", 15, |_| or_missing(group.epochs.map(|it| it.1)))
+        .column_if(verbose, "CURRENT-ASSIGNMENT", 20, |member| assignment(&member.assignment))
+        .column_if(verbose, "TARGET-EPOCH", 15, |_| {
+            or_missing(group.epochs.map(|epochs| epochs.1))
+        })
         .column_if(verbose, "TARGET-ASSIGNMENT", 20, target)
-        .column_if(verbose && has(true) && has(false), "UPGRADED", 0, |it| {
-            or_missing(it.is_upgraded)
+        .column_if(verbose && has(true) && has(false), "UPGRADED", 0, |member| {
+            or_missing(member.is_upgraded)
         })
         .render()
 }
 
 /// As `orders:0,1;payments:0`.
 fn assignment(partitions: &[TopicPartition]) -> String {
-    let topics = by_topic(partitions.iter().map(|it| (it, it.partition.to_string())));
+    let topics =
+        by_topic(partitions.iter().map(|partition| (partition, partition.partition.to_string())));
     let topics: Vec<String> =
         topics.map(|(name, all)| format!("{name}:{}", all.join(","))).collect();
     if topics.is_empty() { MISSING.to_owned() } else { topics.join(";") }
@@ -129,15 +139,17 @@ fn assignment(partitions: &[TopicPartition]) -> String {
 fn state(id: &str, group: &GroupDescription, address: &str, verbose: bool) -> String {
     Table::new(std::slice::from_ref(group))
         .column("GROUP", 15, |_| id)
-        .column("COORDINATOR (ID)", 25, |it| format!("{address}  ({})", it.coordinator))
-        .column("ASSIGNMENT-STRATEGY", 20, |it| {
-            or_missing(Some(&it.assignor).filter(|it| !it.is_empty()))
+        .column("COORDINATOR (ID)", 25, |group| format!("{address}  ({})", group.coordinator))
+        .column("ASSIGNMENT-STRATEGY", 20, |group| {
+            or_missing(Some(&group.assignor).filter(|assignor| !assignor.is_empty()))
         })
-        .column("STATE", 20, |it| &it.state)
-        .column_if(verbose, "GROUP-EPOCH", 15, |it| or_missing(it.epochs.map(|it| it.0)))
-        .column_if(verbose, "TARGET-ASSIGNMENT-EPOCH", 25, |it| {
-            or_missing(it.epochs.map(|it| it.1))
+        .column("STATE", 20, |group| &group.state)
+        .column_if(verbose, "GROUP-EPOCH", 15, |group| {
+            or_missing(group.epochs.map(|epochs| epochs.0))
         })
-        .column("#MEMBERS", 0, |it| it.members.len())
+        .column_if(verbose, "TARGET-ASSIGNMENT-EPOCH", 25, |group| {
+            or_missing(group.epochs.map(|epochs| epochs.1))
+        })
+        .column("#MEMBERS", 0, |group| group.members.len())
         .render()
 }

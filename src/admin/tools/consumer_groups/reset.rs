@@ -126,9 +126,8 @@ impl Reset<'_> {
         let (mut rows, mut failures) = (Vec::new(), Vec::new());
         for id in groups {
             match Box::pin(self.reset(admin, id)).await {
-                Ok(commits) => {
-                    rows.extend(commits.into_iter().map(|(it, at)| (id, it, at.offset)))
-                }
+                Ok(commits) => rows
+                    .extend(commits.into_iter().map(|(partition, at)| (id, partition, at.offset))),
                 Err(error) => failures.push(error),
             }
         }
@@ -150,7 +149,11 @@ impl Reset<'_> {
 
     async fn reset(&self, admin: &Admin, id: &str) -> Result<Commits> {
         let group = admin.group(id);
-        if let Some(state) = group.describe().await?.map(|it| it.state).filter(|it| it != "Empty")
+        if let Some(state) = group
+            .describe()
+            .await?
+            .map(|description| description.state)
+            .filter(|state| state != "Empty")
         {
             bail!(
                 "Assignments can only be reset if the group '{id}' is inactive, but the current \
@@ -190,7 +193,7 @@ impl Reset<'_> {
                     within_log(committed.with_context(problem)?.saturating_add(*count))
                 }
                 Scenario::Timestamp(_) => {
-                    Some(known(&by_time)?).filter(|it| *it >= 0).unwrap_or(end)
+                    Some(known(&by_time)?).filter(|offset| *offset >= 0).unwrap_or(end)
                 }
                 Scenario::File(groups) => within_log(known(&groups[id])?),
             };
@@ -218,7 +221,11 @@ impl Reset<'_> {
         };
         let planned =
             groups.get(id).with_context(|| format!("No reset plan for group {id} found"))?;
-        Ok(planned.keys().filter(|it| named.is_empty() || named.contains(it)).cloned().collect())
+        Ok(planned
+            .keys()
+            .filter(|partition| named.is_empty() || named.contains(partition))
+            .cloned()
+            .collect())
     }
 }
 

@@ -7,9 +7,10 @@ const DATETIME: &str = "%Y-%m-%dT%H:%M:%S%.f";
 
 /// Milliseconds since 1970, from `2026-12-23T21:04:05.000`. Without a zone it is UTC.
 pub fn datetime_ms(text: &str) -> Result<i64> {
-    let zoned = DateTime::parse_from_str(text, &format!("{DATETIME}%#z")).map(|it| it.to_utc());
-    let parsed =
-        zoned.or_else(|_| NaiveDateTime::parse_from_str(text, DATETIME).map(|it| it.and_utc()));
+    let zoned =
+        DateTime::parse_from_str(text, &format!("{DATETIME}%#z")).map(|time| time.to_utc());
+    let parsed = zoned
+        .or_else(|_| NaiveDateTime::parse_from_str(text, DATETIME).map(|time| time.and_utc()));
     let millis = parsed.ok().map(|time| time.timestamp_millis());
     // Negative timestamps have other meanings in ListOffsets.
     millis.map(|millis| millis.max(0)).with_context(|| {
@@ -21,7 +22,7 @@ pub fn datetime_ms(text: &str) -> Result<i64> {
 pub fn duration_ms(text: &str) -> Result<i64> {
     let parse = || {
         let upper = text.to_ascii_uppercase();
-        let rest = upper.strip_prefix('P').filter(|it| it.ends_with(['D', 'H', 'M', 'S']))?;
+        let rest = upper.strip_prefix('P').filter(|rest| rest.ends_with(['D', 'H', 'M', 'S']))?;
         let (days, time) = rest.split_once('T').unwrap_or((rest, ""));
         let time = sum(time, &[('H', 3_600_000), ('M', 60_000), ('S', 1_000)])?;
         sum(days, &[('D', 86_400_000)])?.checked_add(time)

@@ -139,7 +139,11 @@ fn state(value: MirrorPartitionStateValue) -> Object {
         .field("state", value.state)
         .field_if(value.previous_state != NO_STATE, "previousState", value.previous_state)
         .field_if(value.attempt != 0, "attempt", value.attempt)
-        .field_if(reason.is_some(), "reasonCode", reason.as_ref().map(|it| it.code().to_owned()))
+        .field_if(
+            reason.is_some(),
+            "reasonCode",
+            reason.as_ref().map(|reason| reason.code().to_owned()),
+        )
         .field_if(reason.is_some(), "reason", reason.as_ref().map(Problem::to_string))
         .field_if(value.leader_epoch != -1, "leaderEpoch", value.leader_epoch)
         .field_if(value.transition != 0, "transition", value.transition)
@@ -210,7 +214,12 @@ fn member(member: MemberMetadata, version: i16, is_consumer: bool) -> Object {
 
 fn subscription(bytes: &Bytes) -> Option<Object> {
     let (decoded, version) = versioned::<ConsumerProtocolSubscription>(bytes)?;
-    let owned = array(decoded.owned_partitions.iter().map(|it| listed(&it.topic, &it.partitions)));
+    let owned = array(
+        decoded
+            .owned_partitions
+            .iter()
+            .map(|partition| listed(&partition.topic, &partition.partitions)),
+    );
     let object = Object::new()
         .field("topics", decoded.topics)
         .field("userData", decoded.user_data.map(|data| STANDARD.encode(data)));
@@ -221,7 +230,10 @@ fn subscription(bytes: &Bytes) -> Option<Object> {
 
 fn assignment(bytes: &Bytes) -> Option<Object> {
     let (decoded, _) = versioned::<ConsumerProtocolAssignment>(bytes)?;
-    let assigned = decoded.assigned_partitions.iter().map(|it| listed(&it.topic, &it.partitions));
+    let assigned = decoded
+        .assigned_partitions
+        .iter()
+        .map(|partition| listed(&partition.topic, &partition.partitions));
     let user_data = decoded.user_data.as_ref().map(|data| STANDARD.encode(data));
     Some(Object::new().json("assignedPartitions", array(assigned)).field("userData", user_data))
 }

@@ -73,7 +73,8 @@ pub(super) fn object(record_type: i16, message: &dyn Inspect) -> Object {
         if !is_left_out(record_type, name, &json) {
             let mut words = name.split('_');
             let first = words.next().unwrap_or_default().to_owned();
-            let name = words.fold(first, |name, it| name + &it[..1].to_uppercase() + &it[1..]);
+            let name =
+                words.fold(first, |name, word| name + &word[..1].to_uppercase() + &word[1..]);
             object = object.json(&name, json);
         }
     }

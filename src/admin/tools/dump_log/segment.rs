@@ -261,8 +261,9 @@ fn records(
 }
 
 fn record_metadata(out: &mut impl Write, header: &BatchHeader, record: &Record) -> io::Result<()> {
-    let size =
-        |bytes: &Option<Bytes>| bytes.as_ref().map_or("-1".into(), |it| it.len().to_string());
+    let size = |bytes: &Option<Bytes>| {
+        bytes.as_ref().map_or("-1".into(), |bytes| bytes.len().to_string())
+    };
     let delta = i32::try_from(record.offset.since(header.base_offset)).unwrap_or_default();
     let sequence = match header.base_sequence {
         Sequence::NONE => Sequence::NONE,

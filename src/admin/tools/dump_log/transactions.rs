@@ -31,7 +31,8 @@ pub(super) fn decode(key: &Bytes, value: Option<&Bytes>) -> Result<Decoded, Unre
 
 fn transaction(value: TransactionLogValue) -> Object {
     let topics = value.transaction_partitions.as_ref();
-    let topics = topics.map_or("null".to_owned(), |all| array(all.iter().map(|it| object(0, it))));
+    let topics = topics
+        .map_or("null".to_owned(), |all| array(all.iter().map(|element| object(0, element))));
     let (previous_id, next_id) = (value.previous_producer_id, value.next_producer_id);
     let (next_epoch, version) = (value.next_producer_epoch, value.client_transaction_version);
     let state = usize::try_from(value.transaction_status).ok().and_then(|at| STATES.get(at));

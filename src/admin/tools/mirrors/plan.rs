@@ -122,21 +122,21 @@ const ACTIONS_BY_OPTION: [(&str, IsGiven, &[ActionName]); 13] = {
     [
         (
             "topics",
-            |it| it.topics.is_some(),
+            |arguments| arguments.topics.is_some(),
             &[Start, Stop, Pause, Resume, Recover, Describe, Verify],
         ),
-        ("mirror-config", |it| it.mirror_config.is_some(), &[Create, Verify]),
-        ("dry-run", |it| it.dry_run, &[Start, Stop]),
-        ("discard-local-records", |it| it.discard_local_records, &[Start]),
-        ("export", |it| it.export.is_some(), &[Start]),
-        ("wait", |it| it.wait, &[Start, Stop]),
-        ("drain", |it| it.drain, &[Stop]),
-        ("redirect-clients", |it| it.redirect_clients, &[Start, Stop]),
-        ("complete", |it| it.complete, &[Verify]),
-        ("from", |it| it.from.is_some(), &[Start]),
-        ("failed", |it| it.failed, &[Describe]),
-        ("watch", |it| it.watch, &[Describe]),
-        ("rate", |it| it.rate.is_some(), &[Verify]),
+        ("mirror-config", |arguments| arguments.mirror_config.is_some(), &[Create, Verify]),
+        ("dry-run", |arguments| arguments.dry_run, &[Start, Stop]),
+        ("discard-local-records", |arguments| arguments.discard_local_records, &[Start]),
+        ("export", |arguments| arguments.export.is_some(), &[Start]),
+        ("wait", |arguments| arguments.wait, &[Start, Stop]),
+        ("drain", |arguments| arguments.drain, &[Stop]),
+        ("redirect-clients", |arguments| arguments.redirect_clients, &[Start, Stop]),
+        ("complete", |arguments| arguments.complete, &[Verify]),
+        ("from", |arguments| arguments.from.is_some(), &[Start]),
+        ("failed", |arguments| arguments.failed, &[Describe]),
+        ("watch", |arguments| arguments.watch, &[Describe]),
+        ("rate", |arguments| arguments.rate.is_some(), &[Verify]),
     ]
 };
 
@@ -157,7 +157,9 @@ fn check_unused(action: ActionName, arguments: &Arguments) -> Result<(), UsageEr
     if (arguments.quiet_period.is_some() || arguments.timeout.is_some()) && !arguments.drain {
         return refuse("--quiet-period and --timeout are only valid with --drain");
     }
-    if arguments.timeout.is_some_and(|it| it <= arguments.quiet_period.unwrap_or(QUIET_PERIOD_MIN))
+    if arguments
+        .timeout
+        .is_some_and(|timeout| timeout <= arguments.quiet_period.unwrap_or(QUIET_PERIOD_MIN))
     {
         return refuse("--timeout must be longer than --quiet-period (at least 1s by default)");
     }

@@ -310,8 +310,12 @@ mod tests {
     /// Carries out a plan, and returns how many replicas it copies.
     fn apply(layout: &mut Layout, drained: &[i32]) -> usize {
         let moves = plan(layout, &drained.iter().copied().collect()).unwrap();
-        layout.replicas.extend(moves.iter().map(|it| (it.partition.clone(), it.to.clone())));
-        moves.iter().map(|it| it.adding().count()).sum()
+        layout.replicas.extend(
+            moves
+                .iter()
+                .map(|reassignment| (reassignment.partition.clone(), reassignment.to.clone())),
+        );
+        moves.iter().map(|reassignment| reassignment.adding().count()).sum()
     }
 
     fn per_broker(layout: &Layout, topic: &str, first: usize) -> Vec<i64> {

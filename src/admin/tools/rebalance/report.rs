@@ -16,8 +16,13 @@ pub fn dry_run(scan: &ClusterScan, moves: &[Reassignment]) -> String {
         return "Nothing has to move.\n".to_owned();
     }
     let sizes = &scan.sizes;
-    let row = |it: &Reassignment| {
-        [it.partition.to_string(), list(&it.from), list(&it.to), bytes(bytes_to_copy(it, sizes))]
+    let row = |reassignment: &Reassignment| {
+        [
+            reassignment.partition.to_string(),
+            list(&reassignment.from),
+            list(&reassignment.to),
+            bytes(bytes_to_copy(reassignment, sizes)),
+        ]
     };
     let rows: Vec<_> = scan.running.iter().chain(moves).map(row).collect();
     let table = columns(["PARTITION", "FROM", "TO", "COPIES"], &rows, &[0], terminal_width());
@@ -50,12 +55,22 @@ pub fn obstacles(leaderless: &[Reassignment], hidden: &BTreeSet<String>) -> Opti
 pub fn summary(scan: &ClusterScan, moves: &[Reassignment]) -> String {
     let layout = &scan.layout;
     let (mut before, mut after) = (layout.replicas.clone(), layout.replicas.clone());
-    before.extend(scan.running.iter().map(|it| (it.partition.clone(), it.from.clone())));
-    before.extend(moves.iter().map(|it| (it.partition.clone(), it.from.clone())));
-    after.extend(moves.iter().map(|it| (it.partition.clone(), it.to.clone())));
+    before.extend(
+        scan.running
+            .iter()
+            .map(|reassignment| (reassignment.partition.clone(), reassignment.from.clone())),
+    );
+    before.extend(
+        moves
+            .iter()
+            .map(|reassignment| (reassignment.partition.clone(), reassignment.from.clone())),
+    );
+    after.extend(
+        moves.iter().map(|reassignment| (reassignment.partition.clone(), reassignment.to.clone())),
+    );
     let replicas = [&before, &after].map(|all| plan::count(all.values().flatten()));
-    let leaders =
-        [&before, &after].map(|all| plan::count(all.values().filter_map(|it| it.first())));
+    let leaders = [&before, &after]
+        .map(|all| plan::count(all.values().filter_map(|replicas| replicas.first())));
     let brokers: BTreeSet<i32> =
         layout.racks.keys().chain(before.values().flatten()).copied().collect();
     let row = |id: i32| {
@@ -74,16 +89,21 @@ pub fn summary(scan: &ClusterScan, moves: &[Reassignment]) -> String {
         0 => String::new(),
         running => format!(" ({running} in progress)"),
     };
-    let raised = moves.iter().filter(|it| layout.grows(it)).map(|it| {
-        format!("Raises the replication factor of {} to {}.\n", it.partition.topic, it.to.len())
-    });
+    let raised =
+        moves.iter().filter(|reassignment| layout.grows(reassignment)).map(|reassignment| {
+            format!(
+                "Raises the replication factor of {} to {}.\n",
+                reassignment.partition.topic,
+                reassignment.to.len()
+            )
+        });
     let raised: String = BTreeSet::from_iter(raised).into_iter().collect();
     format!(
         "{}\n{raised}{}{running}: {} to copy, about {}.\n",
         columns(header, &rows, &[1], terminal_width()),
         plural(all().count(), "reassignment"),
-        plural(all().map(|it| it.adding().count()).sum::<usize>(), "replica"),
-        bytes(all().map(|it| bytes_to_copy(it, &scan.sizes)).sum()),
+        plural(all().map(|reassignment| reassignment.adding().count()).sum::<usize>(), "replica"),
+        bytes(all().map(|reassignment| bytes_to_copy(reassignment, &scan.sizes)).sum()),
     )
 }
 

@@ -43,9 +43,9 @@ struct Amount {
 
 impl Amount {
     fn of<'a>(moves: impl IntoIterator<Item = &'a Reassignment>, sizes: &Sizes) -> Amount {
-        moves.into_iter().fold(Amount::default(), |sum, it| Amount {
+        moves.into_iter().fold(Amount::default(), |sum, reassignment| Amount {
             partitions: sum.partitions + 1,
-            bytes: sum.bytes + bytes_to_copy(it, sizes),
+            bytes: sum.bytes + bytes_to_copy(reassignment, sizes),
         })
     }
 
@@ -75,10 +75,17 @@ impl<'a> Watch<'a> {
         let (mut pause, mut notice) = (RETRY_PAUSE, self.admin.retry_notice());
         let (mut last_change, mut last_done) = (Some(Instant::now()), Amount::default());
         loop {
-            let running: BTreeSet<TopicPartition> =
-                self.admin.reassignments().await?.into_iter().map(|it| it.partition).collect();
-            let moving: Vec<&Reassignment> =
-                batch.iter().filter(|it| running.contains(&it.partition)).collect();
+            let running: BTreeSet<TopicPartition> = self
+                .admin
+                .reassignments()
+                .await?
+                .into_iter()
+                .map(|reassignment| reassignment.partition)
+                .collect();
+            let moving: Vec<&Reassignment> = batch
+                .iter()
+                .filter(|reassignment| running.contains(&reassignment.partition))
+                .collect();
             if moving.is_empty() {
                 self.confirm(batch).await?;
                 self.show(self.total.minus(self.queued));
@@ -147,9 +154,9 @@ impl<'a> Watch<'a> {
     }
 
     async fn leaderless(&self, moving: &[&Reassignment]) -> Option<String> {
-        let names = topic_names(moving.iter().map(|it| &it.partition));
+        let names = topic_names(moving.iter().map(|reassignment| &reassignment.partition));
         let topics = self.admin.topics_once(&names, false).await.ok()?;
-        let found = moving.iter().map(|it| &it.partition).find(|at| {
+        let found = moving.iter().map(|reassignment| &reassignment.partition).find(|at| {
             let topic = topics::find(&topics, at.topic.as_str());
             topic.is_some_and(|topic| topic.leader(at.partition.0).is_none())
         });
@@ -158,16 +165,16 @@ impl<'a> Watch<'a> {
 
     /// A cancelled reassignment also leaves the list, so checks where the replicas are.
     async fn confirm(&self, batch: &[Reassignment]) -> Result<()> {
-        let names = topic_names(batch.iter().map(|it| &it.partition));
+        let names = topic_names(batch.iter().map(|reassignment| &reassignment.partition));
         let wait = Wait::new(METADATA_LAG_MAX, RETRY_PAUSE);
         loop {
             let topics = self.admin.topics(&names).await?;
-            let elsewhere = batch.iter().find_map(|it| {
-                let topic = topics::find(&topics, it.partition.topic.as_str())?;
-                let index = usize::try_from(it.partition.partition.0).ok()?;
+            let elsewhere = batch.iter().find_map(|reassignment| {
+                let topic = topics::find(&topics, reassignment.partition.topic.as_str())?;
+                let index = usize::try_from(reassignment.partition.partition.0).ok()?;
                 let replicas = &topic.partitions.get(index)?.replicas;
-                (BTreeSet::from_iter(replicas) != BTreeSet::from_iter(&it.to))
-                    .then_some((it, replicas))
+                (BTreeSet::from_iter(replicas) != BTreeSet::from_iter(&reassignment.to))
+                    .then_some((reassignment, replicas))
             });
             let Some((planned, replicas)) = elsewhere else { return Ok(()) };
             if !wait.pause().await {

@@ -127,7 +127,8 @@ async fn add_reassignments(admin: &Admin, details: &mut AllDetails) -> client::R
         Ok(response) => Some(response?),
         Err(_) => None,
     };
-    let Some(response) = response.filter(|it| !ErrorCode::from_code(it.error_code).is_retriable())
+    let Some(response) =
+        response.filter(|response| !ErrorCode::from_code(response.error_code).is_retriable())
     else {
         crate::cluster::warn("The controller does not respond: reassignments are not shown.");
         return Ok(());
@@ -174,7 +175,8 @@ impl Report {
             );
         }
         let min_isr = settings.get("min.insync.replicas");
-        let min_isr = min_isr.and_then(|it| it.value.as_ref()?.parse().ok()).unwrap_or(1);
+        let min_isr =
+            min_isr.and_then(|setting| setting.value.as_ref()?.parse().ok()).unwrap_or(1);
         for partition in &topic.partitions {
             if self.shows(partition, details(partition), min_isr) {
                 text += &partition_line(&name, partition, details(partition));
@@ -204,7 +206,10 @@ impl Report {
 
 /// Replicas that a reassignment is still adding do not count.
 fn replication_factor(partition: &PartitionDescription, details: &Details) -> usize {
-    let adding = details.reassignment.as_ref().map_or(&[][..], |it| &it.adding_replicas);
+    let adding = details
+        .reassignment
+        .as_ref()
+        .map_or(&[][..], |reassignment| &reassignment.adding_replicas);
     partition.replicas.iter().filter(|replica| !adding.contains(replica)).count()
 }
 
@@ -265,16 +270,16 @@ mod tests {
             text.split("\tPartition: ").skip(1).map(|rest| &rest[..1]).collect::<String>()
         };
         assert_eq!(shown(|_| {}), "0123");
-        assert_eq!(shown(|it| it.under_replicated_partitions = true), "123");
-        assert_eq!(shown(|it| it.under_min_isr_partitions = true), "23");
-        assert_eq!(shown(|it| it.at_min_isr_partitions = true), "1");
+        assert_eq!(shown(|report| report.under_replicated_partitions = true), "123");
+        assert_eq!(shown(|report| report.under_min_isr_partitions = true), "23");
+        assert_eq!(shown(|report| report.at_min_isr_partitions = true), "1");
         assert_eq!(
-            render(|it| it.unavailable_partitions = true),
+            render(|report| report.unavailable_partitions = true),
             "\tTopic: t\tPartition: 3\tLeader: none\tReplicas: 1,2,3\tIsr: 2\tElr: N/A\t\
              LastKnownElr: N/A\n"
         );
         assert_eq!(
-            render(|it| it.topics_with_overrides = true),
+            render(|report| report.topics_with_overrides = true),
             "Topic: t\tPartitionCount: 4\tReplicationFactor: 3\tConfigs: min.insync.replicas=2\n"
         );
     }

@@ -62,9 +62,11 @@ fn expire(
     only: Option<&str>,
 ) -> Vec<String> {
     let mut members: Vec<(String, String)> = match groups.classic.get(group_id) {
-        Some(group) => {
-            group.members.values().map(|it| (it.id.clone(), it.client_id.clone())).collect()
-        }
+        Some(group) => group
+            .members
+            .values()
+            .map(|member| (member.id.clone(), member.client_id.clone()))
+            .collect(),
         None => groups.modern(group_id).map(|group| group.client_ids()).unwrap_or_default(),
     };
     members.retain(|(id, _)| only.is_none_or(|only| only == id));
@@ -133,7 +135,8 @@ pub(super) fn withhold_partitions(
     let Some(revocation) = cx.observers.revocations.get_mut(&group.id) else { return };
     let protocol = group.protocol.as_deref().unwrap_or_default();
     let members = group.members.values();
-    let subscriptions = members.filter_map(|it| parse_subscription(&it.metadata(protocol)));
+    let subscriptions =
+        members.filter_map(|member| parse_subscription(&member.metadata(protocol)));
     let mut owned = subscriptions.flat_map(|subscription| subscription.owned_partitions);
     if owned.all(|topic| topic.partitions.is_empty()) {
         return;
@@ -152,7 +155,8 @@ pub(super) fn withhold_partitions(
 /// themselves, by rejoining, but the group must not depend on them.
 pub(super) fn end_empty_generation(cx: &mut Context<'_>, group: &mut Group) {
     let revocation = cx.observers.revocations.get(&group.id);
-    let is_empty = revocation.is_some_and(|it| it.empty_generations.contains(&group.generation));
+    let is_empty = revocation
+        .is_some_and(|revocation| revocation.empty_generations.contains(&group.generation));
     if is_empty && matches!(group.state, GroupState::Stable { .. }) {
         cx.report_cause(&group.id, || "its members have revoked their partitions".to_owned());
         group.prepare_rebalance(cx);

@@ -95,7 +95,8 @@ impl GroupMachine {
             return cx.out;
         }
         let modern = groups.modern(&group_id);
-        if groups.share.contains_key(&group_id) || modern.is_some_and(|it| it.has_members()) {
+        if groups.share.contains_key(&group_id) || modern.is_some_and(|group| group.has_members())
+        {
             join.refuse(&mut cx, ErrorCode::InconsistentGroupProtocol);
             return cx.out;
         }

@@ -68,7 +68,9 @@ impl Context<'_> {
                 let why = "all its members have left instead of rejoining";
                 GroupResponse::Refused(ErrorCode::UnknownMemberId, why.to_owned())
             } else {
-                GroupResponse::Disrupted(members.iter().map(|it| it.client_id.clone()).collect())
+                GroupResponse::Disrupted(
+                    members.iter().map(|member| member.client_id.clone()).collect(),
+                )
             };
             self.reply(to, response);
         }
@@ -89,7 +91,8 @@ pub(super) fn report_generation(cx: &mut Context<'_>, group: &Group) {
         let topics = assignment.filter(|_| has_consumers).unwrap_or_default().assigned_partitions;
         // The name of an unknown topic can have any length.
         let known = topics.iter().filter(|topic| cx.metadata.topic(&topic.topic).is_some());
-        let items = known.flat_map(|it| it.partitions.iter().map(|at| (it.topic.clone(), *at)));
+        let items =
+            known.flat_map(|owned| owned.partitions.iter().map(|at| (owned.topic.clone(), *at)));
         let mut items = Vec::from_iter(items.take(REPORTED_PARTITIONS_MAX));
         items.sort();
         MemberAssignment { client_id: member.client_id.clone(), items }

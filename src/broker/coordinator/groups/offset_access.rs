@@ -103,8 +103,8 @@ impl Groups {
             return group.check_fetch(request.member_id.as_deref(), request.member_epoch);
         }
         let group = self.consumer.get(&request.group_id);
-        group.map_or(Ok(()), |it| {
-            it.check_fetch(request.member_id.as_deref(), request.member_epoch)
+        group.map_or(Ok(()), |group| {
+            group.check_fetch(request.member_id.as_deref(), request.member_epoch)
         })
     }
 

@@ -148,9 +148,13 @@ impl GroupMachine {
         let find = self.offsets.finder(&offsets.group_id);
         for topic in &mut offsets.topics {
             let mut place = (topic.name.clone(), 0);
-            for partition in topic.partitions.iter_mut().filter(|it| it.committed_offset >= 0) {
+            for partition in
+                topic.partitions.iter_mut().filter(|partition| partition.committed_offset >= 0)
+            {
                 place.1 = partition.partition_index;
-                if find(&place).is_some_and(|it| it.may_be_outdated(place.1, &*self.mirrored)) {
+                if find(&place)
+                    .is_some_and(|commit| commit.may_be_outdated(place.1, &*self.mirrored))
+                {
                     let id = partition_id(topic.topic_id, place.1);
                     partition.local_version = self.standby.version_of(&offsets.group_id, id);
                     mirrored.insert(id);

@@ -67,9 +67,11 @@ impl Commit {
 
     /// Takes out the offsets for which `error_of` has a code, and responds to them with it.
     pub(super) fn refuse(&mut self, error_of: impl Fn(TopicIdPartition) -> Option<ErrorCode>) {
-        self.offsets.retain(|(place, it)| error_of(partition_id(it.topic_id, place.1)).is_none());
+        self.offsets
+            .retain(|(place, commit)| error_of(partition_id(commit.topic_id, place.1)).is_none());
         for topic in &mut self.response.topics {
-            for result in topic.partitions.iter_mut().filter(|it| it.error_code == 0) {
+            for result in topic.partitions.iter_mut().filter(|partition| partition.error_code == 0)
+            {
                 let error = error_of(partition_id(topic.topic_id, result.partition_index));
                 result.error_code = error.map_or(0, ErrorCode::code);
             }
@@ -141,7 +143,10 @@ pub(super) fn check(
     });
     let is_copy = matches!(sender, Sender::Mirror);
     let is_from_owner = is_copy
-        && request.topics.iter().all(|it| cx.mirrored.source_owns(group_id, TopicId(it.topic_id)));
+        && request
+            .topics
+            .iter()
+            .all(|topic| cx.mirrored.source_owns(group_id, TopicId(topic.topic_id)));
     let checked = match groups.check_commit(cx, &committer, partitions) {
         // The members commit at the source too, so its offsets cannot undo their progress.
         Err(ErrorCode::UnknownMemberId) if is_from_owner => Ok(()),

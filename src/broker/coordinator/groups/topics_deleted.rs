@@ -21,7 +21,9 @@ impl GroupMachine {
             self.offsets.transactional.iter().map(|(_, (topic, _), offset)| (topic, offset));
         let topics =
             committed.chain(pending).map(|(topic, offset)| (topic.clone(), offset.topic_id));
-        topics.chain(self.groups.share.values().flat_map(|it| it.topics_with_state())).collect()
+        topics
+            .chain(self.groups.share.values().flat_map(|group| group.topics_with_state()))
+            .collect()
     }
 
     pub(super) fn on_topics_deleted(

@@ -89,18 +89,20 @@ pub(super) fn list(
     now: TimestampMs,
     TransactionFilter { states, producers, longer_than_ms }: &TransactionFilter,
 ) -> TransactionResponse {
-    let matches = |it: &Transaction| {
-        let is_awaiting = it.phase == Phase::AwaitingSource && states.contains(AWAITING_SOURCE);
-        (states.is_empty() || states.contains(it.phase.name()) || is_awaiting)
-            && (producers.is_empty() || producers.contains(&it.producer.id.0))
-            && (*longer_than_ms < 0 || now.0.saturating_sub(it.started.0) > *longer_than_ms)
+    let matches = |transaction: &Transaction| {
+        let is_awaiting =
+            transaction.phase == Phase::AwaitingSource && states.contains(AWAITING_SOURCE);
+        (states.is_empty() || states.contains(transaction.phase.name()) || is_awaiting)
+            && (producers.is_empty() || producers.contains(&transaction.producer.id.0))
+            && (*longer_than_ms < 0
+                || now.0.saturating_sub(transaction.started.0) > *longer_than_ms)
     };
-    let listed = transactions.iter().filter(|(_, it)| matches(it)).map(|(id, it)| {
-        list_transactions_response::TransactionState {
+    let listed = transactions.iter().filter(|(_, transaction)| matches(transaction)).map(
+        |(id, transaction)| list_transactions_response::TransactionState {
             transactional_id: id.clone(),
-            producer_id: it.producer.id.0,
-            transaction_state: it.phase.name().to_owned(),
-        }
-    });
+            producer_id: transaction.producer.id.0,
+            transaction_state: transaction.phase.name().to_owned(),
+        },
+    );
     TransactionResponse::Listed(listed.collect())
 }

@@ -53,8 +53,8 @@ pub(super) fn record(
     let topics = topics.map(|(topic, partition_ids)| PartitionsSchema { topic, partition_ids });
     let mut value = TransactionLogValue {
         producer_id: state.producer.id.0,
-        previous_producer_id: state.previous.map_or(ProducerId::NONE, |it| it.id).0,
-        previous_producer_epoch: state.previous.map_or(LAST_EPOCH, |it| it.epoch).0,
+        previous_producer_id: state.previous.map_or(ProducerId::NONE, |producer| producer.id).0,
+        previous_producer_epoch: state.previous.map_or(LAST_EPOCH, |producer| producer.epoch).0,
         next_producer_id: state.next_id.unwrap_or(ProducerId::NONE).0,
         producer_epoch: state.producer.epoch.0,
         transaction_timeout_ms: state.timeout_ms,

@@ -135,7 +135,7 @@ impl Transaction {
     /// Asserts that a decision may replace `before` with this state. `before` may come from a
     /// log, so nothing is assumed about it.
     pub(super) fn check_invariants(&self, before: Option<&Transaction>) {
-        let (from, to) = (before.map_or(Phase::Empty, |it| it.phase), self.phase);
+        let (from, to) = (before.map_or(Phase::Empty, |before| before.phase), self.phase);
         match from {
             Phase::Empty | Phase::Complete(_) => assert!(
                 !matches!(to, Phase::AwaitingSource | Phase::Prepare(TransactionEnd::Commit)),
@@ -143,7 +143,7 @@ impl Transaction {
             ),
             Phase::Ongoing => assert!(
                 !to.is_idle()
-                    && before.is_some_and(|it| it.partitions.is_subset(&self.partitions)),
+                    && before.is_some_and(|before| before.partitions.is_subset(&self.partitions)),
                 "an open transaction keeps its partitions, so that markers end it in each"
             ),
             Phase::AwaitingSource => {

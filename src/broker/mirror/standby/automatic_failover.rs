@@ -304,7 +304,9 @@ impl Monitor {
     /// it.
     #[must_use]
     pub fn blocked_ms(&self, now: TimestampMs) -> i64 {
-        let recent = self.blockage.filter(|it| now.0 - it.last_seen_at.0 <= OBSERVATION_VALID_MS);
+        let recent = self
+            .blockage
+            .filter(|blockage| now.0 - blockage.last_seen_at.0 <= OBSERVATION_VALID_MS);
         recent.filter(|_| self.is_ticking(now)).map_or(0, Blockage::duration_ms)
     }
 

@@ -341,7 +341,7 @@ impl<R: ClientRequest> Forwarding<R> {
 
     fn on_responded(&mut self, id: WriteId, outcome: ForwardOutcome, context: &mut Context<'_>) {
         let Some(queue) = self.queues.get_mut(&id.sender) else { return };
-        let Some(pending) = queue.writes.iter_mut().find(|it| it.id == id) else { return };
+        let Some(pending) = queue.writes.iter_mut().find(|write| write.id == id) else { return };
         debug_assert!(matches!(pending.stage, Stage::Sent), "each sent batch has one outcome");
         match &outcome {
             Ok(appended) => {

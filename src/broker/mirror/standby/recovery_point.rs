@@ -151,7 +151,7 @@ mod tests {
             "producers without an id (2 records, the last 5 s ago)",
         ];
         assert_eq!(
-            Vec::from_iter(found.direct_writers.iter().map(|it| it.item().to_string())),
+            Vec::from_iter(found.direct_writers.iter().map(|writer| writer.item().to_string())),
             expected
         );
         assert_eq!(found.direct_records, 6);

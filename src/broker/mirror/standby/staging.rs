@@ -97,7 +97,8 @@ fn hash(header: &BatchHeader, record: &Record) -> i64 {
     add(&header.leader_epoch.0.to_be_bytes());
     add(&header.producer_id.0.to_be_bytes());
     add(&record.timestamp.0.to_be_bytes());
-    let headers = record.headers.iter().flat_map(|it| [Some(&it.key[..]), it.value.as_deref()]);
+    let headers =
+        record.headers.iter().flat_map(|header| [Some(&header.key[..]), header.value.as_deref()]);
     for field in [record.key.as_deref(), record.value.as_deref()].into_iter().chain(headers) {
         add(&field.map_or(u64::MAX, |bytes| bytes.len() as u64).to_be_bytes());
         add(field.unwrap_or_default());

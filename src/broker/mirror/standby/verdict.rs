@@ -119,7 +119,8 @@ pub fn decide(facts: &Facts<'_>) -> Readiness {
             since_ms: copy.since_ms.or(outage.map(|outage| outage.since_ms)),
             behind_ms: copy.behind_ms,
             lag: copy.lag,
-            topics: BTreeSet::from_iter(facts.partitions.iter().map(|it| it.topic)).len(),
+            topics: BTreeSet::from_iter(facts.partitions.iter().map(|partition| partition.topic))
+                .len(),
             forwarding: copy.forwarding,
             automatic_failover: facts.automatic_failover.clone(),
         },
@@ -140,7 +141,11 @@ fn situation(
 ) -> (Verdict, Option<Problem>) {
     let blockers = findings.iter().filter(|finding| finding.severity == Severity::Blocker);
     let find = |is_wanted: fn(&Problem) -> bool| {
-        blockers.clone().map(|finding| &finding.problem).find(|it| is_wanted(it)).cloned()
+        blockers
+            .clone()
+            .map(|finding| &finding.problem)
+            .find(|problem| is_wanted(problem))
+            .cloned()
     };
     let first = find(|_| true);
     debug_assert!(copy.phase == Phase::Copying || first.is_some());

@@ -205,7 +205,11 @@ impl Readiness {
             age_ms: self.age_ms.unwrap_or(-1),
             last_error: self.source_error.as_ref().map(Problem::encode),
             source_can_mirror: self.source_can_mirror.unwrap_or(false),
-            findings: self.findings.iter().map(|it| it.to_json().to_string().into()).collect(),
+            findings: self
+                .findings
+                .iter()
+                .map(|finding| finding.to_json().to_string().into())
+                .collect(),
             ..CheckMirrorResponse::default()
         }
     }

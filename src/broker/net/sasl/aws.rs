@@ -73,7 +73,8 @@ impl AwsSigner {
         address: &str,
         access: &SecretAccess,
     ) -> Result<String, Fault> {
-        let host = address.parse::<HostPort>().map_or_else(|_| address.to_owned(), |it| it.host);
+        let host =
+            address.parse::<HostPort>().map_or_else(|_| address.to_owned(), |parsed| parsed.host);
         // This is checked for each broker, since a source can advertise any host.
         if !is_allowed(&host, access) {
             return Err(Fault::HostNotAllowed(host));

@@ -118,9 +118,11 @@ fn emit_clone(out: &mut String, apis: &[Api<'_>], kind: &str) {
 fn emit_error_code(out: &mut String, apis: &[Api<'_>]) {
     line(out, "/// The top-level error code; 0 if only the parts have codes.");
     line(out, "pub fn error_code(&self) -> i16 { match self {");
-    arms(out, apis, |api| match api.response.fields.iter().any(|it| it.name == "ErrorCode") {
-        true => format!("Response::{}(message) => message.error_code,", api.name),
-        false => format!("Response::{}(_) => 0,", api.name),
+    arms(out, apis, |api| {
+        match api.response.fields.iter().any(|field| field.name == "ErrorCode") {
+            true => format!("Response::{}(message) => message.error_code,", api.name),
+            false => format!("Response::{}(_) => 0,", api.name),
+        }
     });
     line(out, "} }");
 }

@@ -130,15 +130,16 @@ fn mirror_topics_arm(api: &Api<'_>) -> Option<String> {
     request.fields.iter().find(|field| field.mark == Some(Mark::Mirror))?;
     let lists = request.item_lists(&request.fields);
     let mut inner =
-        lists.iter().flat_map(|list| request.fields_of(list)).filter(|it| it.is_list());
-    let is_topic = |it: &Field| has(request, std::slice::from_ref(it), &[Mark::Topic]);
+        lists.iter().flat_map(|list| request.fields_of(list)).filter(|field| field.is_list());
+    let is_topic = |field: &Field| has(request, std::slice::from_ref(field), &[Mark::Topic]);
     if inner.any(is_topic) || values(&request.fields).into_iter().any(is_topic) {
         return None;
     }
     let statements = lists.into_iter().map(|list| {
         let mut topics = request.values_of(list).into_iter();
-        let topic = topics
-            .find(|it| it.mark == Some(Mark::Topic) && *it.kind.element() == Type::String)?;
+        let topic = topics.find(|field| {
+            field.mark == Some(Mark::Topic) && *field.kind.element() == Type::String
+        })?;
         let (list, topic) = (field_name(list), place(topic));
         Some(format!("out.extend(it.{list}.iter().map(|it| {topic}.as_str()));"))
     });
@@ -154,7 +155,8 @@ fn select_arm(api: &Api<'_>) -> Option<String> {
     let Api { name, request, response, .. } = api;
     // A null list stands for all its items. It can fail only where there is a code for all.
     let code = response.fields.iter().find(|field| field.is_error_code());
-    let null_fails = condition(code.map_or(Versions::NONE, |it| it.versions), request.versions);
+    let null_fails =
+        condition(code.map_or(Versions::NONE, |code| code.versions), request.versions);
     let items = select(request, &request.fields, request.versions, null_fails.as_deref());
     let narrowed = narrow(&values(&request.fields));
     is_divisible(api).then(|| format!("Request::{name}(it) => {{ {narrowed} {items} }}"))
@@ -301,8 +303,9 @@ fn merge(response: &Message, results: &[Field]) -> String {
         if body.is_empty() {
             return format!("out.{name}.extend(more.{name});");
         }
-        let key = inner.iter().filter(|it| it.names_item() || it.mark == Some(Mark::Echo));
-        let key: String = key.map(|it| format!("it.{}.clone(),", field_name(it))).collect();
+        let key =
+            inner.iter().filter(|field| field.names_item() || field.mark == Some(Mark::Echo));
+        let key: String = key.map(|field| format!("it.{}.clone(),", field_name(field))).collect();
         format!("unite(&mut out.{name}, more.{name}, |it| ({key}), |out, more| {{ {body} }});")
     });
     statements.collect()

@@ -47,8 +47,9 @@ impl Field {
 impl Message {
     /// The fields of the struct that a field holds; none for any other type.
     pub fn fields_of<'a>(&'a self, field: &'a Field) -> &'a [Field] {
-        let shared = self.structs.iter().find(|it| Some(&*it.name) == field.kind.struct_name());
-        shared.map_or(&field.fields, |it| &it.fields)
+        let shared =
+            self.structs.iter().find(|shared| Some(&*shared.name) == field.kind.struct_name());
+        shared.map_or(&field.fields, |shared| &shared.fields)
     }
 
     /// The single values in an entry of a list. A list of plain values stands for its entry.
@@ -171,7 +172,7 @@ fn check_results(
     let is_divisible = request.divisible == Some(true);
     for list in request.item_lists(fields).into_iter().filter(|_| is_divisible) {
         let mut lists = results.iter().filter(|result| result.per.contains(&list.name));
-        if !lists.any(|it| has_code(response, response.fields_of(it), it.versions.last)) {
+        if !lists.any(|list| has_code(response, response.fields_of(list), list.versions.last)) {
             return Err(format!("the response needs a list `per {}` with an `error`", list.name));
         }
     }
@@ -184,7 +185,8 @@ fn check_results(
             let list = request.list_at(fields, path).ok_or(format!("{path} is not a list"))?;
             let values = request.values_of(list);
             let mut names = values.iter().filter(|value| value.names_item());
-            if let Some(lost) = names.find(|value| !inner.iter().any(|it| it.repeats(value))) {
+            if let Some(lost) = names.find(|value| !inner.iter().any(|field| field.repeats(value)))
+            {
                 return Err(format!("mark the field of {name} that repeats {}", lost.name));
             }
             check_results(api, inner, &values, request.fields_of(list))?;
@@ -195,7 +197,8 @@ fn check_results(
 
 /// Whether a refusal in this version has a code in these fields, or in their results.
 fn has_code(response: &Message, fields: &[Field], version: i16) -> bool {
-    let is_present = |it: &&Field| (it.versions.first..=it.versions.last).contains(&version);
+    let is_present =
+        |field: &&Field| (field.versions.first..=field.versions.last).contains(&version);
     fields.iter().filter(is_present).any(|field| {
         field.is_error_code()
             || !field.per.is_empty() && has_code(response, response.fields_of(field), version)

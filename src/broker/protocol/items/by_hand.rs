@@ -39,8 +39,9 @@ pub(super) fn merge_metadata(response: &mut MetadataResponse, more: MetadataResp
         response.error_code = more.error_code;
     }
     // In version 0, a request that has no topic left gets all of them.
-    let refused: BTreeSet<_> = more.topics.iter().map(|it| (&it.name, it.topic_id)).collect();
-    response.topics.retain(|it| !refused.contains(&(&it.name, it.topic_id)));
+    let refused: BTreeSet<_> =
+        more.topics.iter().map(|topic| (&topic.name, topic.topic_id)).collect();
+    response.topics.retain(|topic| !refused.contains(&(&topic.name, topic.topic_id)));
     response.topics.extend(more.topics);
 }
 
@@ -66,7 +67,7 @@ pub(super) fn refuse_add_partitions_to_txn(
         response.error_code = code;
     }
     let mut topics: BTreeMap<&String, BTreeSet<i32>> = BTreeMap::new();
-    for topic in request.v3_and_below_topics.iter().filter(|it| !it.partitions.is_empty()) {
+    for topic in request.v3_and_below_topics.iter().filter(|topic| !topic.partitions.is_empty()) {
         topics.entry(&topic.name).or_default().extend(&topic.partitions);
     }
     each(topics, &mut response.results_by_topic_v3_and_below, |(name, indexes), topic| {
@@ -83,8 +84,8 @@ pub(super) fn refuse_alter_user_scram_credentials(
     request: &AlterUserScramCredentialsRequest,
     refusal: ItemRefusal<'_>,
 ) -> AlterUserScramCredentialsResponse {
-    let mut users = BTreeSet::from_iter(request.deletions.iter().map(|it| &it.name));
-    users.extend(request.upsertions.iter().map(|it| &it.name));
+    let mut users = BTreeSet::from_iter(request.deletions.iter().map(|deletion| &deletion.name));
+    users.extend(request.upsertions.iter().map(|upsertion| &upsertion.name));
     let mut response = AlterUserScramCredentialsResponse::default();
     each(users, &mut response.results, |user, result| {
         result.user.clone_from(user);

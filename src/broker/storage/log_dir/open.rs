@@ -80,7 +80,7 @@ pub(super) fn open(disk: Disk, path: &Path, options: LogDirOptions) -> Result<Sh
         timers: Arc::clone(&timers),
         lock,
     });
-    let was_registered = previous_broker_epoch.is_some_and(|it| it != BrokerEpoch::NONE);
+    let was_registered = previous_broker_epoch.is_some_and(|epoch| epoch != BrokerEpoch::NONE);
     match last_use {
         // What could not be synced has been written again.
         LastUse::SameBoot if sync_failed => record_boot(&mut writers, true),

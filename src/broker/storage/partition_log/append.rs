@@ -83,7 +83,7 @@ impl PartitionLog {
                 }
             }
             let first_offset =
-                reset.as_ref().map_or(self.next_offset, |it| it.header.next_offset());
+                reset.as_ref().map_or(self.next_offset, |batch| batch.header.next_offset());
             self.assign(append, &mut batches, first_offset)?;
             if let Some(reset) = reset {
                 batches.insert(0, reset);
@@ -124,7 +124,8 @@ impl PartitionLog {
         if current.is_some() && !is_reset_due {
             return Ok(current);
         }
-        let copied = current.or(retired).filter(|it| it.last_offset >= self.view.log_start());
+        let copied =
+            current.or(retired).filter(|duplicate| duplicate.last_offset >= self.view.log_start());
         let Some(copied) = copied else { return Ok(None) };
         let (view, offset) = (&self.view, copied.last_offset);
         let is_same = self.comparisons.is_retry(view.truncations(), offset, sent, || {
@@ -267,7 +268,8 @@ impl PartitionLog {
         batches: &Batches,
         first_offset: Offset,
     ) -> Result<Appended, Error> {
-        let follows_stop = append.reset.as_ref().is_some_and(|it| it.log_end == self.next_offset);
+        let follows_stop =
+            append.reset.as_ref().is_some_and(|reset| reset.log_end == self.next_offset);
         for placed in batches {
             if follows_stop && placed.header.base_offset == first_offset {
                 debug_assert!(
@@ -365,16 +367,19 @@ pub(super) fn check_source_offset(offset: Offset) -> Result<(), Error> {
 /// time or compacted it.
 #[must_use]
 pub fn has_records_of(stored: &RecordBatch, sent: &RecordBatch) -> bool {
-    let keeps_times =
-        [stored, sent].iter().all(|it| it.header.timestamp_type() == TimestampType::CreateTime);
-    let content = |batch: &RecordBatch, it: Record| {
-        let index = it.offset.0.wrapping_sub(batch.header.base_offset.0);
-        (index, keeps_times.then_some(it.timestamp), it.key, it.value, it.headers)
+    let keeps_times = [stored, sent]
+        .iter()
+        .all(|batch| batch.header.timestamp_type() == TimestampType::CreateTime);
+    let content = |batch: &RecordBatch, record: Record| {
+        let index = record.offset.0.wrapping_sub(batch.header.base_offset.0);
+        (index, keeps_times.then_some(record.timestamp), record.key, record.value, record.headers)
     };
     let (Ok(mut kept), Ok(all)) = (stored.records(), sent.records()) else { return false };
     let mut all = all.map_while(Result::ok).map(|record| content(sent, record));
     kept.all(|record| {
-        record.map(|it| content(stored, it)).is_ok_and(|kept| all.any(|it| it == kept))
+        record
+            .map(|record| content(stored, record))
+            .is_ok_and(|kept| all.any(|candidate| candidate == kept))
     })
 }
 

@@ -9,7 +9,8 @@ impl PartitionLog {
     pub(crate) fn expired_below(&self, now: TimestampMs) -> Option<Offset> {
         let retention = self.config.retention.filter(|_| self.closed.is_none())?;
         let ends = (self.view.high_watermark(), self.next_offset);
-        let start = self.view.retained_from(retention, now, ends, |it, _| it.max_timestamp());
+        let start =
+            self.view.retained_from(retention, now, ends, |segment, _| segment.max_timestamp());
         (start > self.view.log_start()).then_some(start)
     }
 

@@ -102,7 +102,7 @@ impl PartitionLog {
         }
         // If the truncation fails, the active segment stays in use.
         self.active.expect_link();
-        for segment in segments[point.segment + 1..].iter().filter(|it| it.bytes() > 0) {
+        for segment in segments[point.segment + 1..].iter().filter(|segment| segment.bytes() > 0) {
             set_aside::keep_truncated(&self.files, segment)?;
         }
         let synced = self.files.disk.sync_dir(&self.dir);

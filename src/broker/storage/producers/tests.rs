@@ -106,10 +106,14 @@ fn retired_producers_and_last_markers_survive_a_snapshot_and_then_expire() {
     let offset = log.client(3, 0, 0, 1).unwrap();
     log.append(Origin::Coordinator, &reset()).unwrap();
     let mut states = ProducerStates::from_snapshot(&log.states.to_snapshot(), Offset(10)).unwrap();
-    let is_committed = |id| states.last_transaction(ProducerId(id)).map(|it| it.is_committed);
+    let is_committed =
+        |id| states.last_transaction(ProducerId(id)).map(|transaction| transaction.is_committed);
     assert_eq!([1, 2, 3].map(is_committed), [Some(true), Some(false), None]);
     let retry = data(3, 0, 0, 1, false).header;
-    assert_eq!(states.retired_duplicate(&retry).map(|it| it.last_offset), Some(offset));
+    assert_eq!(
+        states.retired_duplicate(&retry).map(|duplicate| duplicate.last_offset),
+        Some(offset)
+    );
     assert_eq!(states.duplicate(&retry), None);
     states.expire(TimestampMs(2 * DAY_MS), DAY_MS);
     assert_eq!(states.to_snapshot(), ProducerStates::new(Offset::ZERO).to_snapshot());

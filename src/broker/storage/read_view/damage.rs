@@ -29,7 +29,9 @@ impl ReadView {
 
     /// Marks the segment that a file belongs to.
     pub(super) fn mark_file(&self, path: &Path, error: &Error) {
-        if let Some((base, _)) = path.file_name().and_then(|it| SegmentFile::parse(it.to_str()?)) {
+        if let Some((base, _)) =
+            path.file_name().and_then(|name| SegmentFile::parse(name.to_str()?))
+        {
             self.mark(base, error);
         }
     }

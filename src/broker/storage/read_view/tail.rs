@@ -84,7 +84,7 @@ impl Tail {
     ) -> Offset {
         let (truncations, log_end, mut next) = (view.truncations(), view.log_end(), from);
         let writes = self.writes.lock();
-        for write in writes.range(writes.partition_point(|it| it.offsets.start < from)..) {
+        for write in writes.range(writes.partition_point(|write| write.offsets.start < from)..) {
             if write.offsets.start != next
                 || write.offsets.end > log_end
                 || write.truncations != truncations

@@ -69,8 +69,8 @@ mod tests {
     fn writers_get_a_busy_thread_in_turn() {
         let (mut cleaners, queues) =
             (Cleaners::default(), [(); 3].map(|()| Arc::<Queue>::default()));
-        let claim = |it: &mut Cleaners, writer: usize| {
-            it.claim(writer, Arc::downgrade(&queues[writer]), 1)
+        let claim = |cleaners: &mut Cleaners, writer: usize| {
+            cleaners.claim(writer, Arc::downgrade(&queues[writer]), 1)
         };
         let notified = || queues.each_ref().map(|queue| queue.take_ready().commands.len());
         assert_eq!([0, 1, 2].map(|writer| claim(&mut cleaners, writer)), [Some(0), None, None]);

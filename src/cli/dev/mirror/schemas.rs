@@ -69,13 +69,17 @@ async fn start(admin: &MirrorAdmin, source: &str) -> Result<bool> {
     loop {
         let problem = match start::if_allowed(admin, &request, LocalRecordsPolicy::Keep).await {
             Ok(Verdict::Allowed(outcomes))
-                if outcomes.iter().all(|it| it.code != ErrorCode::InconsistentTopicId.code()) =>
+                if outcomes
+                    .iter()
+                    .all(|outcome| outcome.code != ErrorCode::InconsistentTopicId.code()) =>
             {
                 let (_started, absent) = started_and_absent(source, outcomes).context(advice)?;
                 return Ok(absent.is_empty());
             }
             Ok(Verdict::Blocked(previews))
-                if previews.iter().any(|it| it.outcome.code == NOT_COMPARABLE_NOW.code()) =>
+                if previews
+                    .iter()
+                    .any(|preview| preview.outcome.code == NOT_COMPARABLE_NOW.code()) =>
             {
                 format!("{TOPIC} cannot be compared with the source's yet")
             }

@@ -68,7 +68,9 @@ impl Transport for DirectTransport {
             let mut request =
                 ProduceRequest::for_partition(topic, TopicId::ZERO, index, batch, 1_500);
             request.transactional_id = Some(self.name.clone());
-            let code = |it: &ProduceResponse| it.responses[0].partition_responses[0].error_code;
+            let code = |response: &ProduceResponse| {
+                response.responses[0].partition_responses[0].error_code
+            };
             self.call(Target::Leader(target), request.into(), code).await?;
         }
         Ok(())
@@ -132,7 +134,8 @@ impl DirectTransport {
             Target::Coordinator(Coordinator::Transaction) => (raft::TRANSACTION_STATE, 1),
         };
         let node = self.client.any_node().await;
-        let Some(count) = node.host.image().topics.by_name(topic).map(|it| it.partition_count())
+        let Some(count) =
+            node.host.image().topics.by_name(topic).map(|found| found.partition_count())
         else {
             // The lookup creates the topic.
             let request = FindCoordinatorRequest::for_key(key_type, &self.name);

@@ -158,7 +158,8 @@ impl<T: Transport> TransactionalProducer<T> {
             let batch = builders.entry(target.clone()).or_insert(empty);
             batch.append(now, key.as_ref().map(|key| &key[..]), Some(&value.serialize()[..]), &[]);
         }
-        let batches = builders.into_iter().map(|(target, it)| (target, it.build())).collect();
+        let batches =
+            builders.into_iter().map(|(target, builder)| (target, builder.build())).collect();
         Box::pin(self.transport.produce(batches)).await
     }
 

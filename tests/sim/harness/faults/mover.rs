@@ -55,8 +55,10 @@ impl Mover {
             let nodes = Vec::from_iter(self.running.lock().unwrap().values().cloned());
             let images = Vec::from_iter(nodes.iter().map(|node| node.host.image()));
             let mut all = images.iter().flat_map(|image| image.topics.partitions());
-            let pending = all.find(|(_, it)| it.replicas != target || it.reassignment.is_some());
-            let Some(pending) = pending.map(|it| format!("{it:?}")) else { return };
+            let pending = all.find(|(_, partition)| {
+                partition.replicas != target || partition.reassignment.is_some()
+            });
+            let Some(pending) = pending.map(|pending| format!("{pending:?}")) else { return };
             assert!(Instant::now() < until, "not moved to {target:?}: {pending}");
             self.start_moving_everything(Some(target)).await;
             sleep(Duration::from_millis(100)).await;
@@ -100,6 +102,6 @@ impl Mover {
 fn partitions(image: &MetadataImage) -> Vec<(String, i32)> {
     let topics = image.topics.iter_by_name();
     topics
-        .flat_map(|it| it.partitions.keys().map(|index| (it.name.to_string(), index.0)))
+        .flat_map(|topic| topic.partitions.keys().map(|index| (topic.name.to_string(), index.0)))
         .collect()
 }

@@ -135,7 +135,10 @@ impl Connection {
     ) -> Option<R> {
         let (_, leader) = self.leader(target)?;
         let response = Box::pin(self.client.call(leader.0, request, REQUEST_TIMEOUT)).await;
-        response.inspect_err(|_| self.disconnect()).ok().map(|it| R::try_from(it).unwrap())
+        response
+            .inspect_err(|_| self.disconnect())
+            .ok()
+            .map(|response| R::try_from(response).unwrap())
     }
 
     pub fn disconnect(&self) {

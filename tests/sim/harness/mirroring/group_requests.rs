@@ -88,7 +88,8 @@ impl Connection {
         };
         let response: Option<OffsetCommitResponse> =
             self.call_once(&group_coordinator(), request.into()).await;
-        let code = response.map(|it| ErrorCode::from_code(it.topics[0].partitions[0].error_code));
+        let code = response
+            .map(|response| ErrorCode::from_code(response.topics[0].partitions[0].error_code));
         self.note(&format!("the commit of {offset} in {input} got {code:?}"));
         code.unwrap_or(ErrorCode::NetworkException)
     }

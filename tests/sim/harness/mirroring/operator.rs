@@ -154,7 +154,8 @@ impl Site {
         };
         retry("a check of the stop", async || {
             let response: CountStopRemovalsResponse = self.call_any(request.clone()).await?;
-            let error = response.removals.errors.first().map(|it| Problem::decode(it).to_string());
+            let error =
+                response.removals.errors.first().map(|error| Problem::decode(error).to_string());
             error.map_or(Ok(response.removals), Err)
         })
         .await

@@ -26,8 +26,11 @@ async fn delete_unconfirmed_batch(pair: &mut Pair, is_killed: bool) {
     standby.write(&TopicPartition::new(TOPIC, 0), BatchBuilder::new(), &[VALUE]).await.unwrap();
     story.command.options.goal = Goal::Mirroring;
     let command = &story.command;
-    let hold =
-        command.tool.faults.holds.add(|it| matches!(it, Message::Response(Response::Produce(_))));
+    let hold = command
+        .tool
+        .faults
+        .holds
+        .add(|message| matches!(message, Message::Response(Response::Produce(_))));
     let mut run = Box::pin(command.run());
     select! {
         biased;

@@ -42,8 +42,9 @@ async fn reach(laptop: &Arc<Laptop>, verdict: &str, code: &str) -> Value {
     retry(code, async || {
         let status = run(laptop, "status --timeout 0s").await;
         let mut findings = status["check"]["findings"].as_array().into_iter().flatten();
-        let found = findings.find(|it| it["code"] == code && status["verdict"] == verdict);
-        found.map(|it| it["fields"].clone()).ok_or_else(|| status.to_string())
+        let found =
+            findings.find(|finding| finding["code"] == code && status["verdict"] == verdict);
+        found.map(|finding| finding["fields"].clone()).ok_or_else(|| status.to_string())
     })
     .await
 }

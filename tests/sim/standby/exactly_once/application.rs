@@ -96,7 +96,9 @@ impl Application {
 
     fn has_copied_all(&self) -> bool {
         let shared = self.shared();
-        partitions(&[TOPIC]).iter().all(|it| shared.progress.get(it) == Some(&shared.input_end))
+        partitions(&[TOPIC])
+            .iter()
+            .all(|partition| shared.progress.get(partition) == Some(&shared.input_end))
     }
 
     /// Supplies more input, and waits until all input has been copied and counted.

@@ -116,7 +116,8 @@ fn offsets_are_checked_locally_and_acknowledged_once_the_source_has_them() {
 fn commit_fails_if_one_partition_already_has_the_abort_of_the_source() {
     run(async |clusters, mut producer| {
         write(&mut producer, 1).await.unwrap();
-        let _holds = [Window::BetweenMarkers, Window::CommitRequest].map(|it| clusters.hold(it));
+        let _holds =
+            [Window::BetweenMarkers, Window::CommitRequest].map(|window| clusters.hold(window));
         clusters.fence_at_source(ID).await;
         sleep(SETTLING).await;
         let ending = begin_end(producer, Commit);
@@ -130,7 +131,8 @@ fn commit_fails_if_one_partition_already_has_the_abort_of_the_source() {
 #[test]
 fn requested_commit_outlasts_a_timeout_a_new_coordinator_and_a_new_producer() {
     run(async |clusters, producer| {
-        let holds = [Window::EndResponse, Window::BeforeMarkers].map(|it| clusters.hold(it));
+        let holds =
+            [Window::EndResponse, Window::BeforeMarkers].map(|window| clusters.hold(window));
         commit_until(&holds[0], producer, 1).await.abort();
         // The source's offset would otherwise make up for a wrong abort.
         clusters.pair.standby.set(MIRROR_RESOURCE, MIRROR, "mirror.groups.exclude", GROUP).await;
@@ -197,7 +199,8 @@ fn offsets_of_a_group_that_the_mirror_excludes_are_refused() {
 #[test]
 fn stop_between_two_abort_markers_aborts_a_requested_commit() {
     run(async |clusters, producer| {
-        let holds = [Window::CommitRequest, Window::BetweenMarkers].map(|it| clusters.hold(it));
+        let holds =
+            [Window::CommitRequest, Window::BetweenMarkers].map(|window| clusters.hold(window));
         let ending = commit_until(&holds[0], producer, 1).await;
         holds[1].reached().await;
         sleep(SETTLING).await;

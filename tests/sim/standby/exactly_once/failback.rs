@@ -30,7 +30,7 @@ use crate::harness::simulation::WAIT_TIMEOUT;
 pub async fn replace_status(story: &Story<'_>) {
     let source = &story.clusters.pair.source;
     let (now, mut batch) = (reader(source).now().await, BatchBuilder::new());
-    let last = story.application.shared().history.transactions.keys().last().map_or(0, |it| *it);
+    let last = story.application.shared().history.transactions.keys().last().map_or(0, |key| *key);
     for key in last.saturating_sub(1)..=last {
         batch.append(
             now,
@@ -197,7 +197,8 @@ impl Group {
                 vec![OffsetCommitRequestTopic { topic_id, partitions, ..Default::default() }];
             let request =
                 OffsetCommitRequest { group_id: name.clone(), topics, ..Default::default() };
-            let code_of = |it: &OffsetCommitResponse| it.topics[0].partitions[0].error_code;
+            let code_of =
+                |response: &OffsetCommitResponse| response.topics[0].partitions[0].error_code;
             reader.call(&group_coordinator(), request.into(), code_of).await.unwrap();
             let unread = values_from(records, offset);
             groups.push(Group {

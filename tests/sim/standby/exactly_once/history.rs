@@ -84,7 +84,8 @@ impl Contents {
     pub fn check_transactions(&self, history: &History) {
         for transaction in history.transactions.values() {
             let outputs = &transaction.outputs;
-            let found = outputs.iter().filter(|it| self.has(&it.target, it.value)).count();
+            let found =
+                outputs.iter().filter(|output| self.has(&output.target, output.value)).count();
             assert!(found == 0 || found == outputs.len(), "torn: {transaction:?}");
             match transaction.commit {
                 Commit::NotRequested => assert_eq!(found, 0, "never committed: {transaction:?}"),

@@ -223,7 +223,7 @@ impl Instance {
         self.connection.note(&format!("transaction {number} is committed"));
         // A failover changes the id too.
         let has_ended =
-            self.shared().history.events.iter().any(|it| matches!(it, Event::Ending(_)));
+            self.shared().history.events.iter().any(|event| matches!(event, Event::Ending(_)));
         if producer.id != id && !has_ended {
             self.record(Event::EpochsExhausted);
         }

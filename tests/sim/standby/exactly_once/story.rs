@@ -413,7 +413,9 @@ async fn break_any_node(site: &mut Site) -> Vec<Event> {
     let coordinators =
         INSTANCES.map(transaction_coordinator).into_iter().chain([group_coordinator()]);
     let mut roles = Vec::from_iter(coordinators.map(|target| (target, Event::CoordinatorMoved)));
-    roles.extend(partitions(&[COPIES, COUNTS]).into_iter().map(|it| (it, Event::LeaderMoved)));
+    roles.extend(
+        partitions(&[COPIES, COUNTS]).into_iter().map(|partition| (partition, Event::LeaderMoved)),
+    );
     roles.retain(|(target, _)| reader.leader(target).is_some_and(|(_, leader)| leader == node));
     break_node(site, node).await;
     roles.retain(|(target, _)| reader.leader(target).is_some_and(|(_, leader)| leader != node));

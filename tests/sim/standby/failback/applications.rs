@@ -106,7 +106,8 @@ impl Clients {
         }];
         let topics = vec![OffsetForLeaderTopic { topic: id.topic.to_string(), partitions }];
         let request = OffsetForLeaderEpochRequest { replica_id: -1, topics };
-        let code_of = |it: &OffsetForLeaderEpochResponse| it.topics[0].partitions[0].error_code;
+        let code_of =
+            |response: &OffsetForLeaderEpochResponse| response.topics[0].partitions[0].error_code;
         let response = Box::pin(self.connection.call(id, request.into(), code_of)).await.unwrap();
         response.topics[0].partitions[0].end_offset
     }
@@ -119,7 +120,8 @@ impl Clients {
     pub async fn commit(&self, id: &TopicPartition, group: &str, offset: i64) -> Commit {
         let group = self.group(group);
         let log = batches(&*self.connection.log(id).await);
-        let last = log.iter().map(|batch| batch.header).rfind(|it| it.base_offset.0 < offset);
+        let last =
+            log.iter().map(|batch| batch.header).rfind(|header| header.base_offset.0 < offset);
         let last = last.filter(|header| header.next_offset().0 >= offset);
         let leader_epoch = last.map_or(-1, |header| header.leader_epoch.0);
         let commits = Commits::from([(id.clone(), Commit { offset, leader_epoch })]);
@@ -142,7 +144,8 @@ impl Clients {
         let topic_id = connection.topic_id(name).await;
         let request =
             ProduceRequest::for_partition(name, topic_id, id.partition.0, bytes.clone(), 3_000);
-        let code_of = |it: &ProduceResponse| it.responses[0].partition_responses[0].error_code;
+        let code_of =
+            |response: &ProduceResponse| response.responses[0].partition_responses[0].error_code;
         let response = Box::pin(connection.call(id, request.into(), code_of)).await;
         let response = response.unwrap_or_else(|code| panic!("{id} refuses a write: {code:?}"));
         let offset = response.responses[0].partition_responses[0].base_offset;
@@ -371,8 +374,9 @@ impl Applications {
             };
             let code_of = |response: &ShareFetchResponse| {
                 let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
-                let mut codes =
-                    partitions.flat_map(|it| [it.error_code, it.acknowledge_error_code]);
+                let mut codes = partitions.flat_map(|partition| {
+                    [partition.error_code, partition.acknowledge_error_code]
+                });
                 codes.find(|code| *code != 0).unwrap_or(response.error_code)
             };
             Box::pin(connection.call(id, request.into(), code_of)).await.unwrap().responses

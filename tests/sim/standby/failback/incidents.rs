@@ -288,7 +288,8 @@ impl Story {
 
     /// The applications rest meanwhile, because a power cut may take what is not on disk yet.
     async fn cut_power(&mut self, cut: PowerCut, options: &str) -> bool {
-        let nodes = Vec::from_iter(self.pair.standby.brokers().iter().map(|it| it.host.node_id()));
+        let nodes =
+            Vec::from_iter(self.pair.standby.brokers().iter().map(|broker| broker.host.node_id()));
         let mut halts = self.halt_at_rename(cut, &nodes);
         let run = self.begin_failback(options);
         let halted = select! {
@@ -296,7 +297,8 @@ impl Story {
             node = halts.recv() => node,
             _ = run.clone() => None,
         };
-        let victims = halted.filter(|_| !cut.hits_all_nodes).map_or(nodes.clone(), |it| vec![it]);
+        let victims =
+            halted.filter(|_| !cut.hits_all_nodes).map_or(nodes.clone(), |node| vec![node]);
         let cluster = &mut self.pair.standby.cluster;
         if cut.loses_kafka {
             cluster.to_source.cut();

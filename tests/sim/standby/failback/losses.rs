@@ -109,7 +109,7 @@ impl Story {
         first
             .records()
             .unwrap()
-            .all(|record| record.unwrap().value.is_some_and(|it| it.len() == 8))
+            .all(|record| record.unwrap().value.is_some_and(|bytes| bytes.len() == 8))
     }
 
     /// A failover leaves the copies of deleted topics read-only, but the applications need them.

@@ -104,7 +104,7 @@ async fn create_topic(pair: &Pair, topic: CreatableTopic) {
     admin(&pair.source).create_topic(topic).await.unwrap();
     let standby = MirrorAdmin::new(pair.standby.client.with_own_connections());
     retry("the new topic", async || {
-        let mut rows = standby.describe(Some(MIRROR)).await.map_err(|it| it.to_string())?;
+        let mut rows = standby.describe(Some(MIRROR)).await.map_err(|error| error.to_string())?;
         rows.retain(|row| row.topic == name);
         let is_copied =
             !rows.is_empty() && rows.iter().all(|row| row.is(MirroringState::Mirroring));
@@ -127,7 +127,8 @@ async fn set(site: &Site, key: &str, value: &str) {
 async fn await_state(site: &Site, state: State, reason: Option<Problem>) {
     let admin = MirrorAdmin::new(site.client.with_own_connections());
     retry(state.name(), async || {
-        let checked = admin.check(MIRROR, Duration::ZERO).await.map_err(|it| it.to_string())?;
+        let checked =
+            admin.check(MIRROR, Duration::ZERO).await.map_err(|error| error.to_string())?;
         let is_reached = checked.protection.automatic_failover.as_ref().is_some_and(|status| {
             let found = match &status.reason {
                 Some(Problem::SourceAlsoFailing { cause }) => Some(&**cause),

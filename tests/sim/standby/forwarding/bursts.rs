@@ -57,7 +57,8 @@ fn commit_in_one_round_trip(groups: u16) {
     run(0, async |Pair { source, standby, .. }, _| {
         create_groups(standby).await;
         let standby = &*standby;
-        let burst = |offset| join_all((0..groups).map(move |it| commit(standby, it, offset)));
+        let burst =
+            |offset| join_all((0..groups).map(move |group| commit(standby, group, offset)));
         for _ in 0..=groups.div_ceil(50) {
             burst(0).await;
         }

@@ -65,7 +65,8 @@ async fn pause_fetchers(site: &Site) {
 fn deposed_leader_of_the_source_is_not_taken_for_a_divergence() {
     run(LARGE_SOURCE, async |Pair { source, standby, .. }| {
         let write = async |site: &Site, value| {
-            let attempt = async || send(site, plain(value)).await.map_err(|it| format!("{it:?}"));
+            let attempt =
+                async || send(site, plain(value)).await.map_err(|error| format!("{error:?}"));
             retry("a write", attempt).await;
         };
         write(standby, 0).await;

@@ -68,7 +68,9 @@ async fn contents(site: &Site) -> Contents {
         records: site.visible_records(&TopicPartition::new(TOPIC, 0)),
         log_end: site.leader(0).await.1.log_end().0,
         offsets: [site.committed_by(GROUPS[0], 0).await, site.committed_by(GROUPS[1], 0).await],
-        share_offset: starts.find(|it| it.partition_index == 0).map(|it| it.start_offset),
+        share_offset: starts
+            .find(|partition| partition.partition_index == 0)
+            .map(|partition| partition.start_offset),
         acls: image.acls.iter().cloned().collect(),
         quotas: Box::pin(admin(site).quotas(Vec::new())).await.unwrap(),
         user_count: image.scram.describe(&all_users).results.len(),
@@ -297,7 +299,7 @@ fn share_group_is_rewound_or_cleared_at_the_source_first() {
             for site in [&pair.source, &pair.standby] {
                 assert_succeeds(site, &request).await;
             }
-            assert_eq!(settled(pair).await.map(|it| it.share_offset), [expected; 2]);
+            assert_eq!(settled(pair).await.map(|settled| settled.share_offset), [expected; 2]);
         }
     });
 }
@@ -306,6 +308,6 @@ fn share_group_is_rewound_or_cleared_at_the_source_first() {
 fn deleted_share_group_does_not_return_from_the_source() {
     run(async |pair| {
         assert_succeeds(&pair.standby, &samples::group_deletion(SHARE_GROUP)).await;
-        assert_eq!(settled(pair).await.map(|it| it.share_offset), [None; 2]);
+        assert_eq!(settled(pair).await.map(|settled| settled.share_offset), [None; 2]);
     });
 }

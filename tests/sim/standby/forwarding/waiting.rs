@@ -213,7 +213,8 @@ fn idempotent_producer_starts_without_kafka_and_a_transactional_one_retries() {
         cut(standby).await;
         let request = MetadataRequest { topics: None, ..Default::default() };
         let metadata: MetadataResponse = standby.call_any(request).await.unwrap();
-        let topic = metadata.topics.iter().find(|it| it.name.as_deref() == Some(TOPIC)).unwrap();
+        let topic =
+            metadata.topics.iter().find(|topic| topic.name.as_deref() == Some(TOPIC)).unwrap();
         assert_eq!((topic.error_code, topic.partitions[0].leader_id), (0, 1));
         retry("a producer id", async || accepted(init(None).await.code())).await;
         assert_eq!(init(Some("job")).await, ErrorCode::CoordinatorLoadInProgress);

@@ -59,7 +59,8 @@ fn create_says_when_it_could_not_check_the_permissions_on_groups() {
         let warning = "permissions on groups could not be checked";
         assert!(!desk.standby(&create).await.says(warning));
         let holds = &desk.tool.faults.holds;
-        let hold = holds.add(|it| matches!(it, Message::Request(Request::DescribeGroups(_))));
+        let hold =
+            holds.add(|message| matches!(message, Message::Request(Request::DescribeGroups(_))));
         let (plan, ()) = tokio::join!(desk.standby(&create), async {
             hold.reached().await;
             sleep(Duration::from_secs(12)).await;

@@ -252,7 +252,10 @@ impl Desk {
         let tool = KafkaTool::try_parse_from(command.split_whitespace());
         let tool = tool.unwrap_or_else(|error| panic!("{command}: {error}"));
         let result = Box::pin(execute(&cluster, tool)).await;
-        assert!(result.as_ref().is_ok_and(|it| *it == ExitCode::SUCCESS), "{command}: {result:?}");
+        assert!(
+            result.as_ref().is_ok_and(|code| *code == ExitCode::SUCCESS),
+            "{command}: {result:?}"
+        );
     }
 
     pub async fn on_kafka(&self, command: &str) {
@@ -313,8 +316,9 @@ impl Desk {
             let is_old = before.finding(other).is_some() && finding.remedy.is_some();
             finding.severity != Severity::Blocker || is_old || other == "no-topics"
         };
-        let is_cured =
-            |it: &Output| it.finding(code).is_none() && it.findings().iter().all(is_harmless);
+        let is_cured = |output: &Output| {
+            output.finding(code).is_none() && output.findings().iter().all(is_harmless)
+        };
         self.status("the cure", is_cured).await;
         // A retry hides a problem for a moment, even if it fails again.
         let later = self.status("a later status", |_| true).await;

@@ -103,7 +103,9 @@ pub async fn fail_back_with_read_only_login(desk: &mut Desk) {
     write(&desk.pair.standby, TOPIC, 101).await;
     desk.pair.standby.commit(0, 1).await;
     let refusal = desk.standby("failback --yes").await;
-    for command in commands_in(&refusal.text).iter().filter(|it| it.starts_with("kafka-acls")) {
+    for command in
+        commands_in(&refusal.text).iter().filter(|command| command.starts_with("kafka-acls"))
+    {
         desk.paste(command).await;
     }
     desk.confirm("failback").await;

@@ -55,7 +55,7 @@ fn remove_keeps_all_copies_names_those_that_kafka_lacks_and_changes_nothing_ther
         });
         assert_eq!(removed.json["copies"], copies);
         let delete =
-            |it| format!("kafka-topics --delete --topic {it} --bootstrap-server standby:1");
+            |topic| format!("kafka-topics --delete --topic {topic} --bootstrap-server standby:1");
         assert_eq!(commands_in(&removed.text), [OTHER_TOPIC, "TOPIC"].map(delete));
         assert_removed(desk).await;
         sleep(Duration::from_secs(3)).await;

@@ -121,7 +121,8 @@ impl Drop for Reader {
 
 /// The source may have recompressed a batch or set its time, but it keeps these fields.
 pub(super) fn is_same_write(one: &BatchHeader, other: &BatchHeader) -> bool {
-    let identity =
-        |it: &BatchHeader| (it.producer_id, it.producer_epoch, it.base_sequence, it.record_count);
+    let identity = |header: &BatchHeader| {
+        (header.producer_id, header.producer_epoch, header.base_sequence, header.record_count)
+    };
     identity(one) == identity(other)
 }

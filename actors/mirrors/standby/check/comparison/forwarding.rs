@@ -67,8 +67,9 @@ impl Comparer<'_> {
             return Ok(Vec::new());
         }
         let is_checked = |group: &str| included.matches(group) && !self.ignored.matches(group);
-        let groups = at_source.offsets.keys().filter(|it| !at_source.shares.contains(*it));
-        let groups = Vec::from_iter(groups.filter(|it| is_checked(it)).take(GROUP_PROBES_MAX));
+        let groups = at_source.offsets.keys().filter(|group| !at_source.shares.contains(*group));
+        let groups =
+            Vec::from_iter(groups.filter(|group| is_checked(group)).take(GROUP_PROBES_MAX));
         if at_source.offsets.is_empty() && is_checked(PROBE) {
             return Ok(vec!["*".to_owned()]);
         }

@@ -80,7 +80,8 @@ fn can_log_in(host: &Host, image: &MetadataImage, user: &str, mechanism: ScramMe
 pub fn created_users(host: &Host, image: &MetadataImage, comparison: &Comparison) -> Vec<Item> {
     let is_created = |item: &&Item| {
         let Item::ScramUser { name, mechanism } = item else { return false };
-        ScramMechanism::from_name(mechanism).is_some_and(|it| can_log_in(host, image, name, it))
+        ScramMechanism::from_name(mechanism)
+            .is_some_and(|mechanism| can_log_in(host, image, name, mechanism))
     };
     let items = comparison.findings.iter().flat_map(|finding| &finding.items);
     items.filter(is_created).cloned().collect()
@@ -193,7 +194,7 @@ impl Comparer<'_> {
         let all = AclRules::parse(&["*".to_owned()])?;
         let selected = acls::select(acls::describe(self.context).await?, &all)?.selected;
         let at_source =
-            BTreeSet::from_iter(selected.iter().filter_map(|it| Acl::try_from(it).ok()));
+            BTreeSet::from_iter(selected.iter().filter_map(|binding| Acl::try_from(binding).ok()));
         let copies = self.image.acls.copied_by(self.context.mirror());
         let permissions = copies.filter(|acl| acl.permission == Permission::Allow);
         Ok(permissions.filter(|acl| !at_source.contains(*acl)).map(acl_item).collect())

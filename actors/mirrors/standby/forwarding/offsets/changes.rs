@@ -32,7 +32,7 @@ impl SourceGroup<'_> {
         host.standby.forwarded_ids.groups.add(self.group_id);
         let first_error = |response: &OffsetCommitResponse| {
             let results = response.topics.iter().flat_map(|topic| &topic.partitions);
-            results.map(|it| it.error_code).find(|code| *code != 0)
+            results.map(|result| result.error_code).find(|code| *code != 0)
         };
         let response = self.call(|_| request.clone().into(), first_error).await;
         let response = response.map_err(|failure| self.hide_denial(failure))?;
@@ -71,16 +71,19 @@ impl SourceGroup<'_> {
     async fn has_only_copied_records(&self, positions: &Positions) -> bool {
         let is_in_doubt = |id: &&TopicIdPartition| {
             let topics = &self.image.topics;
-            topics.by_id(id.topic_id).zip(topics.partition(**id)).is_some_and(|(topic, it)| {
-                let was_writable = topic.adopted_after_start() || it.stop.last().is_some();
-                // The leader of a paused partition does not report whether it has a copy.
-                let is_paused_copy =
-                    !topic.is_active_in(self.context.mirror()) && it.history.has_copied_offsets;
-                self.topics.contains(&topic.id)
-                    && was_writable
-                    && !it.history.is_swapped
-                    && !is_paused_copy
-            })
+            topics.by_id(id.topic_id).zip(topics.partition(**id)).is_some_and(
+                |(topic, partition)| {
+                    let was_writable =
+                        topic.adopted_after_start() || partition.stop.last().is_some();
+                    // The leader of a paused partition does not report whether it has a copy.
+                    let is_paused_copy = !topic.is_active_in(self.context.mirror())
+                        && partition.history.has_copied_offsets;
+                    self.topics.contains(&topic.id)
+                        && was_writable
+                        && !partition.history.is_swapped
+                        && !is_paused_copy
+                },
+            )
         };
         let in_doubt = Vec::from_iter(positions.keys().filter(is_in_doubt).copied());
         in_doubt.is_empty()

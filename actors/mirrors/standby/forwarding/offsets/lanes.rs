@@ -113,7 +113,7 @@ impl PoolState {
         if self.opening.len() >= OPENING_MAX || self.is_at_reduced_limit(self.taken.len()) {
             return None;
         }
-        let number = (FIRST_LANE..FIRST_LANE + LANES).find(|it| !self.taken.contains(it))?;
+        let number = (FIRST_LANE..FIRST_LANE + LANES).find(|lane| !self.taken.contains(lane))?;
         self.taken.insert(number);
         self.opening.insert(number);
         Some((number, None))

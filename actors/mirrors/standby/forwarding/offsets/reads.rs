@@ -101,7 +101,8 @@ impl SourceGroup<'_> {
         let code = |response: &OffsetFetchResponse| {
             Some(response.groups.first().map_or(response.error_code, |group| group.error_code))
         };
-        let mut response = self.call(request, code).await.map_err(|it| self.hide_denial(it))?;
+        let mut response =
+            self.call(request, code).await.map_err(|error| self.hide_denial(error))?;
         let group =
             response.groups.pop().unwrap_or_else(|| response.into_single_group(self.group_id));
         if group.error_code != 0 {
@@ -110,7 +111,9 @@ impl SourceGroup<'_> {
         }
         let mut compared = Compared::default();
         for topic in group.topics {
-            for result in topic.partitions.into_iter().filter(|it| it.error_code == 0) {
+            for result in
+                topic.partitions.into_iter().filter(|partition| partition.error_code == 0)
+            {
                 let id = self.local_id(&topic.name, topic.topic_id, result.partition_index);
                 let Some((id, copy)) = id.and_then(|id| local.get_key_value(&id)) else {
                     continue;
@@ -154,7 +157,8 @@ impl SourceGroup<'_> {
     /// Returns the partitions whose logs here have reached neither their position nor the source's
     /// end. A consumer would find such a position out of range, and reset it.
     async fn await_logs(&self, positions: &Positions) -> BTreeSet<TopicIdPartition> {
-        let mut targets = BTreeMap::from_iter(positions.iter().map(|(id, it)| (*id, it.offset)));
+        let mut targets =
+            BTreeMap::from_iter(positions.iter().map(|(id, position)| (*id, position.offset)));
         targets.retain(|_, offset| *offset > 0);
         remove_reached(&self.context.host, &mut targets).await;
         if !targets.is_empty() {

@@ -123,7 +123,7 @@ mod tests {
         let shifting = [(11, 11), (12, 12), (14, 20), (15, 21)];
         let stranded = [(4, 10), (7, 11), (12, 12), (13, 13)];
         for (records, count) in
-            [shifting, stranded].iter().flat_map(|it| [1, 2, 3].map(|n| (it, n)))
+            [shifting, stranded].iter().flat_map(|records| [1, 2, 3].map(|n| (records, n)))
         {
             let (mut checkpoint, earlier) = (backfilled(records), backfilled(&records[..count]));
             checkpoint.announce([30].map(standby));

@@ -65,8 +65,8 @@ impl RetrySearch {
             return;
         }
         let records = batch.records().into_iter().flatten().map_while(|record| record.ok());
-        let records =
-            records.map(|it| (it.offset.into(), content_hash(&it, self.has_append_time)));
+        let records = records
+            .map(|record| (record.offset.into(), content_hash(&record, self.has_append_time)));
         let batches = self.originals.entry(header.producer_id.0).or_default();
         batches.push_back(OriginalBatch { header, records: records.collect() });
         if batches.len() > BATCHES_MAX {

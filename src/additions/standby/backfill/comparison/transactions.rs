@@ -167,7 +167,8 @@ async fn open_commits(context: &Context<'_>) -> Result<Vec<OpenTransaction>> {
         let topics = context.source.topics(&[OFFSETS_TOPIC.to_owned()]).await?;
         let count = topics.first().and_then(|topic| i32::try_from(topic.partitions.len()).ok());
         let Some(count) = count.filter(|count| *count > 0) else { return Ok(Vec::new()) };
-        let indexes = BTreeSet::from_iter(groups.iter().map(|it| coordinator_of(&it.id, count)));
+        let indexes =
+            BTreeSet::from_iter(groups.iter().map(|group| coordinator_of(&group.id, count)));
         let ids = indexes.into_iter().map(|index| TopicPartition::new(OFFSETS_TOPIC, index.0));
         context.source.open_transactions(&Vec::from_iter(ids)).await
     };

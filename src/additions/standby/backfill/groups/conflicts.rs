@@ -65,7 +65,7 @@ async fn read_commits(
     }
     let topic = &Box::pin(Topic::open(source.client(), OFFSETS_TOPIC)).await?;
     let searches = starts.iter().filter(|(_, start)| **start >= 0).map(async |(log, start)| {
-        let mut search = CommitSearch::new(readers.iter().filter(|it| log_of(it) == *log));
+        let mut search = CommitSearch::new(readers.iter().filter(|reader| log_of(reader) == *log));
         let index = log.partition.0;
         // A reader of committed records would miss all commits behind an open transaction.
         let offsets = *start..topic.end(index, Isolation::Uncommitted).await?;
@@ -223,7 +223,8 @@ mod tests {
 
     #[test]
     fn offsets_of_aborted_and_open_transactions_are_no_commits() {
-        let readers = [0, 1, 2, 3, 4].map(|it| ("g".to_owned(), TopicPartition::new("t", it)));
+        let readers =
+            [0, 1, 2, 3, 4].map(|index| ("g".to_owned(), TopicPartition::new("t", index)));
         let mut search = CommitSearch::new(readers.iter());
         let batches = [
             commit(0, Some(10)), // This transaction stays open.
@@ -247,7 +248,10 @@ mod tests {
     fn only_the_key_of_a_commit_names_a_reader() {
         let key = |record_type: u8| [&[0, record_type][..], b"\0\x01g\0\x02ab\0\0\0\x07"].concat();
         let reader = Some(("g".to_owned(), TopicPartition::new("ab", 7)));
-        assert_eq!([0, 1, 2].map(|it| parse_commit_key(&key(it))), [reader.clone(), reader, None]);
+        assert_eq!(
+            [0, 1, 2].map(|index| parse_commit_key(&key(index))),
+            [reader.clone(), reader, None]
+        );
         assert_eq!(parse_commit_key(&key(1)[..8]), None);
     }
 }

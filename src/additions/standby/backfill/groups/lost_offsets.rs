@@ -87,7 +87,8 @@ impl GroupsBeyondEnd {
     /// Names the groups that were lowered, and those that not even MovingGroups could move.
     pub fn warnings(&self, groups: &[Group]) -> Vec<FailbackNote> {
         let GroupsBeyondEnd { lowered, refused } = self;
-        let is_moved = |id: &str| groups.iter().any(|it| it.id == id && !it.moved.is_empty());
+        let is_moved =
+            |id: &str| groups.iter().any(|group| group.id == id && !group.moved.is_empty());
         let lowered = Vec::from_iter(lowered.keys().filter(|id| !refused.contains(*id)).cloned());
         let left = Vec::from_iter(refused.iter().filter(|id| !is_moved(id)).cloned());
         let lowered =
@@ -107,13 +108,14 @@ async fn plan_lowering<'g>(
     partitions: &[Partition],
     groups: &'g [Group],
 ) -> Result<Vec<Lowering<'g>>> {
-    let offsets = concurrently(groups.iter().map(|it| context.commits_at_source(it))).await?;
+    let offsets =
+        concurrently(groups.iter().map(|group| context.commits_at_source(group))).await?;
     // The ends are read after the offsets, because applications may still run at the source.
     let ids = topics::ids_at_source(partitions);
     let starts = context.source_starts(&ids).await?;
     let ends = context.source_ends(&ids).await?;
-    let partitions = partitions.iter().filter(|it| has_offsets_to_lower(it));
-    let partitions = BTreeMap::from_iter(partitions.map(|it| (&it.id, it)));
+    let partitions = partitions.iter().filter(|partition| has_offsets_to_lower(partition));
+    let partitions = BTreeMap::from_iter(partitions.map(|partition| (&partition.id, partition)));
     let plans = groups.iter().zip(offsets).map(|(group, mut from)| {
         let commits = group.commits.keys().filter_map(|id| {
             let (partition, log) = (partitions.get(id)?, *starts.get(id)?..*ends.get(id)?);

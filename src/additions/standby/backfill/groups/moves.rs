@@ -64,7 +64,7 @@ pub async fn move_groups(
     let moving = groups.iter().filter(|group| group.obstacle.is_none());
     Box::pin(wait_for_pending_offsets(context, partitions, moving)).await?;
     let step = context.events.begin(ProgressStep::MovingGroups);
-    let mut groups = Vec::from_iter(groups.iter_mut().filter(|it| it.obstacle.is_none()));
+    let mut groups = Vec::from_iter(groups.iter_mut().filter(|group| group.obstacle.is_none()));
     let translations =
         translate_commits(context, partitions, &groups, ShiftedOffsets::LookUp).await?;
     let has_lost_records = translations.values().any(|partition| partition.has_lost_records);
@@ -99,7 +99,7 @@ pub async fn move_groups(
     let moves = moves.map(|(group, theirs)| move_group(context, group, theirs, has_lost_records));
     concurrently(moves).await?;
     if partitions.iter().any(|partition| partition.topic.is_lost) {
-        for partition in partitions.iter_mut().filter(|it| it.topic.is_lost) {
+        for partition in partitions.iter_mut().filter(|partition| partition.topic.is_lost) {
             partition.checkpoint.known_offsets.note_offsets_replaced();
         }
         context.store.save(partitions).await?;
@@ -182,7 +182,7 @@ async fn translate_commits<'p>(
         return Ok(translations);
     }
     let searches = partitions.iter().map(async |partition| {
-        let offsets = groups.iter().filter_map(|it| it.offset_in(&partition.id)).collect();
+        let offsets = groups.iter().filter_map(|group| group.offset_in(&partition.id)).collect();
         let translated = translate(partition, offsets, shifted).await;
         translated.map_err(|error| error.in_partition(&partition.id))
     });

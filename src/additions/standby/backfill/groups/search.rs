@@ -94,8 +94,10 @@ async fn examine_group(
         && at_source.committed(false).await.is_err_and(|error| is_absent(&error));
     let is_active_at_source = search.active_at_source.contains(&group.id);
     // The source has no position in a lost topic, and accepts one only for an empty group.
-    let reads_lost_topic =
-        search.partitions.iter().any(|it| it.topic.is_lost && group.commits.contains_key(&it.id));
+    let reads_lost_topic = search
+        .partitions
+        .iter()
+        .any(|partition| partition.topic.is_lost && group.commits.contains_key(&partition.id));
     let stays_at_source = is_active_at_source
         && !reads_lost_topic
         && !has_progress(&on_standby, &group.commits).await?;
@@ -168,5 +170,7 @@ pub async fn group_patterns(standby: &Admin, mirror: &str) -> client::Result<Top
 /// Whether a client has committed any of these offsets only on the standby.
 async fn has_progress(group: &GroupClient, commits: &Commits) -> Result<bool> {
     let stored = group.stored_offsets().await?;
-    Ok(commits.keys().any(|id| stored.get(id).is_none_or(|it| is_progress(it.origin, it.offset))))
+    Ok(commits
+        .keys()
+        .any(|id| stored.get(id).is_none_or(|commit| is_progress(commit.origin, commit.offset))))
 }

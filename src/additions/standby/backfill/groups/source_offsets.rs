@@ -99,24 +99,28 @@ pub async fn compare_offsets(
 
     let before = Vec::from_iter(groups.iter().map(|group| Group::clone(group)));
     let compare = |(group, comparison): (_, &BothOffsets)| {
-        Vec::from_iter(partitions.iter().filter_map(|it| comparison.compare(group, it)))
+        Vec::from_iter(
+            partitions.iter().filter_map(|partition| comparison.compare(group, partition)),
+        )
     };
     let mut all = Vec::from_iter(before.iter().zip(&comparisons).map(compare));
     Box::pin(find_work_on_both(context, all.iter_mut().flatten())).await?;
     let preferred = context.options.preferred_offsets;
     for ((group, comparison), compared) in groups.iter_mut().zip(&comparisons).zip(&all) {
-        let cluster = |it: &Compared<'_>| it.finding.cluster(it.has_worked_on_both, preferred);
+        let cluster = |compared: &Compared<'_>| {
+            compared.finding.cluster(compared.has_worked_on_both, preferred)
+        };
         if group.obstacle == Some(Obstacle::StaysAtSource) {
             // A missing offset is no reason to move the group. The offset may just have
             // expired, in a topic that the group no longer reads.
-            if !compared.iter().any(|it| must_leave_source(it, cluster(it))) {
+            if !compared.iter().any(|compared| must_leave_source(compared, cluster(compared))) {
                 continue;
             }
             group.obstacle = Some(Obstacle::MembersAtSource);
         }
         group.compared_with.clone_from(&comparison.at_source);
         comparison.note_missing(group, partitions);
-        compared.iter().for_each(|it| apply(group, it, cluster(it)));
+        compared.iter().for_each(|compared| apply(group, compared, cluster(compared)));
     }
 
     // The plan that leaves a transaction out must say what that costs its groups.
@@ -124,7 +128,10 @@ pub async fn compare_offsets(
         compared.has_worked_on_both
             || (compared.finding == Finding::MustRepeat && preferred == Some(Cluster::Source))
     });
-    Box::pin(concurrently(on_both.map(|it| conflicts::describe(it.partition, &it.pair)))).await
+    Box::pin(concurrently(
+        on_both.map(|compared| conflicts::describe(compared.partition, &compared.pair)),
+    ))
+    .await
 }
 
 /// Among the offsets that have moved on both clusters, marks those that have moved at the
@@ -133,13 +140,15 @@ async fn find_work_on_both<'c, 'p: 'c>(
     context: &Context<'_>,
     all: impl Iterator<Item = &'c mut Compared<'p>>,
 ) -> Result<()> {
-    let failover_ms = |it: &Compared<'_>| it.partition.failover.time_ms;
-    let moved = all.filter(|it| it.finding == Finding::MovedOnBoth && failover_ms(it).is_some());
+    let failover_ms = |compared: &Compared<'_>| compared.partition.failover.time_ms;
+    let moved = all.filter(|compared| {
+        compared.finding == Finding::MovedOnBoth && failover_ms(compared).is_some()
+    });
     let moved = Vec::from_iter(moved);
-    let Some(time_ms) = moved.iter().filter_map(|it| failover_ms(it)).min() else {
+    let Some(time_ms) = moved.iter().filter_map(|compared| failover_ms(compared)).min() else {
         return Ok(());
     };
-    let readers = moved.iter().map(|it| it.reader()).collect();
+    let readers = moved.iter().map(|compared| compared.reader()).collect();
     let recent = Box::pin(conflicts::committed_since(&context.source, &readers, time_ms)).await?;
     for compared in moved {
         // The start offsets of share groups are not in the offsets topic.
@@ -219,7 +228,9 @@ async fn note_offsets_before_first_backfill(
         } else {
             (checkpoint.origin, ends.get(id).copied())
         };
-        let offsets = comparisons.iter().filter_map(|it| source_offset_in(&it.at_source, id));
+        let offsets = comparisons
+            .iter()
+            .filter_map(|comparison| source_offset_in(&comparison.at_source, id));
         for offset in offsets.filter(|offset| valid_end.is_none_or(|end| *offset > end)) {
             checkpoint.known_offsets.note_first_seen(offset, intact_end);
         }

@@ -125,8 +125,9 @@ async fn end_of_kept(
     while candidates.len() < removed
         && let Some(chunk) = chunks.next().await?
     {
-        candidates
-            .extend(chunk.iter().map(|it| KeyedRecord::of(&it.record, topic.has_append_time)));
+        candidates.extend(
+            chunk.iter().map(|stranded| KeyedRecord::of(&stranded.record, topic.has_append_time)),
+        );
     }
     candidates.truncate(removed);
     if candidates.is_empty() {

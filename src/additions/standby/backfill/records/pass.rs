@@ -123,7 +123,10 @@ async fn committed_ends(
 ) -> Result<StandbyOffsets> {
     let stable = OffsetSpec::Latest(Isolation::Committed);
     let ends = context.standby_offsets(partitions, stable).await?;
-    Ok(partitions.iter().map(|it| (it.id.clone(), it.copy_end(ends[&it.id]))).collect())
+    Ok(partitions
+        .iter()
+        .map(|partition| (partition.id.clone(), partition.copy_end(ends[&partition.id])))
+        .collect())
 }
 
 fn backlog(partitions: &[Partition], ends: &StandbyOffsets) -> i64 {

@@ -65,8 +65,10 @@ impl Consents {
         &mut self,
         backfill: &Backfill<'_>,
     ) -> Result<Option<Discards>> {
-        let agreed =
-            backfill.partitions.iter().map(|it| (it.id.clone(), self.get(&it.id).source_start));
+        let agreed = backfill
+            .partitions
+            .iter()
+            .map(|partition| (partition.id.clone(), self.get(&partition.id).source_start));
         let agreed: SourceOffsets = agreed.collect();
         despite_deletions(async || self.discards_below(backfill, &agreed).await).await
     }

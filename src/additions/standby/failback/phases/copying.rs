@@ -124,7 +124,10 @@ impl Copying {
             Err(error) if error.is_loss_at_source() => return Ok(false),
             result => result?,
         }
-        let ends = partitions.iter().map(|it| (it.id.clone(), it.checkpoint.source_end)).collect();
+        let ends = partitions
+            .iter()
+            .map(|partition| (partition.id.clone(), partition.checkpoint.source_end))
+            .collect();
         if !Box::pin(self.swap.staging_topics.wait_for(backfill, &ends)).await? {
             return Ok(false);
         }
@@ -141,7 +144,8 @@ impl Copying {
 /// tenth of the busiest one's do not hold up a pass, so they can keep their offsets.
 fn slowed_by_fillers(partitions: &[Partition], fillers_before: &[i64]) -> Vec<String> {
     let pairs = partitions.iter().zip(fillers_before);
-    let counts = Vec::from_iter(pairs.map(|(it, before)| it.totals.fillers - before));
+    let counts =
+        Vec::from_iter(pairs.map(|(partition, before)| partition.totals.fillers - before));
     let threshold = counts.iter().map(|count| count / 10).fold(FILLERS_MIN, i64::max);
     let slowed = partitions.iter().zip(counts).filter(|(_, count)| *count >= threshold);
     topic_names(slowed.map(|(partition, _)| &partition.id))

@@ -72,7 +72,9 @@ async fn store_phase(
         (update.phase, update.leader_epoch, update.source_epoch) = (phase.code(), -1, -1);
     }
     let after = checkpoints::update_backfill(admin, mirror, &updates).await?;
-    let is_stored = after.values().all(|it| it.phase == phase.code() && it.checkpoint.is_empty());
+    let is_stored = after
+        .values()
+        .all(|partition| partition.phase == phase.code() && partition.checkpoint.is_empty());
     if is_stored { Ok(()) } else { Err(backfill::Error::Fenced) }
 }
 

@@ -28,7 +28,7 @@ impl MovingGroups {
         Box::pin(move_groups(backfill, PendingOffsets::Await)).await?;
         // A client may have come back meanwhile. The swap checks the groups' offsets once more.
         let has_members =
-            backfill.groups.iter().any(|it| it.obstacle.is_some() && !it.is_left_out());
+            backfill.groups.iter().any(|group| group.obstacle.is_some() && !group.is_left_out());
         if has_members || unsettled_partitions(backfill).await?.is_some() {
             return Err(Error::from(FailbackFailure::ClientCameBack).into());
         }

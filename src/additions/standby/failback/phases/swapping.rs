@@ -129,8 +129,10 @@ impl PendingSwap {
     ) -> RunResult<O, bool> {
         let Backfill { context, partitions, groups, .. } = backfill;
         let positions = Box::pin(positions::find(context, partitions, groups)).await?;
-        let ends =
-            partitions.iter().map(|it| (it.id.clone(), required_end(it, &positions))).collect();
+        let ends = partitions
+            .iter()
+            .map(|partition| (partition.id.clone(), required_end(partition, &positions)))
+            .collect();
         // The applications are stopped now, so wait only for the topics' minimum of replicas.
         self.staging_topics.ignores_lagging_replicas = true;
         if !Box::pin(self.staging_topics.wait_for(backfill, &ends)).await? {

@@ -68,8 +68,10 @@ pub fn backlog_lines(last_pass: Duration, slowed: &[String], options: &Options) 
 fn quicker_ways(plan: &Plan, options: &Options) -> Vec<String> {
     let preview = &plan.preview;
     let milliseconds = preview.round_trip.as_millis();
-    let has_gaps =
-        preview.partitions.iter().any(|it| it.totals.padding > 0 || it.totals.filler_requests > 1);
+    let has_gaps = preview
+        .partitions
+        .iter()
+        .any(|partition| partition.totals.padding > 0 || partition.totals.filler_requests > 1);
     let ways = [
         (preview.round_trip > NEAR)
             .then(|| format!("run this command near Kafka, which is {milliseconds} ms away")),

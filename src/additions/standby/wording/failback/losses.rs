@@ -44,7 +44,7 @@ pub fn topic_lines(plan: &Plan) -> Vec<String> {
     let Plan { creation, lost_topics, preview, .. } = plan;
     let mut lines = Vec::new();
     let mut missing =
-        creation.missing.iter().filter(|it| lost_topics.contains(&it.name)).peekable();
+        creation.missing.iter().filter(|topic| lost_topics.contains(&topic.name)).peekable();
     if missing.peek().is_some() {
         lines.push(format!(
             "- Kafka lacks these topics: {}. They will be created with the standby's partitions \
@@ -84,7 +84,8 @@ pub fn topic_lines(plan: &Plan) -> Vec<String> {
         lines.push("- The records keep their offsets.".to_owned());
     }
     // One request only stands in for the control record of the failover.
-    let filled = preview.partitions.iter().filter(|it| it.totals.filler_requests > 1);
+    let filled =
+        preview.partitions.iter().filter(|partition| partition.totals.filler_requests > 1);
     let mut filled = Vec::from_iter(filled.map(|partition| partition.id.topic.to_string()));
     filled.dedup();
     if !filled.is_empty() {

@@ -85,7 +85,8 @@ pub fn discard_line(plan: &Plan) -> Option<String> {
 
 /// Names the groups whose consumers wait on a standby that is about to follow Kafka again.
 pub fn idle_consumers(preview: &Report) -> Option<String> {
-    let idle = preview.groups.iter().filter(|it| it.obstacle == Some(Obstacle::MembersOnStandby));
+    let idle =
+        preview.groups.iter().filter(|group| group.obstacle == Some(Obstacle::MembersOnStandby));
     let idle = Vec::from_iter(idle.map(|group| group.id.clone()));
     (!idle.is_empty()).then(|| {
         format!(
@@ -102,7 +103,8 @@ fn warnings(plan: &Plan) -> Vec<String> {
     if plan.is_source_in_use {
         let warning = "Warning: applications have written to Kafka since the failover. Stop them.";
         lines.push(warning.to_owned());
-        let written = plan.preview.partitions.iter().filter(|it| it.totals.is_source_in_use);
+        let written =
+            plan.preview.partitions.iter().filter(|partition| partition.totals.is_source_in_use);
         let mut topics = Vec::from_iter(written.map(|partition| partition.id.topic.as_str()));
         topics.dedup();
         if !topics.is_empty() {

@@ -72,7 +72,8 @@ impl Group {
             return Ok(Vec::new());
         }
         let mut fetched = self.admin.retry(|| self.fetch_offsets(true)).await?;
-        fetched.retain(|_, it| it.error_code == ErrorCode::UnstableOffsetCommit.code());
+        fetched
+            .retain(|_, partition| partition.error_code == ErrorCode::UnstableOffsetCommit.code());
         Ok(fetched.into_keys().collect())
     }
 
@@ -101,7 +102,9 @@ impl Group {
     ) -> Result<(Commits, CommitMetadata)> {
         let (mut commits, mut metadata) = (Commits::new(), CommitMetadata::new());
         if self.is_share {
-            commits.extend(self.start_offsets().await?.into_iter().filter(|it| is_wanted(&it.0)));
+            commits.extend(
+                self.start_offsets().await?.into_iter().filter(|start| is_wanted(&start.0)),
+            );
             return Ok((commits, metadata));
         }
         for (id, partition) in self.fetch_offsets(stable).await? {

@@ -124,8 +124,11 @@ impl Group {
         self.check(group.error_code, group.error_message.as_deref())?;
         let coordinator = self.coordinator().await?;
         let mut inputs = BTreeMap::new();
-        for mut it in group.topology.and_then(|it| it.subtopologies).unwrap_or_default() {
-            it.source_topics.extend(it.repartition_source_topics.into_iter().map(|it| it.name));
+        for mut it in
+            group.topology.and_then(|topology| topology.subtopologies).unwrap_or_default()
+        {
+            it.source_topics
+                .extend(it.repartition_source_topics.into_iter().map(|topic| topic.name));
             inputs.insert(it.subtopology_id, it.source_topics);
         }
         let names = Vec::from_iter(inputs.values().flatten().cloned());
@@ -135,12 +138,13 @@ impl Group {
             for tasks in assignment.active_tasks {
                 let names = inputs.get(&tasks.subtopology_id).map_or(&[][..], Vec::as_slice);
                 // A topic may have fewer partitions than its subtopology has tasks.
-                for topic in topics.iter().filter(|it| names.iter().any(|name| **name == *it.name))
+                for topic in
+                    topics.iter().filter(|topic| names.iter().any(|name| **name == *topic.name))
                 {
                     all.extend(
                         topic
                             .topic_partitions()
-                            .filter(|it| tasks.partitions.contains(&it.partition.0)),
+                            .filter(|partition| tasks.partitions.contains(&partition.partition.0)),
                     );
                 }
             }
@@ -178,7 +182,10 @@ impl Group {
         let coordinator = self.coordinator().await?;
         let partitions = |assignment: consumer_group_describe_response::Assignment| {
             sorted(
-                assignment.topic_partitions.into_iter().map(|it| (it.topic_name, it.partitions)),
+                assignment
+                    .topic_partitions
+                    .into_iter()
+                    .map(|partition| (partition.topic_name, partition.partitions)),
             )
         };
         let members = group.members.into_iter().map(|member| Member {
@@ -215,7 +222,7 @@ impl Group {
                 client_id: member.client_id,
                 host: member.client_host,
                 topics: member.subscribed_topic_names,
-                assignment: sorted(topics.map(|it| (it.topic_name, it.partitions))),
+                assignment: sorted(topics.map(|topic| (topic.topic_name, topic.partitions))),
                 ..Member::default()
             }
         });
@@ -284,8 +291,9 @@ pub fn assigned(assignment: &bytes::Bytes) -> Option<Vec<TopicPartition>> {
     }
     let (decoded, _) = versioned::<ConsumerProtocolAssignment>(assignment)?;
     let topics = decoded.assigned_partitions;
-    let has_valid_names = topics.iter().all(|it| it.topic.len() <= TOPIC_NAME_BYTES_MAX);
-    has_valid_names.then(|| sorted(topics.into_iter().map(|it| (it.topic, it.partitions))))
+    let has_valid_names = topics.iter().all(|topic| topic.topic.len() <= TOPIC_NAME_BYTES_MAX);
+    has_valid_names
+        .then(|| sorted(topics.into_iter().map(|topic| (topic.topic, topic.partitions))))
 }
 
 fn sorted(topics: impl Iterator<Item = (String, Vec<i32>)>) -> Vec<TopicPartition> {

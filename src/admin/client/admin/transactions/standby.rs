@@ -58,10 +58,9 @@ impl OpenTransaction {
         if state.transaction_state != "Ongoing" {
             return !ENDED_STATES.contains(&state.transaction_state.as_str());
         }
-        state
-            .topics
-            .iter()
-            .any(|it| it.topic == topic.as_str() && it.partitions.contains(&partition.0))
+        state.topics.iter().any(|listed| {
+            listed.topic == topic.as_str() && listed.partitions.contains(&partition.0)
+        })
     }
 }
 
@@ -94,7 +93,9 @@ impl Admin {
         }
         let mut unknown = none_if_unsupported(self.retry(|| self.unknown_among(open)).await)?;
         // A coordinator also does not know a transaction that it has ended meanwhile.
-        let ids = BTreeSet::from_iter(unknown.found.iter().map(|it| it.partition.clone()));
+        let ids = BTreeSet::from_iter(
+            unknown.found.iter().map(|transaction| transaction.partition.clone()),
+        );
         let still_open = self.open_transactions(&Vec::from_iter(ids)).await?;
         unknown.found.retain(|transaction| still_open.contains(transaction));
         Ok(unknown)
@@ -149,7 +150,7 @@ impl Admin {
                         partition: id.clone(),
                         producer_id: producer.producer_id,
                         first_offset: Some(producer.current_txn_start_offset)
-                            .filter(|it| *it >= 0)?,
+                            .filter(|offset| *offset >= 0)?,
                         producer_epoch: producer.producer_epoch.try_into().ok()?,
                         coordinator_epoch: producer.coordinator_epoch,
                     })

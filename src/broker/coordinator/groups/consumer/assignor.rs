@@ -30,7 +30,7 @@ impl Assignor {
     /// The assignor with this name in Kafka's settings.
     #[must_use]
     pub fn named(name: &str) -> Option<Assignor> {
-        [Assignor::Uniform, Assignor::Range].into_iter().find(|it| it.name() == name)
+        [Assignor::Uniform, Assignor::Range].into_iter().find(|assignor| assignor.name() == name)
     }
 
     pub(super) fn name(self) -> &'static str {
@@ -166,7 +166,9 @@ impl<'a> Shares<'a> {
     }
 
     fn into_slots(self) -> Vec<Vec<Slot>> {
-        let slots = |(topic, held): (usize, Vec<i32>)| held.into_iter().map(move |it| (topic, it));
+        let slots = |(topic, held): (usize, Vec<i32>)| {
+            held.into_iter().map(move |partition| (topic, partition))
+        };
         self.held.into_iter().map(|held| held.into_iter().flat_map(slots).collect()).collect()
     }
 }

@@ -45,7 +45,7 @@ pub(super) fn partitions_of(cx: &Context<'_>, topic: &str, indexes: &[i32]) -> P
 
 pub(super) fn owned(cx: &Context<'_>, subscription: &ConsumerProtocolSubscription) -> Partitions {
     let topics = subscription.owned_partitions.iter();
-    topics.flat_map(|it| partitions_of(cx, &it.topic, &it.partitions)).collect()
+    topics.flat_map(|owned| partitions_of(cx, &owned.topic, &owned.partitions)).collect()
 }
 
 pub(super) fn profile(member: &ClassicMember, sent: &ConsumerProtocolSubscription) -> Profile {
@@ -78,7 +78,8 @@ pub(super) fn assignment(cx: &Context<'_>, member: &Member) -> Bytes {
     });
     let fields =
         ConsumerProtocolAssignment { assigned_partitions: topics.collect(), user_data: None };
-    let version = protocol_of(member).map_or(0, |it| record_form::split(&it.metadata).0);
+    let version =
+        protocol_of(member).map_or(0, |protocol| record_form::split(&protocol.metadata).0);
     record_form::value(version.clamp(0, *ConsumerProtocolAssignment::VERSIONS.end()), &fields)
 }
 
@@ -181,7 +182,8 @@ impl ConsumerGroup {
         if join.needs_member_id() {
             return Err(ErrorCode::MemberIdRequired);
         }
-        let subscription = joining.protocols.first().and_then(|(_, it)| parse_subscription(it));
+        let subscription =
+            joining.protocols.first().and_then(|(_, metadata)| parse_subscription(metadata));
         let subscription = subscription.ok_or(ErrorCode::InconsistentGroupProtocol)?;
         let profile = profile(&joining, &subscription);
         records::check_size(&profile)?;
@@ -271,7 +273,8 @@ impl ConsumerGroup {
         self.touch(cx, id);
         self.refresh(cx, false);
         let Member { progress, target, .. } = &self.members()[id];
-        let mut awaited = target.iter().filter(|it| !progress.assigned.contains_key(it));
+        let mut awaited =
+            target.iter().filter(|partition| !progress.assigned.contains_key(partition));
         let can_advance = match progress.state {
             MemberState::Stable => false,
             MemberState::Unrevoked => true,

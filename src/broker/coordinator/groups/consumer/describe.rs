@@ -37,7 +37,11 @@ impl GroupMachine {
             group_epoch: group.epoch,
             assignment_epoch: group.assignment_epoch,
             assignor_name: group.assignor(&cx).name().to_owned(),
-            members: group.members().iter().map(|(id, it)| describe(&cx, id, it)).collect(),
+            members: group
+                .members()
+                .iter()
+                .map(|(id, member)| describe(&cx, id, member))
+                .collect(),
             ..DescribedGroup::default()
         }
     }

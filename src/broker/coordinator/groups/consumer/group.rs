@@ -93,13 +93,18 @@ impl ConsumerGroup {
     /// The names that a member subscribes to, directly or by its regular expression.
     pub(super) fn topics_of<'a>(&'a self, of: &'a Profile) -> impl Iterator<Item = &'a String> {
         let resolution = regex_of(of).and_then(|regex| self.protocol.regexes.get(regex));
-        of.subscribed_topic_names.iter().chain(resolution.into_iter().flat_map(|it| &it.topics))
+        of.subscribed_topic_names
+            .iter()
+            .chain(resolution.into_iter().flat_map(|resolution| &resolution.topics))
     }
 
     pub(in crate::groups) fn subscribed_topics(&self) -> BTreeSet<&String> {
-        let named = self.members().values().flat_map(|it| &it.profile.subscribed_topic_names);
+        let named =
+            self.members().values().flat_map(|member| &member.profile.subscribed_topic_names);
         let mut topics = BTreeSet::new();
-        topics.extend(named.chain(self.protocol.regexes.values().flat_map(|it| &it.topics)));
+        topics.extend(
+            named.chain(self.protocol.regexes.values().flat_map(|resolution| &resolution.topics)),
+        );
         topics
     }
 

@@ -88,9 +88,10 @@ impl ConsumerHeartbeat {
     /// The sender's profile: fields that the request leaves out stay as they were.
     fn profile(&self, known: Option<&Member>) -> Profile {
         let request = self.request.clone();
-        let old = known.map_or_else(blank_profile, |it| it.profile.clone());
+        let old = known.map_or_else(blank_profile, |member| member.profile.clone());
         let names = request.subscribed_topic_names.map(sorted);
-        let timeout = Some(request.rebalance_timeout_ms).filter(|it| *it != SAME_TIMEOUT);
+        let timeout =
+            Some(request.rebalance_timeout_ms).filter(|timeout| *timeout != SAME_TIMEOUT);
         Profile {
             instance_id: request.instance_id.or(old.instance_id),
             rack_id: request.rack_id.or(old.rack_id),
@@ -107,7 +108,7 @@ impl ConsumerHeartbeat {
     /// The partitions that the sender reports as its own.
     fn owned(&self) -> Option<Partitions> {
         let topics = self.request.topic_partitions.as_ref()?;
-        Some(topics.iter().flat_map(|it| of_topic(it.topic_id, &it.partitions)).collect())
+        Some(topics.iter().flat_map(|topic| of_topic(topic.topic_id, &topic.partitions)).collect())
     }
 
     /// A client sends every field when it joins, and after any error.

@@ -136,7 +136,7 @@ fn assigned(cx: &Context<'_>, member: &ClassicMember) -> Result<Partitions, &'st
         );
     }
     let topics = assignment.assigned_partitions.iter();
-    Ok(topics.flat_map(|it| partitions_of(cx, &it.topic, &it.partitions)).collect())
+    Ok(topics.flat_map(|owned| partitions_of(cx, &owned.topic, &owned.partitions)).collect())
 }
 
 /// The group as a stable classic one, if it has only classic members and may be converted.
@@ -159,7 +159,9 @@ fn downgraded(cx: &Context<'_>, group: &ConsumerGroup) -> Option<Group> {
             client_host: profile.client_host,
             rebalance_timeout_ms: profile.rebalance_timeout_ms,
             session_timeout_ms: metadata.session_timeout_ms,
-            protocols: protocols.map(|it| (it.name.clone(), it.metadata.clone())).collect(),
+            protocols: protocols
+                .map(|protocol| (protocol.name.clone(), protocol.metadata.clone()))
+                .collect(),
             assignment: classic_members::assignment(cx, member),
             is_new: false,
             waiting: Waiting::Nothing,

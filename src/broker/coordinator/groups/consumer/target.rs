@@ -30,7 +30,8 @@ impl ConsumerGroup {
         if known == Some(&profile) {
             return false;
         }
-        let before: BTreeSet<&String> = known.iter().flat_map(|it| self.topics_of(it)).collect();
+        let before: BTreeSet<&String> =
+            known.iter().flat_map(|member| self.topics_of(member)).collect();
         let has_other_topics = before != self.topics_of(&profile).collect();
         let assignor = self.assignor(cx);
         self.set_profile(id, profile);
@@ -53,7 +54,9 @@ impl ConsumerGroup {
         let RegexMatches { regex, version, topics } = matches;
         let known = self.protocol.regexes.get(&regex);
         // Another member's lookup may have overtaken this one.
-        if known.is_some_and(|it| it.version > version && it.version <= cx.metadata.version()) {
+        if known.is_some_and(|resolution| {
+            resolution.version > version && resolution.version <= cx.metadata.version()
+        }) {
             return false;
         }
         let differs = known.map_or(!topics.is_empty(), |known| known.topics != topics);
@@ -86,7 +89,8 @@ impl ConsumerGroup {
     /// The assignor that most members prefer, or the default.
     pub(super) fn assignor(&self, cx: &Context<'_>) -> Assignor {
         let votes = |assignor: &Assignor| {
-            let wishes = self.members().values().map(|it| it.profile.server_assignor.as_deref());
+            let wishes =
+                self.members().values().map(|member| member.profile.server_assignor.as_deref());
             wishes.filter(|wish| *wish == Some(assignor.name())).count()
         };
         // Of several with the most votes, `max_by_key` takes the last.
@@ -102,15 +106,16 @@ impl ConsumerGroup {
         let subscriber = |member: &Member| {
             let names = self.topics_of(&member.profile);
             let topics: BTreeSet<usize> =
-                names.filter_map(|it| by_name.get(it).copied()).collect();
+                names.filter_map(|name| by_name.get(name).copied()).collect();
             let target = member.target.iter();
             let previous = target.filter_map(|(id, index)| Some((*by_id.get(id)?, *index)));
             Subscriber { topics: topics.into_iter().collect(), previous: previous.collect() }
         };
         // Static members keep their order, and so their ranges, when they return under new ids.
         let mut members: Vec<(&String, &Member)> = self.members().iter().collect();
-        members
-            .sort_by_key(|&(_, it)| (it.profile.instance_id.is_none(), &it.profile.instance_id));
+        members.sort_by_key(|&(_, member)| {
+            (member.profile.instance_id.is_none(), &member.profile.instance_id)
+        });
         let (member_ids, subscribers): (Vec<String>, Vec<Subscriber>) =
             members.into_iter().map(|(id, member)| (id.clone(), subscriber(member))).unzip();
         // The topics may have changed since they were hashed.

@@ -77,7 +77,9 @@ impl<P: Protocol> AnyGroup for ModernGroup<P> {
 
     fn client_ids(&self) -> Vec<(String, String)> {
         let members = self.members.iter();
-        members.map(|(id, it)| (id.clone(), P::client_id(&it.profile).to_owned())).collect()
+        members
+            .map(|(id, member)| (id.clone(), P::client_id(&member.profile).to_owned()))
+            .collect()
     }
 
     fn revoke_all(&mut self) {

@@ -358,7 +358,10 @@ impl GroupMachine {
         };
         if let GroupCommand::CommitOffsets { request, .. } = command {
             for topic in &request.topics {
-                add(&topic.name, &mut topic.partitions.iter().map(|it| it.partition_index));
+                add(
+                    &topic.name,
+                    &mut topic.partitions.iter().map(|partition| partition.partition_index),
+                );
             }
         } else if let GroupCommand::FetchOffsets(request)
         | GroupCommand::FetchStableOffsets(request) = command
@@ -369,8 +372,12 @@ impl GroupMachine {
         } else if let GroupCommand::DeleteOffsets(request) = command
             && let Ok(subscriptions) = self.groups.subscriptions(group_id)
         {
-            for topic in request.topics.iter().filter(|it| !subscriptions.contain(&it.name)) {
-                add(&topic.name, &mut topic.partitions.iter().map(|it| it.partition_index));
+            for topic in request.topics.iter().filter(|topic| !subscriptions.contain(&topic.name))
+            {
+                add(
+                    &topic.name,
+                    &mut topic.partitions.iter().map(|partition| partition.partition_index),
+                );
             }
         }
         owned

@@ -209,12 +209,16 @@ impl Script {
         let machine = &mut self.machine;
         for batch in &self.committed {
             let replayed = match batch {
-                Batch::Plain(records) => {
-                    records.iter().try_for_each(|it| machine.replay(&it.key, it.value.as_ref()))
-                }
+                Batch::Plain(records) => records
+                    .iter()
+                    .try_for_each(|record| machine.replay(&record.key, record.value.as_ref())),
                 Batch::Transactional(TransactionalAppend::Records(producer, records)) => {
-                    records.iter().try_for_each(|it| {
-                        machine.replay_in_transaction(producer.id, &it.key, it.value.as_ref())
+                    records.iter().try_for_each(|record| {
+                        machine.replay_in_transaction(
+                            producer.id,
+                            &record.key,
+                            record.value.as_ref(),
+                        )
                     })
                 }
                 Batch::Transactional(TransactionalAppend::Marker(marker, _)) => {

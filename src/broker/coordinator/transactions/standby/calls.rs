@@ -215,21 +215,25 @@ impl TransactionMachine {
     ) -> StandbyResponse {
         self.abort_mirrored(now);
         // A start may have followed the stop, so that the metadata no longer shows the stop.
-        let affected = self.transactions.iter().filter(|(_, it)| {
-            it.standby.forwarding.is_some() && !it.partitions.is_disjoint(stopping)
+        let affected = self.transactions.iter().filter(|(_, transaction)| {
+            transaction.standby.forwarding.is_some()
+                && !transaction.partitions.is_disjoint(stopping)
         });
         for id in Vec::from_iter(affected.map(|(id, _)| id.clone())) {
             self.abort(now, &id);
         }
-        let writing = self.transitions.values().filter_map(|it| it.next.as_ref());
+        let writing = self.transitions.values().filter_map(|transition| transition.next.as_ref());
         let all = self.transactions.values().chain(writing);
-        let unfinished = Vec::from_iter(all.filter(|it| it.standby.forwarding.is_some()));
-        let is_aborting = unfinished.iter().any(|it| self.is_overtaken_by_mirror(it));
+        let unfinished =
+            Vec::from_iter(all.filter(|transaction| transaction.standby.forwarding.is_some()));
+        let is_aborting =
+            unfinished.iter().any(|transaction| self.is_overtaken_by_mirror(transaction));
         let blocked = match is_aborting {
             true => stopping.clone(),
             false => {
-                let awaited =
-                    unfinished.iter().flat_map(|it| it.partitions.intersection(stopping));
+                let awaited = unfinished
+                    .iter()
+                    .flat_map(|transaction| transaction.partitions.intersection(stopping));
                 awaited.cloned().collect()
             }
         };

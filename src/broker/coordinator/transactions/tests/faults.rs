@@ -36,8 +36,9 @@ fn fenced_producer_cannot_abort_the_transaction_of_its_successor() {
 
 #[test]
 fn repeated_end_writes_no_second_marker_and_the_opposite_is_refused() {
-    for (protocol, (end, opposite)) in
-        PROTOCOLS.into_iter().flat_map(|it| [(it, (Commit, Abort)), (it, (Abort, Commit))])
+    for (protocol, (end, opposite)) in PROTOCOLS
+        .into_iter()
+        .flat_map(|protocol| [(protocol, (Commit, Abort)), (protocol, (Abort, Commit))])
     {
         let mut world = World::new(protocol);
         world.begin(at_epoch(0), "a");
@@ -179,7 +180,9 @@ fn failed_append_uses_up_no_epoch() {
 #[test]
 fn failback_aborts_the_open_transaction_and_fences_its_producer() {
     // The coordinator learns of it from the metadata, at the commit, or while a partition joins.
-    for (protocol, stage) in PROTOCOLS.into_iter().flat_map(|it| [(it, 0), (it, 1), (it, 2)]) {
+    for (protocol, stage) in
+        PROTOCOLS.into_iter().flat_map(|protocol| [(protocol, 0), (protocol, 1), (protocol, 2)])
+    {
         let mut world = World::new(protocol);
         world.begin(at_epoch(0), "local");
         world.send(world.add(at_epoch(0), RETURNING));

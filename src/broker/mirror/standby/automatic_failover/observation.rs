@@ -67,7 +67,10 @@ impl<'a> Observation<'a> {
     /// The topics that have a fault. A fragile one must go on counting as fragile, even if its
     /// owner now changes the settings that have caused the fault.
     pub fn faulty_topics(&self) -> impl Iterator<Item = &'a str> {
-        self.partitions.iter().filter(|it| it.fault.is_some()).map(|it| it.topic)
+        self.partitions
+            .iter()
+            .filter(|partition| partition.fault.is_some())
+            .map(|partition| partition.topic)
     }
 
     /// The trigger that holds now, apart from silence. A topic whose tolerance is unknown counts
@@ -77,7 +80,7 @@ impl<'a> Observation<'a> {
         let blocks_by_loss = |partition: &Partition<'_>| match partition.blocking_fault() {
             Some(Fault::Lost) => true,
             Some(Fault::Diverged) => {
-                tolerances.get(partition.topic).is_some_and(|it| it.keeps_records)
+                tolerances.get(partition.topic).is_some_and(|tolerance| tolerance.keeps_records)
             }
             Some(Fault::Unavailable | Fault::Deleted) | None => false,
         };
@@ -95,13 +98,17 @@ impl<'a> Observation<'a> {
             partition.fault == Some(Fault::Unavailable) && tolerances.contains_key(partition.topic)
         };
         let is_majority_down = |partitions: &[&Partition<'_>]| {
-            2 * partitions.iter().filter(|it| is_down(it)).count() > partitions.len()
+            2 * partitions.iter().filter(|partition| is_down(partition)).count() > partitions.len()
         };
         let all = Vec::from_iter(self.existing());
         let mut counted = all.clone();
-        counted.retain(|it| tolerances.get(it.topic).is_none_or(|topic| topic.stays_writable));
-        let blocks_writes = counted.iter().any(|it| is_down(it) && it.blocking_fault().is_some());
-        counted.retain(|it| it.row.destination_offset != 0);
+        counted.retain(|partition| {
+            tolerances.get(partition.topic).is_none_or(|topic| topic.stays_writable)
+        });
+        let blocks_writes = counted
+            .iter()
+            .any(|partition| is_down(partition) && partition.blocking_fault().is_some());
+        counted.retain(|partition| partition.row.destination_offset != 0);
         blocks_writes && is_majority_down(&all) && is_majority_down(&counted)
     }
 
@@ -110,7 +117,9 @@ impl<'a> Observation<'a> {
     pub fn limitation(&self, tolerances: &Tolerances) -> Option<Problem> {
         let mut fragile = BTreeSet::from_iter(self.existing().map(|partition| partition.topic));
         fragile.retain(|topic| {
-            tolerances.get(*topic).is_some_and(|it| !it.stays_writable || !it.keeps_records)
+            tolerances
+                .get(*topic)
+                .is_some_and(|tolerance| !tolerance.stays_writable || !tolerance.keeps_records)
         });
         let topics = List::abbreviated(fragile.into_iter().map(str::to_owned)).non_empty()?;
         Some(Problem::FragileTopicsIgnored { topics })
@@ -139,7 +148,9 @@ impl<'a> Observation<'a> {
         if watched.is_empty() || watched.iter().any(|partition| partition.is_in_first_copy()) {
             return Some(Problem::FirstCopyIncomplete);
         }
-        let behind = watched.iter().filter(|it| !it.is_current() && !it.lacks_source_leader());
+        let behind = watched
+            .iter()
+            .filter(|partition| !partition.is_current() && !partition.lacks_source_leader());
         let behind = BTreeSet::from_iter(behind.map(|partition| partition.topic.to_owned()));
         if let Some(topics) = List::abbreviated(behind).non_empty() {
             return Some(Problem::WritersHiddenByLag { topics });

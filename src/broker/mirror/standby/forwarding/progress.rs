@@ -105,7 +105,9 @@ impl<R: ClientRequest> Forwarding<R> {
             Route::Source if acks == Acks::All && !self.can_commit(context) => {
                 self.report(Problem::WriteNotCopiedBack, now)
             }
-            Route::Source => return queue.failed_attempts.as_ref().map(|it| it.reason.clone()),
+            Route::Source => {
+                return queue.failed_attempts.as_ref().map(|attempts| attempts.reason.clone());
+            }
             Route::Held => return Some(Problem::WriteHeldTooLong),
             Route::Local => return None,
         };
@@ -118,7 +120,9 @@ impl<R: ClientRequest> Forwarding<R> {
         let interruption = self.interruption.as_mut();
         now < pending.held_until
             && !request.is_abandoned()
-            && !interruption.is_some_and(|it| it.stalls_other_writes(request.last_success(), now))
+            && !interruption.is_some_and(|interruption| {
+                interruption.stalls_other_writes(request.last_success(), now)
+            })
     }
 
     /// Ends a write. If it fails, so do the writes behind it, which would overtake its retry.

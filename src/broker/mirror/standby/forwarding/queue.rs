@@ -44,14 +44,15 @@ impl<R> Queue<R> {
 
     /// Whether sending all writes again can neither double nor reorder a record.
     pub fn is_repeatable(&self) -> bool {
-        self.writes.iter().all(|it| it.header().has_producer_id() || !it.is_in_doubt())
+        self.writes.iter().all(|write| write.header().has_producer_id() || !write.is_in_doubt())
     }
 
     /// Makes all writes unsent again, and returns the pause before the next attempt.
     pub fn requeue(&mut self, reason: Problem, now: TimestampMs) -> i64 {
         assert!(self.is_repeatable(), "only an idempotent batch is repeated while it is in doubt");
         self.writes.iter_mut().for_each(PendingWrite::requeue);
-        let count = self.failed_attempts.as_ref().map_or(0, |it| it.count).saturating_add(1);
+        let count =
+            self.failed_attempts.as_ref().map_or(0, |attempts| attempts.count).saturating_add(1);
         let seed = self.writes.front().map_or(0, |first| first.id.number);
         let pause_ms = BACKOFF.delay_ms(count, seed);
         let repeat_at = TimestampMs(now.0 + pause_ms);

@@ -198,7 +198,9 @@ impl Script {
             status.pending_writes,
             status.forwarded_records,
             status.direct_records,
-            status.problem.map_or("no problem".to_owned(), |it| Problem::decode(it).to_string())
+            status
+                .problem
+                .map_or("no problem".to_owned(), |problem| Problem::decode(problem).to_string())
         )
     }
 

@@ -44,7 +44,9 @@ impl CopyState {
     /// A state without times or lag.
     fn new(facts: &Facts<'_>, phase: Phase, cause: Option<Cause>, findings: Vec<Finding>) -> Self {
         let forwarding = facts.forwards_writes.then(|| {
-            let rows = Vec::from_iter(mirrored(&facts.partitions).map(|it| (it.topic, it.row)));
+            let rows = Vec::from_iter(
+                mirrored(&facts.partitions).map(|partition| (partition.topic, partition.row)),
+            );
             Forwarding::of(&rows, phase == Phase::Copying)
         });
         let reason = cause.map(|cause| problem_of(cause, facts));
@@ -86,9 +88,11 @@ pub(super) fn assess(facts: &Facts<'_>) -> CopyState {
 }
 
 fn copying(facts: &Facts<'_>) -> CopyState {
-    let behind_ms = mirrored(&facts.partitions).filter_map(|it| it.progress.lag_ms).max();
-    let lag =
-        mirrored(&facts.partitions).filter_map(|it| it.progress.lag).fold(0, i64::saturating_add);
+    let behind_ms =
+        mirrored(&facts.partitions).filter_map(|partition| partition.progress.lag_ms).max();
+    let lag = mirrored(&facts.partitions)
+        .filter_map(|partition| partition.progress.lag)
+        .fold(0, i64::saturating_add);
     let seconds = behind_ms.unwrap_or(0) / 1_000 + 1;
     let problem = if lag == 0 { Problem::CaughtUp } else { Problem::Lagging { lag, seconds } };
     let state = CopyState::new(facts, Phase::Copying, None, vec![problem.into()]);
@@ -142,8 +146,10 @@ fn fault_findings(facts: &Facts<'_>, faults: &[Fault<'_>]) -> Vec<Finding> {
     });
     let stopped = faults.iter().filter(|fault| fault.cause == Cause::PartlyStopped);
     let returning = stopped.map(|fault| fault.partition).filter(PartitionFacts::is_failing_back);
-    let failback =
-        Finding::about_topics(Problem::FailbackInProgress, returning.map(|it| it.topic));
+    let failback = Finding::about_topics(
+        Problem::FailbackInProgress,
+        returning.map(|partition| partition.topic),
+    );
     failback.into_iter().chain(findings).collect()
 }
 
@@ -162,7 +168,9 @@ fn failed_over(facts: &Facts<'_>) -> CopyState {
 /// Why the whole source cannot be used, if it cannot.
 fn source_problem<'a>(facts: &'a Facts<'_>) -> Option<&'a Problem> {
     let mut problems = facts.mirror_problems.iter();
-    problems.find(|it| matches!(it, Problem::SourceDown { .. } | Problem::SourceUnusable { .. }))
+    problems.find(|problem| {
+        matches!(problem, Problem::SourceDown { .. } | Problem::SourceUnusable { .. })
+    })
 }
 
 fn problem_of(cause: Cause, facts: &Facts<'_>) -> Problem {
@@ -184,9 +192,9 @@ fn problem_of(cause: Cause, facts: &Facts<'_>) -> Problem {
 /// When the copy last had all records of the source. If it was lagging, that is before the
 /// protection ended at `lapsed_ms`.
 fn last_complete_ms(partitions: &[PartitionFacts<'_>], timeline: Timeline, lapsed_ms: i64) -> i64 {
-    let may_lag = mirrored(partitions)
-        .map(|partition| partition.progress)
-        .any(|it| it.source_offset.is_none() || it.source_offset > it.destination_offset);
+    let may_lag = mirrored(partitions).map(|partition| partition.progress).any(|progress| {
+        progress.source_offset.is_none() || progress.source_offset > progress.destination_offset
+    });
     match timeline.protected_ms {
         Some(protected_ms) if may_lag => protected_ms.min(lapsed_ms),
         Some(_) | None => lapsed_ms,

@@ -208,7 +208,8 @@ fn groups(facts: GroupFacts) -> Vec<Finding> {
 
 fn settings(topics: Vec<TopicSettings>) -> Vec<Finding> {
     let lower = topics.iter().filter(|settings| settings.has_lower_min_isr);
-    let note = Finding::about_topics(Problem::MinIsrLower, lower.map(|it| &it.topic));
+    let note =
+        Finding::about_topics(Problem::MinIsrLower, lower.map(|difference| &difference.topic));
     let unknown = topics.iter().filter(|settings| settings.is_unknown);
     let not_compared = Finding::about_topics(
         Problem::SettingsNotCompared,

@@ -52,7 +52,8 @@ impl From<Problem> for Finding {
 impl Finding {
     /// A problem with the items that it affects. Returns `None` if nothing is affected.
     pub fn about(problem: Problem, items: impl IntoIterator<Item = Item>) -> Option<Finding> {
-        let mut all = Vec::from_iter(items.into_iter().map(|it| it.truncated(FIELD_BYTES_MAX)));
+        let mut all =
+            Vec::from_iter(items.into_iter().map(|text| text.truncated(FIELD_BYTES_MAX)));
         all.sort_unstable();
         all.dedup();
         let List { items, count } = List::first(ITEMS_KEPT_MAX, all).non_empty()?;

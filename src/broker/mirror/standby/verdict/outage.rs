@@ -20,9 +20,10 @@ impl SourceOutage {
     /// Puts its finding in the place of those that are only its symptoms. It adds nothing to the
     /// finding that the whole source is down.
     pub fn explain(&self, findings: &mut Vec<Finding>) {
-        findings
-            .retain(|it| !matches!(it.problem, Problem::SourceSilent | Problem::WritesFailing));
-        if !findings.iter().any(|it| matches!(it.problem, Problem::SourceDown { .. })) {
+        findings.retain(|finding| {
+            !matches!(finding.problem, Problem::SourceSilent | Problem::WritesFailing)
+        });
+        if !findings.iter().any(|finding| matches!(finding.problem, Problem::SourceDown { .. })) {
             findings.insert(0, self.finding.clone());
         }
     }
@@ -32,20 +33,24 @@ impl SourceOutage {
 pub(super) fn assess(facts: &Facts<'_>) -> Option<SourceOutage> {
     let active = || {
         let partitions = facts.partitions.iter();
-        partitions.filter(|it| {
-            it.desired == DesiredState::Active && !facts.losses.contains_key(it.topic)
+        partitions.filter(|partition| {
+            partition.desired == DesiredState::Active
+                && !facts.losses.contains_key(partition.topic)
         })
     };
-    let unavailable = Vec::from_iter(active().filter(|it| it.row.outage.cause.is_some()));
-    let since_ms = unavailable.iter().map(|it| it.row.outage.since_ms).min()?;
-    let causes = BTreeSet::from_iter(unavailable.iter().flat_map(|it| &it.row.outage.cause));
+    let unavailable =
+        Vec::from_iter(active().filter(|partition| partition.row.outage.cause.is_some()));
+    let since_ms = unavailable.iter().map(|partition| partition.row.outage.since_ms).min()?;
+    let causes =
+        BTreeSet::from_iter(unavailable.iter().flat_map(|partition| &partition.row.outage.cause));
     let problem = Problem::PartitionsUnavailable {
         count: unavailable.len(),
         total: active().count(),
         seconds: (facts.now_ms - since_ms).max(0) / 1_000 + 1,
         causes: List::abbreviated(merge(causes.into_iter().map(Problem::decode))),
     };
-    let finding = Finding::about_topics(problem, unavailable.iter().map(|it| it.topic))?;
+    let finding =
+        Finding::about_topics(problem, unavailable.iter().map(|partition| partition.topic))?;
     Some(SourceOutage { finding, since_ms })
 }
 

@@ -77,11 +77,14 @@ fn while_copying(facts: &Facts<'_>, compared: &[Finding]) -> Vec<Finding> {
 }
 
 pub(super) fn lost_quorum<'a>(facts: &'a Facts<'_>) -> Option<&'a Problem> {
-    facts.mirror_problems.iter().find(|it| matches!(it, Problem::QuorumLost { .. }))
+    facts.mirror_problems.iter().find(|problem| matches!(problem, Problem::QuorumLost { .. }))
 }
 
 fn silent_controllers<'a>(facts: &'a Facts<'_>) -> Option<&'a Problem> {
-    facts.mirror_problems.iter().find(|it| matches!(it, Problem::SourceControllersSilent { .. }))
+    facts
+        .mirror_problems
+        .iter()
+        .find(|problem| matches!(problem, Problem::SourceControllersSilent { .. }))
 }
 
 /// These matter most while the source is down. A lost quorum explains them all.
@@ -102,7 +105,8 @@ fn obstacles_to_failover(facts: &Facts<'_>) -> Vec<Finding> {
 
 /// The findings of the comparison, without the users who have been created since.
 fn still_valid(facts: &Facts<'_>) -> Vec<Finding> {
-    let mut findings = facts.comparison.as_ref().map_or(Vec::new(), |it| it.findings.clone());
+    let mut findings =
+        facts.comparison.as_ref().map_or(Vec::new(), |comparison| comparison.findings.clone());
     findings.retain_mut(|finding| {
         // Another version may have stored it, with another rating.
         if let Some(rating) = rating::row(&finding.problem) {
@@ -137,7 +141,8 @@ fn login(facts: LoginFacts<'_>, compared: &[Finding]) -> Option<Problem> {
             Some(Problem::UsersNotListable { mechanism: name.to_owned() })
         }
         Some(Mechanism::Scram(_)) => {
-            let is_reported = compared.iter().any(|it| it.problem == Problem::UsersMissing);
+            let is_reported =
+                compared.iter().any(|finding| finding.problem == Problem::UsersMissing);
             (!facts.has_scram_users && !is_reported).then_some(Problem::NoScramUsers)
         }
     }
@@ -223,7 +228,8 @@ fn is_offset_sync_failing(facts: &Facts<'_>) -> bool {
     troubled_sync(facts, SyncStep::Groups).is_some_and(|(sync, problem)| {
         !problem.is_waiting_for_records()
             && sync.errors > SYNC_ERRORS_MAX
-            && seconds_since_success(sync, facts.now_ms).is_none_or(|it| it >= BEHIND_MAX_SECONDS)
+            && seconds_since_success(sync, facts.now_ms)
+                .is_none_or(|seconds| seconds >= BEHIND_MAX_SECONDS)
     })
 }
 
@@ -297,7 +303,8 @@ fn refused_commits(facts: &Facts<'_>, compared: &[Finding]) -> Vec<Finding> {
 /// The topics whose last forwarded write failed, each with one cause.
 fn failing_writes(facts: &Facts<'_>) -> Option<Finding> {
     let failing = facts.partitions.chunk_by(|a, b| a.topic == b.topic).filter_map(|partitions| {
-        let problem = partitions.iter().find_map(|it| it.row.forwarding.problem.as_ref())?;
+        let problem =
+            partitions.iter().find_map(|partition| partition.row.forwarding.problem.as_ref())?;
         let topic = partitions[0].topic.to_owned();
         Some(Item::FailingTopic { topic, cause: Problem::decode(problem).into() })
     });

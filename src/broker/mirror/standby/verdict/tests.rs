@@ -292,7 +292,8 @@ fn facts_lead_to_the_verdict_and_problems_of_the_table() {
         let faults = found.findings.iter().filter(|finding| finding.severity != Severity::Ok);
         let faults = Vec::from_iter(faults.map(|finding| finding.problem.code()));
         assert_eq!((found.verdict, &faults[..]), (*verdict, *codes), "case {index}");
-        let has_rows = found.findings.iter().all(|it| rating::row(&it.problem).is_some());
+        let has_rows =
+            found.findings.iter().all(|finding| rating::row(&finding.problem).is_some());
         assert!(has_rows, "case {index}");
         assert_eq!(found.protection.state, *verdict, "case {index}");
         let has_reason = [NotReady, KafkaUnavailable].contains(verdict);

@@ -51,7 +51,9 @@ impl CredentialSource {
     /// Current credentials for a cluster in this region.
     pub(super) async fn get(&self, region: &str) -> Result<Credential, Fault> {
         let mut cached = self.cached.lock().await;
-        if let Some(fresh) = cached.as_ref().filter(|it| SystemTime::now() < it.renew_at) {
+        if let Some(fresh) =
+            cached.as_ref().filter(|credentials| SystemTime::now() < credentials.renew_at)
+        {
             return Ok(fresh.credential.clone());
         }
         let credential = match (self.load(region).await, cached.take()) {

@@ -356,7 +356,8 @@ proptest! {
         // The log after the last acknowledged append: the crash may undo later truncations.
         let mut durable = Model::default();
         let mut pending = Vec::new();
-        for step in steps.iter().filter(|it| !matches!(it, LogAction::Kill | LogAction::Stop)) {
+        let ends_process = |step: &&LogAction| matches!(step, LogAction::Kill | LogAction::Stop);
+        for step in steps.iter().filter(|step| !ends_process(step)) {
             pending = run.placed(step);
             match run.run(step, &pending) {
                 Ok(()) if !pending.is_empty() => durable = run.model.clone(),
@@ -392,7 +393,8 @@ proptest! {
     ) {
         let mut run = Run::new(small());
         run.bench.disk.fail_write(nth);
-        for step in steps.iter().filter(|it| !matches!(it, LogAction::Kill | LogAction::Stop)) {
+        let ends_process = |step: &&LogAction| matches!(step, LogAction::Kill | LogAction::Stop);
+        for step in steps.iter().filter(|step| !ends_process(step)) {
             let before = run.model.clone();
             let placed = run.placed(step);
             if run.run(step, &placed).is_err() {

@@ -210,7 +210,9 @@ fn deferred_reset_is_appended_once_and_only_with_an_accepted_batch() {
     let send = |sequence, count| {
         let reset = Some(DeferredReset { log_end: Offset(2), source_cluster_id: String::new() });
         let (guard, batch) = (TransactionGuard::OwnEpoch, transactional(1, sequence, count));
-        bench.append(&lease, Append { reset, guard, ..client(batch) }).map(|it| it.first_offset)
+        bench
+            .append(&lease, Append { reset, guard, ..client(batch) })
+            .map(|appended| appended.first_offset)
     };
     send(1, 1).expect_err("after the reset, the producer has to begin at sequence 0");
     assert_eq!(lease.view.log_end(), Offset(2));

@@ -393,7 +393,11 @@ fn a_panic_of_the_writer_is_reported_and_closes_the_directory() {
         let lease = call(&dir, |reply| dir.lease(id(), small(), reply)).unwrap();
         disk.panic_at_write(1);
         let (sender, result) = mpsc::channel::<Result<Appended, Error>>();
-        dir.append(&lease, client(produced(1)), Box::new(move |it| sender.send(it).unwrap()));
+        dir.append(
+            &lease,
+            client(produced(1)),
+            Box::new(move |result| sender.send(result).unwrap()),
+        );
         dir.run_pending();
         assert_eq!(failures.recv().unwrap(), "a write panicked on purpose");
         assert!(result.recv().is_err(), "the caller sees that no reply will come");

@@ -164,7 +164,7 @@ pub(in crate::writer) fn run_takeovers(writer: &mut Writer) {
 /// Carries out the fate of the log that `id` has replaced, or leaves it for the next tick.
 pub(in crate::writer) fn dispose_of_old_log(writer: &mut Writer, id: LogId, fate: OldLogFate) {
     let earlier = writer.standby.old_logs.remove(&id);
-    let fate = earlier.filter(|it| matches!(it, OldLogFate::SetAside { .. })).unwrap_or(fate);
+    let fate = earlier.filter(|fate| matches!(fate, OldLogFate::SetAside { .. })).unwrap_or(fate);
     let Some(log) = writer.log_named(&id).filter(|log| log.id == id) else { return };
     let old = log.old_log_directory();
     if !writer.files.disk.exists(&old).unwrap_or(true) {

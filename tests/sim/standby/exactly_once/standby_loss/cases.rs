@@ -296,7 +296,10 @@ fn members_at_the_source_are_reported_and_cost_no_member_here_its_partitions() {
         sleep(SOME_SYNCS).await;
         let readiness = clusters.admin().check(MIRROR, WAIT_TIMEOUT).await.unwrap();
         let mut problems = readiness.findings.iter().map(|finding| &finding.problem);
-        assert!(problems.any(|it| matches!(it, Problem::CommitsConflict { .. })), "{readiness:?}");
+        assert!(
+            problems.any(|problem| matches!(problem, Problem::CommitsConflict { .. })),
+            "{readiness:?}"
+        );
         assert_eq!(readiness.verdict, Verdict::NotReady);
         direct.abort();
         sleep(SETTLING * 4).await;

@@ -41,7 +41,8 @@ pub(super) async fn plan<O: Operator>(run: &Run<'_, O>) -> RunResult<O, AfterPla
             && plan.preview.is_source_complete()
             && !previews.iter().any(needs_consent)
             && Box::pin(usage::find(admin, &options.mirror)).await? == Usage::Unused;
-        let affected = previews.into_iter().filter(|it| it.deleted_at_source.minimum() > 0);
+        let affected =
+            previews.into_iter().filter(|preview| preview.deleted_at_source.minimum() > 0);
         plan.topics_with_discards = affected.map(|preview| preview.outcome.topic).collect();
     }
     plan.is_source_in_use = is_source_in_use(run, &plan.preview).await?;
@@ -75,7 +76,7 @@ async fn plan_without_stopped_topics<O: Operator>(
 /// back. In that case the records' timestamps decide, although producers choose them.
 async fn is_source_in_use<O>(run: &Run<'_, O>, preview: &Report) -> client::Result<bool> {
     if run.scope.has_other_topics_at_source {
-        return Ok(preview.partitions.iter().any(|it| it.totals.is_source_in_use));
+        return Ok(preview.partitions.iter().any(|partition| partition.totals.is_source_in_use));
     }
     let states = run.admin.protection(Some(&run.options.mirror)).await?;
     Ok(states.values().any(|state| state.cause == Some(Cause::SourceInUse)))

@@ -80,7 +80,7 @@ pub(super) async fn compare<O: Operator>(
     run.show(Event::Previewed(&preview));
     let has_lost_data = source.has_lost_mirrored_topics
         || run.scope.rows.iter().any(|row| row.loss.is_some_and(TopicLoss::is_disaster))
-        || preview.partitions.iter().any(|it| it.source_lost_mirrored_records);
+        || preview.partitions.iter().any(|partition| partition.source_lost_mirrored_records);
     Ok(Box::new(Plan {
         source: source.admin,
         preview,
@@ -155,9 +155,11 @@ pub(super) async fn find_blockers<O: Operator>(
             plan.space_needed = Some(brokers.iter().map(needed_bytes).max().unwrap_or(0));
         }
     }
-    if let Some(question) = plan.rebinding.as_ref().and_then(|it| it.question(options)) {
+    if let Some(question) =
+        plan.rebinding.as_ref().and_then(|rebinding| rebinding.question(options))
+    {
         // A cluster that has these topics with records may well be the wrong one.
-        if blockers.iter().any(|it| matches!(it, Blocker::TopicNamesTaken { .. })) {
+        if blockers.iter().any(|blocker| matches!(blocker, Blocker::TopicNamesTaken { .. })) {
             blockers.insert(0, question);
         } else {
             plan.questions.push(question);
@@ -191,7 +193,10 @@ fn staging_topics(preview: &Report, creation: &Creation) -> Vec<QueriedTopic> {
     let topic =
         |name: &str, divergences| QueriedTopic { topic_name: name.to_owned(), divergences };
     let stopped = preview.partitions.chunk_by(|a, b| a.id.topic == b.id.topic).map(|all| {
-        topic(all[0].id.topic.as_str(), all.iter().map(|it| it.divergence.get()).collect())
+        topic(
+            all[0].id.topic.as_str(),
+            all.iter().map(|partition| partition.divergence.get()).collect(),
+        )
     });
     let new = creation.new_partitions.iter().map(|(name, count)| topic(name, vec![0; *count]));
     stopped.chain(new).collect()

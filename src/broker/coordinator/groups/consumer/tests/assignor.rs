@@ -56,7 +56,7 @@ proptest! {
         sizes in proptest::collection::vec(1..10_i32, 4),
         members in proptest::collection::vec(any_subscriber(), 0..7),
     ) {
-        let topics: BTreeSet<usize> = members.iter().flat_map(|it| it.topics.clone()).collect();
+        let topics: BTreeSet<usize> = members.iter().flat_map(|member| member.topics.clone()).collect();
         let slots = |topic: usize| (0..sizes[topic]).map(move |index| (topic, index));
         let expected: Vec<Slot> = topics.into_iter().flat_map(slots).collect();
         for assignor in [Assignor::Uniform, Assignor::Range] {

@@ -204,9 +204,10 @@ impl World {
         self.log.extend(self.appends.drain(..).take(appends).flat_map(|(_, records)| records));
         if is_compacted {
             let last: BTreeMap<_, usize> =
-                self.log.iter().map(|it| it.key.clone()).zip(0..).collect();
+                self.log.iter().map(|record| record.key.clone()).zip(0..).collect();
             let records = std::mem::take(&mut self.log).into_iter().enumerate();
-            let kept = records.filter(|(at, it)| last[&it.key] == *at && it.value.is_some());
+            let kept =
+                records.filter(|(at, record)| last[&record.key] == *at && record.value.is_some());
             self.log = kept.map(|(_, record)| record).collect();
         }
         self.machine = machine(&self.cluster);
@@ -287,7 +288,8 @@ impl Client {
         assert_ne!(code, ErrorCode::FencedMemberEpoch, "lost responses are no reason to fence");
         if let Some(assignment) = &response.assignment {
             let topics = assignment.topic_partitions.iter();
-            self.assigned = topics.flat_map(|it| of_topic(it.topic_id, &it.partitions)).collect();
+            self.assigned =
+                topics.flat_map(|topic| of_topic(topic.topic_id, &topic.partitions)).collect();
             self.owned.extend(&self.assigned);
             self.epoch = response.member_epoch;
         }
@@ -312,7 +314,7 @@ proptest! {
         let topics = TOPICS[..subscribed].iter().filter_map(|name| world.cluster.topic(name));
         let expected: Partitions =
             topics.flat_map(|(id, size)| (0..size).map(move |index| (id, index))).collect();
-        let owned: Partitions = world.clients.iter().flat_map(|it| it.owned.clone()).collect();
+        let owned: Partitions = world.clients.iter().flat_map(|client| client.owned.clone()).collect();
         prop_assert_eq!(owned, expected);
 
         let stored = |world: &World| {

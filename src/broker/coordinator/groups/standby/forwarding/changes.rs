@@ -81,14 +81,15 @@ impl GroupMachine {
         }
         // A pending offset becomes the floor if the commit that has replaced it is lost.
         let pending = offsets::places_in_transactions(&self.split(now).1, &group_id);
-        let lowers_floor = commits.iter().flat_map(|it| &it.offsets).any(|(place, new)| {
-            let id = partition_id(new.topic_id, place.1);
-            let old = self.current_offset(&group_id, id, place);
-            pending.contains(place)
-                || old.is_some_and(|old| {
-                    new.offset < old.offset && new.offset < self.floor(id, &old)
-                })
-        });
+        let lowers_floor =
+            commits.iter().flat_map(|commit| &commit.offsets).any(|(place, new)| {
+                let id = partition_id(new.topic_id, place.1);
+                let old = self.current_offset(&group_id, id, place);
+                pending.contains(place)
+                    || old.is_some_and(|old| {
+                        new.offset < old.offset && new.offset < self.floor(id, &old)
+                    })
+            });
         let (_, mut cx) = self.split(now);
         for ((to, _), mut commit) in requests.into_iter().zip(commits) {
             commit.refuse(|id| match result {

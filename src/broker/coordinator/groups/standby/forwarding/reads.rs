@@ -82,7 +82,7 @@ impl GroupMachine {
             let floor = current.as_ref().map_or(0, |current| self.floor(id, current));
             let metadata_end = current.as_ref().map_or(-1, |current| current.origin.metadata_end);
             let (offset, metadata) =
-                current.map_or((-1, String::new()), |it| (it.offset, it.metadata));
+                current.map_or((-1, String::new()), |current| (current.offset, current.metadata));
             let revoked = late_commits.revoked(id).filter(|late| *late > offset).collect();
             let lost = self.lost_offsets(group_id, id, &place);
             let position = Position { offset, metadata };
@@ -99,8 +99,10 @@ impl GroupMachine {
         let late_commits = &self.standby.groups[group_id].late_commits;
         let watched = self.offsets.of(group_id).filter_map(|(place, stored)| {
             let id = partition_id(stored.topic_id, place.1);
-            let is_read =
-                has_members && subscriptions.as_ref().is_none_or(|it| it.contain(&place.0));
+            let is_read = has_members
+                && subscriptions
+                    .as_ref()
+                    .is_none_or(|subscriptions| subscriptions.contain(&place.0));
             let is_watched = is_read || late_commits.revoked(id).next().is_some();
             (is_watched && self.mirrored.source_owns(group_id, id.topic_id))
                 .then(|| (id, place.clone()))
@@ -141,7 +143,8 @@ impl GroupMachine {
         };
         let (owned, mut replaced) = (self.owned_partitions(group_id, command), BTreeSet::new());
         for topic in &mut response.topics {
-            for result in topic.partitions.iter_mut().filter(|it| it.error_code == 0) {
+            for result in topic.partitions.iter_mut().filter(|partition| partition.error_code == 0)
+            {
                 let id = partition_id(topic.topic_id, result.partition_index);
                 if !owned.contains_key(&id) {
                     continue;

@@ -42,7 +42,10 @@ impl Versions {
             return CHANGING;
         }
         let changes = self.changes.get(group_id);
-        changes.and_then(|it| it.get(&Some(id)).max(it.get(&None))).copied().unwrap_or(0)
+        changes
+            .and_then(|versions| versions.get(&Some(id)).max(versions.get(&None)))
+            .copied()
+            .unwrap_or(0)
     }
 
     pub(super) fn begin_changes(&mut self, group_id: &str, step: &OffsetStep) {
@@ -76,7 +79,7 @@ impl Versions {
         }
         let (_, limit) = std::mem::replace(&mut self.last_sweep, (now.0, version));
         self.changes.retain(|_, changes| {
-            let forgotten = changes.values().copied().filter(|it| *it < limit);
+            let forgotten = changes.values().copied().filter(|change| *change < limit);
             self.known_since = forgotten.fold(self.known_since, i64::max);
             changes.retain(|_, version| *version >= limit);
             !changes.is_empty()

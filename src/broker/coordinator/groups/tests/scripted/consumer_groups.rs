@@ -104,7 +104,7 @@ pub(super) fn show_assignment(bytes: &Bytes) -> String {
     match record_form::read_value::<ConsumerProtocolAssignment>(0, bytes) {
         Ok(assignment) => {
             let topics = assignment.assigned_partitions.iter();
-            show_partitions(topics.map(|it| (topic_id(&it.topic), &it.partitions)))
+            show_partitions(topics.map(|topic| (topic_id(&topic.topic), &topic.partitions)))
         }
         Err(_) => text(bytes),
     }
@@ -115,7 +115,12 @@ pub(super) fn show_heartbeat(response: &ConsumerGroupHeartbeatResponse) -> Strin
         return format!("beat {}: {message}", code(response.error_code));
     }
     let assignment = response.assignment.as_ref().map(|assignment| {
-        show_partitions(assignment.topic_partitions.iter().map(|it| (it.topic_id, &it.partitions)))
+        show_partitions(
+            assignment
+                .topic_partitions
+                .iter()
+                .map(|partition| (partition.topic_id, &partition.partitions)),
+        )
     });
     format!(
         "beat epoch={} {}",
@@ -129,7 +134,12 @@ pub(super) fn show_group(group: &described::DescribedGroup) -> String {
         return format!("members {}: {message}", code(group.error_code));
     }
     let show = |assignment: &described::Assignment| {
-        show_partitions(assignment.topic_partitions.iter().map(|it| (it.topic_id, &it.partitions)))
+        show_partitions(
+            assignment
+                .topic_partitions
+                .iter()
+                .map(|partition| (partition.topic_id, &partition.partitions)),
+        )
     };
     let members = group.members.iter().map(|member| {
         let (has, target) = (show(&member.assignment), show(&member.target_assignment));

@@ -201,7 +201,7 @@ impl Standby {
     }
 
     fn stored(&self) -> Option<i64> {
-        self.machine.committed("g").iter().find(|(topic, ..)| topic == "t").map(|it| it.2)
+        self.machine.committed("g").iter().find(|(topic, ..)| topic == "t").map(|commit| commit.2)
     }
 
     /// The code for the first partition of a request; `None` while it waits.
@@ -285,7 +285,10 @@ fn resigning_answers_the_requests_that_wait_for_the_source() {
     let requests = [standby.commit(10), standby.fetch()];
     let effects = standby.machine.on_resigned();
     standby.execute(effects);
-    assert_eq!(requests.map(|it| standby.code(it)), [Some(ErrorCode::NotCoordinator); 2]);
+    assert_eq!(
+        requests.map(|request| standby.code(request)),
+        [Some(ErrorCode::NotCoordinator); 2]
+    );
 }
 
 #[test]
